@@ -74,7 +74,7 @@ WORKER = ("session.ahead", "session.held_leases", "session.lease_board")
 MODULES = (
     *(f"quorate.cluster.state_machine.{name}" for name in STATE_MACHINE),
     *(f"quorate.cluster.{name}" for name in CLUSTER),
-    *(f"quorate.node.worker.{name}" for name in WORKER),
+    *(f"quorate.worker.{name}" for name in WORKER),
 )
 IMPORTS = f"""
 import importlib

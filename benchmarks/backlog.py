@@ -30,10 +30,10 @@ import uvloop
 
 from benchmarks.host import children_of, free_ports, scratch_directory
 from benchmarks.results import Result, Results, say
+from quorate.client.client import Client
+from quorate.client.errors import RequestRefused
 from quorate.cluster.errors import ChangeRefused, OutcomeUnknown
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused
-from quorate.node.local.child_process import Child
+from quorate.runtime.child_process import Child
 
 TASK_BYTES = 100_000
 NODES = ("node1", "node2", "node3")

@@ -20,7 +20,7 @@ from benchmarks.host import children_of, cpu_seconds_of, free_ports, scratch_dir
 from benchmarks.results import Result
 from benchmarks.task_cluster.encrypted_handlers import clear, encrypted
 from quorate import Client, Handler
-from quorate.gateway.conversion.encryption.keys import key_of_test
+from quorate.conversion.encryption.keys import key_of_test
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 
 SECONDS = 40.0

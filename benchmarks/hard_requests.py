@@ -33,8 +33,8 @@ from quorate.gateway import Client
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.gateway.wire.frames import PROTOCOLS
-from quorate.node.runtime import run, tidied
+from quorate.protocol.wire.frames import PROTOCOLS
+from quorate.runtime.event_loop import run, tidied
 
 BAR_MS = 50
 TURN_SECONDS = 0.001

@@ -28,8 +28,8 @@ import uvloop
 from benchmarks.backlog import NODES, Processes, Run, kib_of, printed, run_phases
 from benchmarks.host import scratch_directory
 from benchmarks.results import Result, Results, say
-from quorate.gateway.client.client import Client
-from quorate.gateway.wire.ids import uuid7, wall_ms
+from quorate.client.client import Client
+from quorate.protocol.wire.ids import uuid7, wall_ms
 
 BATCH = 1_000
 LOOPS = 2  # Each submits a batch, and then runs as many tasks.

@@ -29,9 +29,9 @@ import uvloop
 from benchmarks.backlog import NODES, PATIENCE_SECONDS, Processes
 from benchmarks.host import scratch_directory
 from benchmarks.results import Result, Results, say
+from quorate.client.client import Client
 from quorate.cluster.constants import LARGE_BYTES_MAX
-from quorate.gateway.client.client import Client
-from quorate.node.local.child_process import Child
+from quorate.runtime.child_process import Child
 
 TYPE = "benchmark.echo"
 RATIO_MAX = 3

@@ -25,7 +25,7 @@ from benchmarks.host import free_ports, scratch_directory
 from benchmarks.postgres import postgres
 from benchmarks.results import Result, Results, rounded, say
 from quorate import BlockingClient, task
-from quorate.gateway.client.outbox.relays import stop_relays
+from quorate.client.outbox.relays import stop_relays
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from quorate.sqlalchemy import Outbox
 

@@ -24,7 +24,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from benchmarks.results import Result
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 
 BAR = 1.02  # The target is 1. The rest is for noise.
 REQUESTS_A_TURN = 50

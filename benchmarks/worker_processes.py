@@ -18,8 +18,8 @@ from benchmarks.host import free_ports, scratch_directory
 from benchmarks.program import Measurement, main
 from benchmarks.results import Result, Results, rounded, say
 from quorate import Client, Submission
-from quorate.node.local.child_process import Child
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
+from quorate.runtime.child_process import Child
 
 KEY = "two_workers_speedup"
 SPEEDUP_MIN = 1.7

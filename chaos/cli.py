@@ -25,7 +25,7 @@ from quorate.chaos.simulation.runner import Report, Simulation, Verdict, simulat
 from quorate.chaos.simulation.trace import Narrator, Recorder
 from quorate.chaos.soak.commands import soak_command
 from quorate.node.commands.options import FILE, SECONDS_MAX, Number
-from quorate.node.terminal import echo, echo_text
+from quorate.runtime.terminal import echo, echo_text
 
 BROKEN, INCONCLUSIVE = 1, 2
 MINUTES_MAX = SECONDS_MAX // 60

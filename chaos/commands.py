@@ -23,7 +23,7 @@ from quorate.chaos.report.wording import witness_told
 from quorate.chaos.targets.target import Unsupported
 from quorate.cluster.errors import QuorateError
 from quorate.node.commands.options import FILE
-from quorate.node.terminal import echo, echo_text
+from quorate.runtime.terminal import echo, echo_text
 
 
 def place_for(report: Path | None, *, usual: str) -> Path:

@@ -41,8 +41,8 @@ from quorate.gateway.submitting.http_submissions import ROUTE as GROUPED_ROUTE
 from quorate.gateway.submitting.http_submissions import HttpSubmissions
 from quorate.gateway.websocket import connect
 from quorate.gateway.websocket_calls import STOPPING
-from quorate.gateway.wire.encoding import Format
-from quorate.gateway.wire.headers import CLUSTER_ID
+from quorate.protocol.wire.encoding import Format
+from quorate.protocol.wire.headers import CLUSTER_ID
 
 _log = logging.getLogger(__name__)
 

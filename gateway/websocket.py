@@ -21,10 +21,10 @@ from quorate.gateway.server.bodies import Arriving
 from quorate.gateway.server.listener import EDGE, arriving, can_upgrade, has_room, receive
 from quorate.gateway.server.service import Service
 from quorate.gateway.websocket_calls import STOPPING, CallsInFlight
-from quorate.gateway.wire import frames
-from quorate.gateway.wire.frames import MESSAGE_BYTES_MAX, PROTOCOL, PROTOCOLS, Misframed
-from quorate.gateway.wire.ids import wall_ms
-from quorate.gateway.wire.send_buffer import SendBuffer
+from quorate.protocol.wire import frames
+from quorate.protocol.wire.frames import MESSAGE_BYTES_MAX, PROTOCOL, PROTOCOLS, Misframed
+from quorate.protocol.wire.ids import wall_ms
+from quorate.protocol.wire.send_buffer import SendBuffer
 
 ALIVE_SECONDS = 20.0  # Time between two pings; a peer must answer within half of that time.
 STALL_SECONDS = 30.0  # A peer that reads nothing for this long is disconnected.

@@ -26,12 +26,12 @@ from quorate.gateway.server.measurements import OTHER
 from quorate.gateway.server.service import Service
 from quorate.gateway.submitting import submit_groups
 from quorate.gateway.submitting.submit_groups import Outcome
-from quorate.gateway.tracing.active import attached
-from quorate.gateway.wire import frames
-from quorate.gateway.wire.encoding import Format, written
-from quorate.gateway.wire.frames import FRAME_BYTES_MAX, Called, Cancelled, ClientFrame
-from quorate.gateway.wire.offload import INLINE_BYTES_MAX, free_gradually, run_on_thread
-from quorate.gateway.wire.send_buffer import SendBuffer
+from quorate.protocol.wire import frames
+from quorate.protocol.wire.encoding import Format, written
+from quorate.protocol.wire.frames import FRAME_BYTES_MAX, Called, Cancelled, ClientFrame
+from quorate.protocol.wire.offload import INLINE_BYTES_MAX, free_gradually, run_on_thread
+from quorate.protocol.wire.send_buffer import SendBuffer
+from quorate.tracing.active import attached
 
 CALLS_MAX = 1_000  # Maximum number of unanswered calls on one connection.
 SPLIT_BYTES_MAX = 256 << 10  # Longer messages are split into their frames on a thread.

@@ -1,4 +1,4 @@
-"""Quorate's programs: the node, the worker, the command line, and the QueueSync request queue.
+"""The node's process, the command line, and the QueueSync request queue.
 
 Programs written for earlier releases import the names in `__all__` from here. New names go only
 into `quorate`. Here, `Worker` is that of QueueSync, and `TaskWorker` is `quorate.Worker`.
@@ -6,7 +6,7 @@ into `quorate`. Here, `Worker` is that of QueueSync, and `TaskWorker` is `quorat
 
 from typing import TYPE_CHECKING
 
-from quorate import exports
+from quorate import exports, former_names
 
 __all__ = [
     "Context", "Coordinator", "GiveUp", "Handler", "TaskWorker", "Worker", "WorkerSettings",
@@ -16,11 +16,11 @@ __all__ = [
 if TYPE_CHECKING:
     from quorate import Context, GiveUp, Handler, WorkerSettings, schedule, task
     from quorate.node.queuesync import Coordinator, Worker
-    from quorate.node.worker.worker import TaskWorker
+    from quorate.worker.worker import TaskWorker
 else:
     _OWN = {
         "Coordinator": "node.queuesync",
-        "TaskWorker": "node.worker.worker",
+        "TaskWorker": "worker.worker",
         "Worker": "node.queuesync",
     }
     _HOMES = {name: _OWN.get(name) or exports.HOMES[name] for name in __all__}
@@ -29,8 +29,7 @@ else:
         return exports.load(__name__, _HOMES, name)
 
 
+former_names.install()
 if __name__ == "node":  # Programs written for Quorate 0.1.0 import this package as `node`.
-    from quorate import former_names
-
     _IS_FORMER_NAME = True
     __path__ = former_names.path_of(__name__, __path__)

@@ -12,14 +12,14 @@ from collections.abc import AsyncIterator, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from quorate.client.client import Client
+from quorate.client.declarations import Declaration
+from quorate.client.errors import InvalidRequest, RequestRefused, is_too_new
+from quorate.client.failover import Object
+from quorate.client.schedules import schedule_body, times_of
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.roles import Role, queues_with
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.declarations import Declaration
-from quorate.gateway.client.errors import InvalidRequest, RequestRefused, is_too_new
-from quorate.gateway.client.failover import Object
-from quorate.gateway.client.schedules import schedule_body, times_of
-from quorate.node.worker.loading.declared import (
+from quorate.worker.loading.declared import (
     Declared,
     Key,
     Modules,
@@ -27,9 +27,9 @@ from quorate.node.worker.loading.declared import (
     handlers_of,
     type_options_in,
 )
-from quorate.node.worker.loading.encryption_rules import apply_encryption_rules
-from quorate.node.worker.loading.modules import covers
-from quorate.node.worker.schedules import Stated
+from quorate.worker.loading.encryption_rules import apply_encryption_rules
+from quorate.worker.loading.modules import covers
+from quorate.worker.schedules import Stated
 
 log = logging.getLogger(__name__)
 

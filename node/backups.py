@@ -19,9 +19,9 @@ from quorate.cluster.errors import BackupDiscarded, BackupIncomplete, QuorateErr
 from quorate.cluster.replica import Replica
 from quorate.cluster.snapshots import copies
 from quorate.cluster.snapshots.targets import Target
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.ids import wall_ms
 from quorate.node.backup_storage import age, places
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.ids import wall_ms
 
 # The delay before retrying a failed backup, unless the backup interval is shorter.
 RETRY_SECONDS = 60.0

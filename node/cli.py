@@ -9,7 +9,7 @@ import importlib
 import sys
 from pathlib import Path
 
-from quorate.node.local.child_process import hold_on_to_parent
+from quorate.runtime.child_process import hold_on_to_parent
 
 INTERRUPTED = 130  # 128 + SIGINT, as in shells.
 

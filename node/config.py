@@ -15,9 +15,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from quorate.client.urls import is_host, is_url
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.transport.auth import Security, TlsFiles
-from quorate.gateway.client.urls import is_host, is_url
 
 PORT_MAX = 65_535
 _PORT_DIGITS_MAX = 5

@@ -15,6 +15,9 @@ from pathlib import Path
 
 import aiohttp
 
+from quorate.client.client_socket import NOTICES_PARTS
+from quorate.client.credentials import Credentials
+from quorate.client.urls import without_password
 from quorate.cluster import compiled
 from quorate.cluster.errors import (
     ClusterReplaced,
@@ -32,22 +35,19 @@ from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.shared_settings import DEFAULT_SHARED, SharedSettings
 from quorate.gateway.access.tls import ServerTls
 from quorate.gateway.app import create_app, open_app
-from quorate.gateway.client.client_socket import NOTICES_PARTS
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.urls import without_password
 from quorate.gateway.proxy.proxy import create_proxy
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.gateway.tracing.active import NODE
-from quorate.gateway.tracing.active import start as start_tracing
 from quorate.node import disk, memory
 from quorate.node.backups import BackupSettings, RegularBackups
 from quorate.node.capacity import connection_limit
 from quorate.node.config import Address
-from quorate.node.local.child_process import announce
 from quorate.node.reserve import Reserve
-from quorate.node.runtime import tidied, unless_set
-from quorate.node.signals import stop_signal
+from quorate.runtime.child_process import announce
+from quorate.runtime.event_loop import tidied, unless_set
+from quorate.runtime.signals import stop_signal
+from quorate.tracing.active import NODE
+from quorate.tracing.active import start as start_tracing
 
 
 class AddressUnavailable(QuorateError):

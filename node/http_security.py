@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+from quorate.client.credentials import Credentials
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.peers import Peers
 from quorate.gateway.access.tls import ServerTls, TlsFiles
-from quorate.gateway.client.credentials import Credentials
 from quorate.node.config import Address
 
 

@@ -19,14 +19,14 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from quorate.client.credentials import TOKEN, TOKEN_FILE, Credentials
+from quorate.client.errors import RequestRefused, refusal
+from quorate.client.urls import parse_urls, without_password
 from quorate.cluster.errors import NoQuorum, QuorateError
 from quorate.cluster.system import files
 from quorate.cluster.system.support import IS_POSIX
-from quorate.gateway.client.credentials import TOKEN, TOKEN_FILE, Credentials
-from quorate.gateway.client.errors import RequestRefused, refusal
-from quorate.gateway.client.urls import parse_urls, without_password
-from quorate.gateway.wire.ids import wall_ms
-from quorate.node.terminal import echo
+from quorate.protocol.wire.ids import wall_ms
+from quorate.runtime.terminal import echo
 
 RENEWAL_SHARE = 0.75  # A token is renewed after this part of its life.
 LOOK_SECONDS = 1.0
@@ -88,7 +88,7 @@ async def ask(urls: Sequence[str], path: str, body: Mapping[str, str] | None = N
     """
     import aiohttp  # noqa: PLC0415 - Most commands find no login to renew.
 
-    from quorate.gateway.client.send_once import SentOnce, why_not  # noqa: PLC0415 - Likewise.
+    from quorate.client.send_once import SentOnce, why_not  # noqa: PLC0415 - Likewise.
 
     method, tls, reasons = "GET" if body is None else "POST", Credentials.given().tls, []
     async with aiohttp.ClientSession(response_class=SentOnce) as session:

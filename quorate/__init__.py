@@ -37,6 +37,34 @@ from quorate.cluster import compiled as _compiled
 
 if _typing.TYPE_CHECKING:
     from quorate import types as types
+    from quorate.client.blocking import BlockingClient as BlockingClient
+    from quorate.client.blocking import BlockingHandle as BlockingHandle
+    from quorate.client.client import Client as Client
+    from quorate.client.declarations import Limit as Limit
+    from quorate.client.declarations import Queue as Queue
+    from quorate.client.defaults import configure as configure
+    from quorate.client.errors import ClusterFull as ClusterFull
+    from quorate.client.errors import EventsGone as EventsGone
+    from quorate.client.errors import InvalidRequest as InvalidRequest
+    from quorate.client.errors import LimitUnknown as LimitUnknown
+    from quorate.client.errors import NoResult as NoResult
+    from quorate.client.errors import OutputGone as OutputGone
+    from quorate.client.errors import QueueFull as QueueFull
+    from quorate.client.errors import RequestRefused as RequestRefused
+    from quorate.client.errors import Restarted as Restarted
+    from quorate.client.errors import StepsFull as StepsFull
+    from quorate.client.errors import TaskCancelled as TaskCancelled
+    from quorate.client.errors import TaskEnded as TaskEnded
+    from quorate.client.errors import TaskExpired as TaskExpired
+    from quorate.client.errors import TaskFailed as TaskFailed
+    from quorate.client.errors import TaskUnknown as TaskUnknown
+    from quorate.client.handles import Handle as Handle
+    from quorate.client.signals import Signal as Signal
+    from quorate.client.store import BlockingBucket as BlockingBucket
+    from quorate.client.store import Bucket as Bucket
+    from quorate.client.store import Entry as Entry
+    from quorate.client.store import Written as Written
+    from quorate.client.submissions import Submission as Submission
     from quorate.cluster.errors import EncryptionError as EncryptionError
     from quorate.cluster.errors import NoQuorum as NoQuorum
     from quorate.cluster.errors import NotCommitted as NotCommitted
@@ -44,54 +72,26 @@ if _typing.TYPE_CHECKING:
     from quorate.cluster.errors import Overloaded as Overloaded
     from quorate.cluster.errors import QuorateError as QuorateError
     from quorate.cluster.errors import ResourceFailed as ResourceFailed
-    from quorate.gateway.client.blocking import BlockingClient as BlockingClient
-    from quorate.gateway.client.blocking import BlockingHandle as BlockingHandle
-    from quorate.gateway.client.client import Client as Client
-    from quorate.gateway.client.declarations import Limit as Limit
-    from quorate.gateway.client.declarations import Queue as Queue
-    from quorate.gateway.client.defaults import configure as configure
-    from quorate.gateway.client.errors import ClusterFull as ClusterFull
-    from quorate.gateway.client.errors import EventsGone as EventsGone
-    from quorate.gateway.client.errors import InvalidRequest as InvalidRequest
-    from quorate.gateway.client.errors import LimitUnknown as LimitUnknown
-    from quorate.gateway.client.errors import NoResult as NoResult
-    from quorate.gateway.client.errors import OutputGone as OutputGone
-    from quorate.gateway.client.errors import QueueFull as QueueFull
-    from quorate.gateway.client.errors import RequestRefused as RequestRefused
-    from quorate.gateway.client.errors import Restarted as Restarted
-    from quorate.gateway.client.errors import StepsFull as StepsFull
-    from quorate.gateway.client.errors import TaskCancelled as TaskCancelled
-    from quorate.gateway.client.errors import TaskEnded as TaskEnded
-    from quorate.gateway.client.errors import TaskExpired as TaskExpired
-    from quorate.gateway.client.errors import TaskFailed as TaskFailed
-    from quorate.gateway.client.errors import TaskUnknown as TaskUnknown
-    from quorate.gateway.client.handles import Handle as Handle
-    from quorate.gateway.client.signals import Signal as Signal
-    from quorate.gateway.client.store import BlockingBucket as BlockingBucket
-    from quorate.gateway.client.store import Bucket as Bucket
-    from quorate.gateway.client.store import Entry as Entry
-    from quorate.gateway.client.store import Written as Written
-    from quorate.gateway.client.submissions import Submission as Submission
-    from quorate.gateway.conversion.encryption.annotation import Encrypted as Encrypted
-    from quorate.gateway.conversion.encryption.envelopes import decrypt as decrypt
-    from quorate.node.worker.batch_item import BatchItem as BatchItem
-    from quorate.node.worker.batches import batch_task as batch_task
-    from quorate.node.worker.context import Context as Context
-    from quorate.node.worker.context import GiveUp as GiveUp
-    from quorate.node.worker.handler import Handler as Handler
-    from quorate.node.worker.inbox import Inbox as Inbox
-    from quorate.node.worker.middleware import middleware as middleware
-    from quorate.node.worker.middleware import scrubber as scrubber
-    from quorate.node.worker.resources import Resource as Resource
-    from quorate.node.worker.resources import resource as resource
-    from quorate.node.worker.retry import Retry as Retry
-    from quorate.node.worker.schedules import schedule as schedule
-    from quorate.node.worker.steps.errors import StepFailed as StepFailed
-    from quorate.node.worker.steps.step import Step as Step
-    from quorate.node.worker.tasks import task as task
-    from quorate.node.worker.webhooks import webhook as webhook
-    from quorate.node.worker.worker import Worker as Worker
-    from quorate.node.worker.worker import WorkerSettings as WorkerSettings
+    from quorate.conversion.encryption.annotation import Encrypted as Encrypted
+    from quorate.conversion.encryption.envelopes import decrypt as decrypt
+    from quorate.worker.batch_item import BatchItem as BatchItem
+    from quorate.worker.batches import batch_task as batch_task
+    from quorate.worker.context import Context as Context
+    from quorate.worker.context import GiveUp as GiveUp
+    from quorate.worker.handler import Handler as Handler
+    from quorate.worker.inbox import Inbox as Inbox
+    from quorate.worker.middleware import middleware as middleware
+    from quorate.worker.middleware import scrubber as scrubber
+    from quorate.worker.resources import Resource as Resource
+    from quorate.worker.resources import resource as resource
+    from quorate.worker.retry import Retry as Retry
+    from quorate.worker.schedules import schedule as schedule
+    from quorate.worker.steps.errors import StepFailed as StepFailed
+    from quorate.worker.steps.step import Step as Step
+    from quorate.worker.tasks import task as task
+    from quorate.worker.webhooks import webhook as webhook
+    from quorate.worker.worker import Worker as Worker
+    from quorate.worker.worker import WorkerSettings as WorkerSettings
 
     __version__: str
 else:  # Type checkers would take any name for granted if they saw `__getattr__`.

@@ -1,9 +1,10 @@
-"""Keeps the import names of Quorate 0.1.0, such as `gateway` and `node`, working.
+"""Keeps the import names of earlier releases working, as aliases of today's modules.
 
-The old names are aliases of the modules in `quorate`. A program's own folders with these names take
-precedence, with or without an `__init__.py`. Quorate itself does not import the old names.
+Quorate itself does not import the old names. Those of 0.2.0 to 0.6.0 are in `moved_modules.py`.
 
-A wheel does not contain packages with the old names, because they could collide with other
+Quorate 0.1.0 had top-level packages, such as `gateway` and `node`. A program's own folders with
+these names take precedence, with or without an `__init__.py`.
+A wheel does not contain packages with these names, because they could collide with other
 packages. Instead, the files in the folder `former_names` make Python call `package_spec` when a
 program imports an old name. In a clone of the repository, packages with the old names do exist, as
 top-level folders.
@@ -13,37 +14,44 @@ from __future__ import annotations
 
 import importlib
 import importlib.util
-import pkgutil
 import sys
 from collections.abc import Sequence
-from importlib.abc import Loader, MetaPathFinder
 from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 from types import ModuleType
 
+from quorate.moved_modules import current_name
+
 PACKAGES = frozenset({"cluster", "gateway", "node", "chaos"})
-# Old name -> current name, for modules that have moved and that programs may import.
+# Name in 0.1.0 -> current name, for modules that have moved and that programs may import.
 MOVED = {
     "chaos.history": "chaos.lab.history",
     "chaos.lab": "chaos.lab.lab",
     "chaos.measures": "chaos.lab.history",
     "chaos.setting": "chaos.lab.setting",
     "chaos.targets.contract": "chaos.targets.target",
-    "gateway.blocking": "gateway.client.blocking",
-    "gateway.client": "gateway.client.client",
-    "gateway.client_errors": "gateway.client.errors",
-    "gateway.event_source": "gateway.client.events",
-    "gateway.handles": "gateway.client.handles",
-    "gateway.submissions": "gateway.client.submissions",
-    "node.context": "node.worker.context",
-    "node.handlers": "node.worker.builtin_tasks",
-    "node.lifeline": "node.local.child_process",
-    "node.pytest_plugin": "node.testing.pytest_plugin",
-    "node.tasks": "node.worker.tasks",
+    "gateway.blocking": "client.blocking",
+    "gateway.client": "client.client",
+    "gateway.client_errors": "client.errors",
+    "gateway.event_source": "client.events",
+    "gateway.handles": "client.handles",
+    "gateway.submissions": "client.submissions",
+    "node.context": "worker.context",
+    "node.handlers": "worker.builtin_tasks",
+    "node.lifeline": "runtime.child_process",
+    "node.pytest_plugin": "testing.pytest_plugin",
+    "node.tasks": "worker.tasks",
     "node.waiting": "node.local.cluster",
-    "node.worker": "node.worker.worker",
+    "node.worker": "worker.worker",
 }
 _MARK = "_IS_FORMER_NAME"  # This attribute marks a package that was imported by its old name.
+
+
+def install() -> None:
+    """Let the old names be imported. Each package that has lost a module calls this."""
+    # Any other finder would load a second copy of a module, from the folder of its new package.
+    if sys.meta_path[0] is not _finder:
+        sys.meta_path.insert(0, _finder)
 
 
 def package_spec(name: str) -> ModuleSpec | None:
@@ -56,13 +64,14 @@ def package_spec(name: str) -> ModuleSpec | None:
 
 def path_of(name: str, path: list[str]) -> list[str]:
     """Return `__path__` for an old package name, with Quorate's own folders left out."""
-    if not any(isinstance(finder, _FormerModules) for finder in sys.meta_path):
-        sys.meta_path.insert(0, _FormerModules())
+    import pkgutil  # noqa: PLC0415 - Only programs for 0.1.0 need it.
+
+    install()
     return [place for place in pkgutil.extend_path(path, name) if not _is_ours(Path(place))]
 
 
-class _FormerModules(MetaPathFinder, Loader):
-    """Imports `gateway.x` as an alias of `quorate.gateway.x`, not as a copy."""
+class _FormerModules:
+    """Imports an old name as an alias of the current module, not as a copy."""
 
     def __init__(self) -> None:
         self._specs: dict[str, ModuleSpec | None] = {}  # The original specs, by old name.
@@ -70,24 +79,21 @@ class _FormerModules(MetaPathFinder, Loader):
     def find_spec(
         self, fullname: str, path: Sequence[str] | None, _target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        package, _, rest = fullname.partition(".")
-        if package not in PACKAGES or not rest or not _is_former(package):
+        if current_name(fullname) == fullname and not _is_of_first_release(fullname, path):
             return None
-        parent = sys.modules.get(fullname.rpartition(".")[0])
-        is_ours = parent is not None and parent.__name__.startswith("quorate.")
-        if not is_ours and PathFinder.find_spec(fullname, path) is not None:
-            return None  # The module belongs to the user's program, not to Quorate.
         try:
             ours = importlib.util.find_spec(_today(fullname))
         except ModuleNotFoundError:
             return None
         if ours is None:
             return None
-        if rest == "__main__" and ours.origin is not None:  # Run by `python -m`, not imported.
+        if fullname.partition(".")[2] == "__main__":  # Run by `python -m`, not imported.
             return importlib.util.spec_from_file_location(fullname, ours.origin)
-        return ModuleSpec(fullname, self)
+        # `importlib.abc.Loader` is too slow to import.
+        return ModuleSpec(fullname, self)  # type: ignore[arg-type]
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
+        install()  # Another finder, such as that of pytest, may have taken the first place.
         module = importlib.import_module(_today(spec.name))
         self._specs[spec.name] = module.__spec__
         return module
@@ -101,9 +107,22 @@ class _FormerModules(MetaPathFinder, Loader):
         module.__spec__ = self._specs.pop(module.__spec__.name)
 
 
+_finder = _FormerModules()
+
+
+def _is_of_first_release(name: str, path: Sequence[str] | None) -> bool:
+    """Whether the module *name* is in a package of 0.1.0, and is not the program's own."""
+    package, _, rest = name.partition(".")
+    if package not in PACKAGES or not rest or not _is_former(package):
+        return False
+    parent = sys.modules.get(name.rpartition(".")[0])
+    is_ours = parent is not None and parent.__name__.startswith("quorate.")
+    return is_ours or PathFinder.find_spec(name, path) is None
+
+
 def _today(former: str) -> str:
     """Return the current name of a module."""
-    return f"quorate.{MOVED.get(former, former)}"
+    return current_name("quorate." + MOVED.get(former, former).removeprefix("quorate."))
 
 
 def _is_ours(folder: Path) -> bool:

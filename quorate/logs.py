@@ -21,8 +21,8 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
-from quorate.gateway.tracing.active import current_ids
-from quorate.node.terminal import escaped
+from quorate.runtime.terminal import escaped
+from quorate.tracing.active import current_ids
 
 # Matches addresses and numbers, which are ignored when deciding whether two errors are the same.
 _PLACES = re.compile(r"\S*:\d+\S*|\d+")

@@ -13,15 +13,15 @@ import sentry_sdk
 from sentry_sdk.integrations import Integration
 from sentry_sdk.utils import capture_internal_exceptions, event_from_exception
 
-from quorate.node.worker.context import Context, NotStarted
-from quorate.node.worker.exceptions import RaisedInProcess, frames_of_handler
-from quorate.node.worker.retry import Retry
-from quorate.node.worker.runs.sentry_scopes import IDENTIFIER
+from quorate.worker.context import Context, NotStarted
+from quorate.worker.exceptions import RaisedInProcess, frames_of_handler
+from quorate.worker.retry import Retry
+from quorate.worker.runs.sentry_scopes import IDENTIFIER
 
 if TYPE_CHECKING:
     from sentry_sdk.types import Event, Hint
 
-_FAILURES_LOGGER = "quorate.node.worker.executor"
+_FAILURES_LOGGER = "quorate.worker.executor"
 
 
 class QuorateIntegration(Integration):

@@ -28,7 +28,7 @@ TESTS = {
     "s3": ["tests/node/backup_storage", "--ignore=tests/node/backup_storage/test_age.py"],
     "sentry": ["tests/test_sentry.py"],
     "sqlalchemy": ["tests/sqlalchemy"],
-    "tracing": ["tests/gateway/tracing"],
+    "tracing": ["tests/tracing"],
 }
 NOT_FOR_USERS = {"dev", "peers"}
 DEVELOPMENT = sysconfig.get_path("purelib")

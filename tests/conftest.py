@@ -29,9 +29,9 @@ if os.environ.get("QUORATE_TEST_COMPILED"):
 else:
     compiled.forgo()
 
-from quorate.node.local.child_process import PARENT_VARIABLE
 from quorate.node.local.cluster import LocalCluster, LocalSettings
-from quorate.node.worker.steps.running import staying
+from quorate.runtime.child_process import PARENT_VARIABLE
+from quorate.worker.steps.running import staying
 from tests.command_server import CommandServer
 from tests.ports import next_base
 from tests.seeds import IS_FIXED, SEED

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from quorate import Context, GiveUp, Retry, StepFailed, task
-from quorate.gateway.client.errors import RequestRefused
+from quorate.client.errors import RequestRefused
 
 
 @task("echo")

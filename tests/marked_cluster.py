@@ -2,10 +2,10 @@
 
 import re
 
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.connection import Connection
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.wire.ids import new_id
+from quorate.client.client import Client
+from quorate.client.connection import Connection
+from quorate.client.credentials import Credentials
+from quorate.protocol.wire.ids import new_id
 from tests.intervals import DECADE
 
 TRACEPARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from quorate.gateway.client.connection import Connection
-from quorate.gateway.wire.frames import Pushed
+from quorate.client.connection import Connection
+from quorate.protocol.wire.frames import Pushed
 
 WAIT_SECONDS = 10.0
 

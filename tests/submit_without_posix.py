@@ -47,7 +47,7 @@ def main(url):
     quorate = importlib.import_module("quorate")
     for name in set(dir(quorate)) - {"Worker", "WorkerSettings"}:
         getattr(quorate, name)
-    for module in ("sqlalchemy", "sentry", "gateway.tracing.export"):
+    for module in ("sqlalchemy", "sentry", "tracing.export"):
         importlib.import_module(f"quorate.{module}")
 
     @quorate.schedule("@daily", arguments={"day": date.min})

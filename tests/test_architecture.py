@@ -12,13 +12,21 @@ from typing import NamedTuple
 
 import pytest
 
-from quorate.gateway.conversion.hints import syntax_of
+from quorate.conversion.hints import syntax_of
+from quorate.moved_modules import current_name
 
 pytestmark = pytest.mark.scan
 
 ROOT = Path(__file__).resolve().parent.parent
 # Each package may import only the ones before it.
-PACKAGES = ("cluster", "gateway", "node", "chaos")
+PACKAGES = (
+    "cluster", "runtime", "protocol", "conversion", "tracing", "logs", "client", "gateway",
+    "worker", "node", "testing", "chaos",
+)  # fmt: skip
+# These are for programs, and no package imports them.
+INTEGRATIONS = ("types", "queuesync", "celery", "django", "pydantic_ai", "sentry", "sqlalchemy")
+# The tables of import names, which any package may use.
+NAMES = ("exports", "former_names", "moved_modules")
 FUNCTION_LINES_MAX = 50
 
 # The files and folders of the state machine, in layers. Each may import only those before it, even
@@ -52,7 +60,7 @@ UPWARD = {
     ("parts", "state"): "the state holds its parts, and their functions take the state",
 }
 
-# The same for `node/worker/`. A module belongs to its closest entry.
+# The same for `quorate/worker/`. A module belongs to its closest entry.
 WORKER_LAYERS = {
     "what handlers import": (
         "steps.errors", "steps.interpreter.blocks", "steps.interpreter.compensation", "steps.step",
@@ -75,10 +83,9 @@ WORKER_UPWARD = {
     ("handler", "schedules"): "a handler holds its schedules",
 }
 
-# The files and folders of the gateway. Each may import only those before it, even for typing.
+# The files and folders of two packages. Each may import only those before it, even for typing.
+PROTOCOL_LAYERS = ("types", "wire", "validation")
 GATEWAY_LAYERS = (
-    "forks", "mistakes", "types", "wire", "conversion", "validation",
-    "threads", "tracing", "client",
     "time_slices", "schema", "access", "responses", "delivery", "server", "routing", "statistics",
     "submitting", "resources", "pages", "websocket_calls", "websocket", "app", "proxy",
 )  # fmt: skip
@@ -89,12 +96,12 @@ SEAMS = {
     "docker": {"chaos/targets/engine.py"},
     "boto3": {"node/backup_storage/s3.py"},
     "botocore": {"node/backup_storage/s3.py"},
-    "cryptography": {"gateway/conversion/encryption/keys.py"},
+    "cryptography": {"quorate/conversion/encryption/keys.py"},
     "jwt": {"gateway/access/signed_tokens.py"},
     "pyrage": {"node/backup_storage/age.py"},
-    "pydantic": {"gateway/conversion/pydantic_types.py", "gateway/conversion/json_schemas.py"},
+    "pydantic": {"quorate/conversion/pydantic_types.py", "quorate/conversion/json_schemas.py"},
     "opentelemetry": {
-        f"gateway/tracing/{name}.py" for name in ("export", "provider", "sampling", "spans")
+        f"quorate/tracing/{name}.py" for name in ("export", "provider", "sampling", "spans")
     },
     "sentry_sdk": set(),  # Only `quorate.sentry` imports it.
     "django": set(),  # Only `quorate.django` imports Django.
@@ -111,27 +118,27 @@ RANDOMNESS = re.compile(r"(random|secrets|uuid\.uuid[14678]|os\.(urandom|getrand
 SEAMS_OF_TIME = {
     "cluster/host.py": "the calendar from which the leader takes wall time",
     "cluster/snapshots/fork.py": "the process that writes a snapshot pauses",
-    "gateway/wire/ids.py": "a UUIDv7 begins with the time when it was made",
+    "quorate/protocol/wire/ids.py": "a UUIDv7 begins with the time when it was made",
     "cluster/system/clocks.py": "timers must run in tests that freeze the time",
     "cluster/system/processes.py": "on macOS, a thread looks whether the parent has died",
     "node/local/demo.py": "prints how many seconds each step took",
-    "node/worker/retry.py": "turns the time that a handler has chosen into a delay",
-    "node/worker/builtin_tasks.py": "the built-in types put a timestamp into their results",
-    "node/worker/steps/running/staying.py": "measures the CPU time that a replay would take",
-    "node/logs.py": "limits how often a line is repeated",
+    "quorate/worker/retry.py": "turns the time that a handler has chosen into a delay",
+    "quorate/worker/builtin_tasks.py": "the built-in types put a timestamp into their results",
+    "quorate/worker/steps/running/staying.py": "measures the CPU time that a replay would take",
+    "quorate/logs.py": "limits how often a line is repeated",
     "node/backup_storage/s3.py": "a thread repeats failed requests for a limited time",
-    "gateway/tracing/spans.py": "spans of the past need the time when they ended",
-    "node/worker/session/session_driver.py": "measures runs shorter than a tick of the loop",
-    "node/worker/session/heartbeat_process.py": "sends heartbeats on time, without an event loop",
-    "node/worker/session/watchdog.py": "watches an event loop from another process",
+    "quorate/tracing/spans.py": "spans of the past need the time when they ended",
+    "quorate/worker/session/session_driver.py": "measures runs shorter than a tick of the loop",
+    "quorate/worker/session/heartbeat_process.py": "sends heartbeats on time, without a loop",
+    "quorate/worker/session/watchdog.py": "watches an event loop from another process",
     "node/queuesync/frames.py": "limits how long a frame and a worker's wait may take",
     "node/local/up.py": "prints how long the cluster took to start",
 }
 SEAMS_OF_RANDOMNESS = {
     "cluster/host.py": "election timeouts and incarnations are random",
-    "gateway/conversion/encryption/keys.py": "keys and nonces",
-    "gateway/tracing/sampling.py": "the ids of traces",
-    "gateway/wire/ids.py": "the ids of tasks, workers and requests",
+    "quorate/conversion/encryption/keys.py": "keys and nonces",
+    "quorate/tracing/sampling.py": "the ids of traces",
+    "quorate/protocol/wire/ids.py": "the ids of tasks, workers and requests",
 }
 
 IMPURE = {
@@ -149,8 +156,8 @@ PRINTING = re.compile(
     r"|sys\.(__)?std(out|err)(__)?(?!\w)(?!\.(isatty|fileno|flush|encoding|reconfigure)\b).*"
 )
 SEAMS_OF_PRINTING = {
-    "node/terminal.py": "escapes and prints",
-    "node/logs.py": "its formatters escape each record",
+    "quorate/runtime/terminal.py": "escapes and prints",
+    "quorate/logs.py": "its formatters escape each record",
     "node/local/narration.py": "adds colours to escaped text",
     "node/commands/__init__.py": "replaces a closed standard output",
     "node/commands/calls.py": "asks an escaped question",
@@ -175,7 +182,7 @@ class Module(NamedTuple):
 
     @property
     def package(self) -> str:
-        return self.path.split("/", maxsplit=1)[0]
+        return _name_of(self).partition(".")[0]
 
 
 def paths_in(*folders: str) -> Iterator[str]:
@@ -184,10 +191,17 @@ def paths_in(*folders: str) -> Iterator[str]:
             yield path.relative_to(ROOT).as_posix()
 
 
+def paths_of(*packages: str) -> Iterator[str]:
+    """The files of these packages or modules of `quorate`, where they are in the repository."""
+    for package in packages:
+        place = (ROOT / "quorate" / package).resolve().relative_to(ROOT).as_posix()
+        yield from paths_in(place) if (ROOT / place).is_dir() else [f"{place}.py"]
+
+
 @cache
 def source() -> tuple[Module, ...]:
     """All modules of the packages."""
-    return tuple(read(path) for path in paths_in(*PACKAGES))
+    return tuple(read(path) for path in paths_of(*PACKAGES))
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -207,8 +221,10 @@ def state_machine() -> list[Module]:
     return [module for module in source() if module.path.startswith("cluster/state_machine/")]
 
 
-def imports_in(nodes: Iterable[ast.AST], path: str) -> Iterator[tuple[str, int]]:
-    """The names that the file imports anywhere, without `quorate.`, and their lines."""
+def imports_in(
+    nodes: Iterable[ast.AST], path: str, prefix: str = "quorate."
+) -> Iterator[tuple[str, int]]:
+    """The names that the file imports anywhere, without *prefix*, and their lines."""
     for node in nodes:
         if isinstance(node, ast.Import):
             names = [alias.name for alias in node.names]
@@ -218,7 +234,7 @@ def imports_in(nodes: Iterable[ast.AST], path: str) -> Iterator[tuple[str, int]]
             names = [node.module, *(f"{node.module}.{alias.name}" for alias in node.names)]
         else:
             continue
-        yield from ((name.removeprefix("quorate."), node.lineno) for name in names)
+        yield from ((name.removeprefix(prefix), node.lineno) for name in names)
 
 
 def is_within(name: str, package: str) -> bool:
@@ -226,22 +242,35 @@ def is_within(name: str, package: str) -> bool:
 
 
 def test_the_source_is_found() -> None:
+    found = {each.stem for each in (ROOT / "quorate").glob("[a-z]*") if each.name != "py.typed"}
+
+    assert found == {*PACKAGES, *INTEGRATIONS, *NAMES}, "give each its place in the layers"
     assert {module.package for module in source()} == set(PACKAGES)
     assert len(state_machine()) >= 4
 
 
 @pytest.mark.parametrize("package", PACKAGES)
 def test_packages_import_one_way(package: str) -> None:
-    above = PACKAGES[PACKAGES.index(package) + 1 :]
+    above = [*PACKAGES[PACKAGES.index(package) + 1 :], *INTEGRATIONS]
+    above += ["gateway"] if package == "worker" else []
     wrong = [
         f"{module.path}:{line} imports {name}"
         for module in source()
         if module.package == package
-        for name, line in module.imports
-        if any(is_within(name, other) for other in above)
+        for name, line in imports_in(module.nodes, module.path, prefix="")
+        if any(is_within(name, f"quorate.{other}") for other in above)
     ]
 
     assert not wrong
+
+
+def test_no_module_is_imported_by_its_former_name() -> None:
+    assert not [
+        f"{module.path}:{line} imports {name}"
+        for module in (*source(), *map(read, paths_of(*INTEGRATIONS)))
+        for name, line in imports_in(module.nodes, module.path, prefix="")
+        if current_name(name) != name
+    ]
 
 
 def test_no_imports_are_circular() -> None:
@@ -256,18 +285,22 @@ def test_no_imports_are_circular() -> None:
     tuple(TopologicalSorter(graph).static_order())  # CycleError names the modules of the cycle.
 
 
-def test_no_import_runs_upwards_in_the_gateway() -> None:
-    parts = {path.split("/")[1].removesuffix(".py") for path in paths_in("gateway")}
+@pytest.mark.parametrize(
+    ("package", "layers"), [("protocol", PROTOCOL_LAYERS), ("gateway", GATEWAY_LAYERS)]
+)
+def test_no_import_runs_upwards_in_a_package(package: str, layers: tuple[str, ...]) -> None:
+    names = (_name_of(module) for module in source())
+    parts = {name.split(".")[1] for name in names if name.startswith(f"{package}.")}
     upward = [
         f"{module.path}:{line} imports {name}"
-        for rank, layer in enumerate(GATEWAY_LAYERS)
+        for rank, layer in enumerate(layers)
         for module in source()
-        if is_within(_name_of(module), f"gateway.{layer}")
+        if is_within(_name_of(module), f"{package}.{layer}")
         for name, line in module.imports
-        if any(is_within(name, f"gateway.{above}") for above in GATEWAY_LAYERS[rank + 1 :])
+        if any(is_within(name, f"{package}.{above}") for above in layers[rank + 1 :])
     ]
 
-    assert parts == {"__init__", *GATEWAY_LAYERS}, "give each its place in the layers"
+    assert parts == set(layers), "give each its place in the layers"
     assert not upward
 
 
@@ -332,12 +365,12 @@ def test_the_state_machine_has_layers() -> None:
 
 
 def test_the_worker_has_layers() -> None:
-    prefix = "node.worker."
+    prefix = "worker."
     order = [name for layer in WORKER_LAYERS.values() for name in layer]
     modules = {
         _name_of(module).removeprefix(prefix): module
         for module in source()
-        if module.path.startswith("node/worker/") and not module.path.endswith("/__init__.py")
+        if module.path.startswith("quorate/worker/") and not module.path.endswith("/__init__.py")
     }
 
     def rank(name: str) -> int:
@@ -356,18 +389,18 @@ def test_the_worker_has_layers() -> None:
 @pytest.mark.parametrize(
     ("folder", "allowed"),
     [
-        ("node/worker/steps/core", "core matching errors kinds step versions"),
-        ("node/worker/steps/matching", "core matching kinds patches versions"),
+        ("worker/steps/core", "core matching errors kinds step versions"),
+        ("worker/steps/matching", "core matching kinds patches versions"),
         (
-            "node/worker/steps/running",
+            "worker/steps/running",
             "core matching running interpreter errors kinds patches step versions",
         ),
-        ("quorate", "adapters errors step"),
+        *((each, "adapters errors step") for each in INTEGRATIONS),
     ],
 )
 def test_the_parts_of_the_step_engine_keep_to_their_interfaces(folder: str, allowed: str) -> None:
-    names = (name for path in paths_in(folder) for name, _line in read(path).imports)
-    used = {name.split(".")[3] for name in names if name.startswith("node.worker.steps.")}
+    names = (name for path in paths_of(folder) for name, _line in read(path).imports)
+    used = {name.split(".")[2] for name in names if name.startswith("worker.steps.")}
 
     assert used <= set(allowed.split())
 
@@ -512,7 +545,7 @@ def test_no_http_client_of_ours_repeats_a_request_by_itself() -> None:
 
 
 def test_only_the_terminal_module_prints() -> None:
-    """Use `echo` of `node/terminal.py`, which escapes control characters."""
+    """Use `echo` of `quorate/runtime/terminal.py`, which escapes control characters."""
     wrong = [
         f"{module.path}:{line} uses {name}"
         for module in source()
@@ -529,7 +562,7 @@ def test_every_file_says_what_it_is() -> None:
 
     assert not [
         path
-        for path in paths_in(*PACKAGES, "tests")
+        for path in (*paths_of(*PACKAGES), *paths_in("tests"))
         if not begins_with_docstring.match((ROOT / path).read_text())
     ]
 
@@ -595,7 +628,8 @@ def _imported_names_used(module: Module) -> Iterator[str]:
 
 def _name_of(module: Module) -> str:
     """The name under which the module is imported, without `quorate.`."""
-    return module.path.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
+    path = module.path.removeprefix("quorate/")
+    return path.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
 
 
 def _without_typing(module: Module) -> Iterator[ast.AST]:

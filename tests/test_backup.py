@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import EventsGone, LeaseLost
+from quorate.client.client import Client
+from quorate.client.errors import EventsGone, LeaseLost
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from tests.conftest import CommandLine
 from tests.suites import others_in_search

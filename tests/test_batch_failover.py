@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from quorate import Client
-from tests.node.worker.batch_handlers import stamp
 from tests.test_deadly_tasks import supervised
+from tests.worker.batch_handlers import stamp
 
 pytestmark = pytest.mark.faults
 

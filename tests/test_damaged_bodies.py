@@ -15,8 +15,8 @@ from quorate.cluster.snapshots.restore import read_backup, restore
 from quorate.cluster.state_machine.archive.records import DEAD, KEYS, Archive, ArchiveSettings
 from quorate.cluster.state_machine.new_task import Idempotency
 from quorate.cluster.state_machine.scheduling.commands import Leave
-from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import wait_until
+from quorate.protocol.wire.ids import new_id
 from tests.cluster.state_machine.archive.archiving import Archiving
 
 ALERTS = Path(__file__).parents[1] / "docs" / "operating" / "alerts.md"

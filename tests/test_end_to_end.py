@@ -11,9 +11,9 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import LeaseLost
-from quorate.gateway.client.failover import Object
+from quorate.client.client import Client
+from quorate.client.errors import LeaseLost
+from quorate.client.failover import Object
 from quorate.node.local.cluster import LocalCluster, wait_until
 
 CLIENTS = 20

@@ -9,7 +9,7 @@ from typing import Any
 import aiohttp
 import pytest
 
-from quorate.gateway.client.events import EventSource
+from quorate.client.events import EventSource
 from quorate.node.local.cluster import LocalCluster
 
 TASKS = 200

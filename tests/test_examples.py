@@ -11,7 +11,7 @@ import pytest
 
 from examples import images
 from quorate.node import Context, GiveUp
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.manual.pages import ROOT, code
 
 

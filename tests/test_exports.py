@@ -16,7 +16,7 @@ import pytest
 
 import quorate
 from quorate import Context, Worker, WorkerSettings, exports, gateway, node
-from quorate.gateway.conversion.hints import syntax_of
+from quorate.conversion.hints import syntax_of
 
 ROOT = Path(__file__).resolve().parent.parent
 
@@ -111,7 +111,7 @@ def test_what_a_module_of_handlers_imports_loads_neither_a_node_nor_the_worker()
 
     loaded = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=60)
 
-    assert "quorate.node.worker.schedules" in loaded
+    assert "quorate.worker.schedules" in loaded
     assert not re.findall(
         r"quorate\.(cluster\.(?:state_machine|raft)|gateway\.server"
         r"|node\.worker\.(?:loading|session|runs|processes))",

@@ -19,10 +19,10 @@ from pathlib import Path
 import aiohttp
 import pytest
 
+from quorate.client.client import Client
 from quorate.cluster.settings import BODY_CACHE_BYTES, PACK_BYTES
-from quorate.gateway.client.client import Client
-from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import LocalCluster, wait_until
+from quorate.protocol.wire.ids import new_id
 from tests.conftest import StartCluster
 
 log = logging.getLogger(__name__)

@@ -1,4 +1,4 @@
-"""`quorate` is the only top-level package. Programs for 0.1.0 can still import the former names.
+"""`quorate` is the only top-level package. Programs can still import the former names.
 
 Each program runs in its own process, with Quorate installed from a wheel.
 """
@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from quorate.cluster import compiled
+from tests.upgrade.released import NotInHistory, unpack
 
 pytestmark = pytest.mark.slow
 
@@ -33,7 +34,7 @@ def greet(context: Context, name: str) -> str:
 assert {gateway.mine.OWN, node.mine.OWN, cluster.mine.OWN, chaos.mine.OWN} == {"own"}
 """
 FORMER = """
-import quorate.gateway.client.events
+import quorate.client.events
 from cluster.errors import OutcomeUnknown
 from gateway import BlockingClient, Client, TaskFailed
 from gateway.event_source import EventSource
@@ -44,15 +45,26 @@ from chaos.experiments.sheet import Sheet
 import node.testing
 import quorate
 
-assert EventSource is quorate.gateway.client.events.EventSource
-assert EventSource.__module__ == "quorate.gateway.client.events"
-assert quorate.gateway.client.events.__spec__.name == "quorate.gateway.client.events"
+assert EventSource is quorate.client.events.EventSource
+assert EventSource.__module__ == "quorate.client.events"
+assert quorate.client.events.__spec__.name == "quorate.client.events"
 assert Client is quorate.Client and TaskWorker is quorate.Worker
 assert node.testing.MemoryCluster is MemoryCluster
 try:
     import gateway.nothing
 except ModuleNotFoundError as error:
     assert error.name == "gateway.nothing", error
+"""
+# Its arguments are the names of modules.
+RELEASED = """
+import importlib, sys
+
+for name in sys.argv[1:]:
+    module = importlib.import_module(name)
+    assert module is importlib.import_module(module.__name__), name
+    assert module.__spec__.name == module.__name__, name
+ours = {each for name, each in sys.modules.items() if name.startswith("quorate.")}
+assert len({each.__file__ for each in ours}) == len(ours), "a file was loaded twice"
 """
 
 
@@ -136,6 +148,34 @@ def test_a_program_for_the_first_release_runs(python: Path, tmp_path: Path) -> N
     done = run(python, tmp_path, "program.py")
 
     assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize("is_wheel", [True, False], ids=["wheel", "this installation"])
+def test_each_module_of_0_6_0_keeps_its_name(python, tmp_path, is_wheel):
+    """In the gate, this installation is compiled."""
+    try:
+        root = unpack("0.6.0", tmp_path / "released", ("gateway", "node"))
+    except NotInHistory as error:
+        pytest.skip(str(error))
+    paths = sorted(each.relative_to(root).with_suffix("") for each in root.rglob("*.py"))
+    names = [".".join(("quorate", *each.parts)).removesuffix(".__init__") for each in paths]
+    names.remove("quorate.node.__main__")
+
+    done = run(python if is_wheel else sys.executable, tmp_path, "-c", RELEASED, *names)
+
+    assert done.returncode == 0, done.stderr
+
+
+def test_a_former_name_gives_the_same_class_if_pytest_starts_after_quorate(python, tmp_path):
+    (tmp_path / "test_same.py").write_text(
+        "from quorate.gateway.client.errors import TaskFailed\n"
+        "import quorate\n"
+        "def test_same(): assert TaskFailed is quorate.TaskFailed\n"
+    )
+
+    done = run(python, tmp_path, "-c", "import quorate.gateway, pytest; exit(pytest.main([]))")
+
+    assert done.returncode == 0, done.stdout
 
 
 def test_pytest_has_nothing_to_warn_of(python: Path, tmp_path: Path) -> None:

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 import yaml  # type: ignore[import-untyped]
 
-from quorate.gateway.client.client import Client
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.client.client import Client
+from quorate.testing.cluster import MemoryCluster
 from tests.deploy import keda
 
 ROOT = Path(__file__).resolve().parents[1]

@@ -7,11 +7,11 @@ import random
 import aiohttp
 import pytest
 
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
 from tests.encryption.judge import KEY, VARIABLE
-from tests.node.worker.large_handlers import gallery
 from tests.node.working import working
+from tests.worker.large_handlers import gallery
 
 TEXT = random.Random(0).randbytes(8 << 20).hex()
 

@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from quorate.node.logs import Rarely
+from quorate.logs import Rarely
 
 LOG = logging.getLogger(__name__)
 

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from quorate.chaos.simulation.bugs.patching import replace
+from quorate.client.client import Client
 from quorate.cluster.raft.membership import Configuration, Stage
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
@@ -27,9 +28,8 @@ from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.submitting import adding
 from quorate.cluster.state_machine.tasks import outcomes, transitions
 from quorate.cluster.state_machine.tasks.commands import Cancel
-from quorate.gateway.client.client import Client
-from quorate.gateway.wire.ids import new_id, wall_ms
 from quorate.node.local.cluster import wait_until
+from quorate.protocol.wire.ids import new_id, wall_ms
 from tests.cluster.state_machine.archive.archiving import TINY, Archiving
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.forms import sources_only

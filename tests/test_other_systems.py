@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from quorate import task
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 
 
 @task("echo")

@@ -14,7 +14,7 @@ async def test_emitted_values_arrive_in_order_and_once_through_a_killed_leader(
     start_cluster, tmp_path, monkeypatch
 ):
     monkeypatch.chdir(Path(__file__).parents[1])
-    modules = ("tests.node.worker.emitting_handlers",)
+    modules = ("tests.worker.emitting_handlers",)
     cluster = await start_cluster(nodes=3, workers=1, modules=modules, keep_logs=True)
     gate, got = tmp_path / "gate", []
     async with Client(cluster.urls) as client:

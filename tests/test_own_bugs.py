@@ -12,8 +12,8 @@ from datetime import UTC, datetime
 import aiohttp
 import pytest
 
+from quorate.client.client import Client
 from quorate.cluster.errors import QuorateError
-from quorate.gateway.client.client import Client
 from quorate.node.local.cluster import wait_until
 
 pytestmark = pytest.mark.slow

@@ -8,7 +8,7 @@ import aiohttp
 import pytest
 
 from quorate import Client
-from tests.node.worker.plain_handlers import add
+from tests.worker.plain_handlers import add
 
 
 @pytest.mark.slow

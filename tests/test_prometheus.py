@@ -12,7 +12,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from quorate.node.local.cluster import LocalCluster, wait_until
 from tests.ports import HOST, next_port
 

@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import LocalCluster
+from quorate.protocol.wire.ids import new_id
 from tests.peers import WAIT_SECONDS, Peer
 
 # A third of the lease's length; no step of this test may wait for a heartbeat.

@@ -9,10 +9,10 @@ import sys
 import pytest
 
 from quorate import BlockingClient
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.node.test_everyday_programs import until
-from tests.node.worker.webhook_receiver import receiving
 from tests.tokens import write_tokens
+from tests.worker.webhook_receiver import receiving
 
 END_SECONDS = 60
 KINDS = ("loop", "thread", "process")

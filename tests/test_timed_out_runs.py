@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from tests.conftest import StartCluster
 
 pytestmark = pytest.mark.faults

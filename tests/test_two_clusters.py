@@ -9,15 +9,15 @@ import aiohttp
 import pytest
 
 from quorate import Client, NoQuorum, RequestRefused
+from quorate.client.known_cluster import KnownCluster, OtherCluster, known_cluster
 from quorate.cluster.snapshots.restore import read_backup, restore
 from quorate.gateway.access.authenticator import Authenticator
-from quorate.gateway.client.known_cluster import KnownCluster, OtherCluster, known_cluster
-from quorate.node.worker.session.connection import WorkerConnection
-from quorate.node.worker.session.heartbeat import Beat, HeartbeatSender
+from quorate.worker.session.connection import WorkerConnection
+from quorate.worker.session.heartbeat import Beat, HeartbeatSender
 from tests.gateway.proxy.test_proxy import proxied
-from tests.node.worker.session.test_heartbeat import Ear
 from tests.served_nodes import ServedNodes, until
 from tests.tokens import write_tokens
+from tests.worker.session.test_heartbeat import Ear
 
 PATIENCE = {"patience_seconds": 0.1}
 

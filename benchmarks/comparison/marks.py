@@ -23,7 +23,7 @@ METHODS = {
     "frame": ("cluster.transport.connection:PeerConnection", "data_received"),
     "write": ("cluster.raft.log:Log", "write"),
     "apply": ("cluster.hooks:Hooks", "apply"),
-    "lease": ("gateway.client.connection:Connection", "_receive"),
+    "lease": ("client.connection:Connection", "_receive"),
 }
 CALLS_MAX = 1_000_000
 _CALL = struct.Struct("<qdd")  # The number of the method, from 1, and two times.

@@ -18,9 +18,9 @@ from typing import Any, Literal
 from uuid import UUID, uuid4
 
 from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, field_validator
+from quorate.node.worker.kept_values import kept, kept_with_size
 
 from quorate import task
-from quorate.node.worker.kept_values import kept, kept_with_size
 
 try:
     from quorate.node.worker.kept_values import kept_result

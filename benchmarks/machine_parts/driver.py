@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.records.settings import LimitSettings, QueueS
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Offer, Register
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
-from quorate.node.runtime import Tidier
+from quorate.runtime.event_loop import Tidier
 
 ENTRY_COMMANDS = 100
 ENTRY_MS = 10  # How far the cluster's clock and the wall clock advance with each log entry.

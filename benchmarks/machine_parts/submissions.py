@@ -20,10 +20,10 @@ from quorate.gateway.access.roles import OPEN
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting import submissions, submit_groups
-from quorate.gateway.wire import frames
-from quorate.gateway.wire.encoding import Format, pack
-from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.preferences import MINIMAL
+from quorate.protocol.wire import frames
+from quorate.protocol.wire.encoding import Format, pack
+from quorate.protocol.wire.ids import new_id
+from quorate.protocol.wire.preferences import MINIMAL
 
 RATIO_MAX = 2
 TASKS_PER_ROUND = 5_000  # A million tasks make 200 rounds.

@@ -18,7 +18,7 @@ import uvloop
 
 from benchmarks.control import serve, settings
 from quorate.gateway import Client, Submission
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 
 WAITING = "benchmark.waiting"  # A task type that no worker serves.
 DATA = "x" * 100

@@ -21,8 +21,8 @@ from benchmarks.host import (
 from benchmarks.program import Measurement
 from benchmarks.results import Result, Results, rounded
 from quorate.gateway import Client
-from quorate.node.local.child_process import QUORATE
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
+from quorate.runtime.child_process import QUORATE
 
 HANDLERS = "benchmarks.task_cluster.handlers"
 SLOTS = 64  # Per worker.

@@ -12,8 +12,8 @@ from quorate.chaos.lab.observer import told
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import Setting
 from quorate.chaos.lab.tcp_proxy import Direction, Relay
-from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import wait_until
+from quorate.protocol.wire.ids import new_id
 
 PATIENCE_SECONDS = 60.0
 

@@ -7,7 +7,7 @@ import asyncio
 from quorate.chaos.experiments.sheet import PROMISES_OF_RESTORES, Sheet
 from quorate.chaos.lab.lab import START_SECONDS, Lab
 from quorate.chaos.lab.setting import USUAL
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from quorate.node.local.cluster import wait_until
 
 QUEUE = "invoices"  # The lab's own workers do not serve it.

@@ -24,11 +24,11 @@ from quorate.chaos.lab.observer import Observer
 from quorate.chaos.lab.recording_client import RecordingClient
 from quorate.chaos.lab.setting import USUAL, Setting
 from quorate.chaos.targets.target import Target
+from quorate.client.client import Client
+from quorate.client.errors import EventsGone
+from quorate.client.events import EventSource
+from quorate.client.send_once import SentOnce
 from quorate.cluster.state_machine.events import Event
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import EventsGone
-from quorate.gateway.client.events import EventSource
-from quorate.gateway.client.send_once import SentOnce
 from quorate.gateway.schema import positions
 
 EVENTS_PATIENCE_SECONDS = 300.0  # How long the event stream keeps reconnecting while no node is up.

@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 from quorate.chaos.targets.target import Kind, Unsupported
-from quorate.node.terminal import echo
+from quorate.runtime.terminal import echo
 
 SUFFIXES: dict[Kind, str] = {"log": ".log", "snapshot": ".snapshot"}
 ASIDE = ".aside-"

@@ -23,8 +23,8 @@ from quorate.chaos.lab.history import Row, Type
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.worker_runs import worker_runs
 from quorate.cluster.errors import QuorateError
-from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import wait_until
+from quorate.protocol.wire.ids import new_id
 
 START_SECONDS = 60.0  # How long a started node may take to answer.
 DRAIN_SECONDS = 60.0

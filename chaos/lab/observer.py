@@ -18,7 +18,7 @@ import aiohttp
 
 from quorate.chaos.checkers.evidence import Sight
 from quorate.chaos.lab.history import Row, Type
-from quorate.gateway.client.send_once import SentOnce
+from quorate.client.send_once import SentOnce
 
 Views = Mapping[str, Sight | None]  # The latest answer of each node, None if it does not answer.
 

@@ -14,8 +14,8 @@ from pathlib import Path
 
 from quorate.chaos.lab.disk_corruption import put_aside
 from quorate.cluster.errors import QuorateError, StorageError
-from quorate.node.local.child_process import PYTHON
-from quorate.node.terminal import echo
+from quorate.runtime.child_process import PYTHON
+from quorate.runtime.terminal import echo
 
 REPLACE, COPY = "replace", "copy"
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Any
 
 from quorate import Context, GiveUp, StepFailed, task
-from quorate.node.terminal import echo
+from quorate.runtime.terminal import echo
 
 ORDER, DELIVERY = "saga.order", "saga.notice"  # Task types.
 SIGNAL = "approval"

@@ -13,8 +13,8 @@ from quorate.chaos.lab import saga_tasks
 from quorate.chaos.lab.cluster import TestCluster
 from quorate.chaos.lab.history import Row, Type
 from quorate.chaos.lab.recording_client import Process
-from quorate.gateway.client.client import Client
-from quorate.gateway.wire.ids import new_id
+from quorate.client.client import Client
+from quorate.protocol.wire.ids import new_id
 
 NOTIFY = {"type": saga_tasks.DELIVERY}
 PAUSE_SECONDS = 0.2  # Before a request is repeated.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from quorate.node.local.child_process import QUORATE
+from quorate.runtime.child_process import QUORATE
 
 TEACHING_PACE = 10.0  # Slow enough to watch an election.
 POISON = "poison"  # The task type that sets off some of the bugs in `bug_injection.py`.
@@ -36,7 +36,7 @@ class Setting(NamedTuple):
     @property
     def modules(self) -> tuple[str, ...]:
         """The handler modules of the workers. Without any, they serve the built-in task types."""
-        both = "quorate.node.worker.builtin_tasks", "quorate.chaos.lab.saga_tasks"
+        both = "quorate.worker.builtin_tasks", "quorate.chaos.lab.saga_tasks"
         return both if self.has_sagas else ()
 
     def at_teaching_pace(self) -> Setting:

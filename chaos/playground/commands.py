@@ -17,7 +17,7 @@ from quorate.cluster.settings import ELECTION_SECONDS
 from quorate.node.commands.options import LEASE_SECONDS_MIN, SECONDS_MAX, Number, json_option
 from quorate.node.commands.output import print_table
 from quorate.node.local.cluster import HTTP_PORT
-from quorate.node.terminal import echo, echo_text
+from quorate.runtime.terminal import echo, echo_text
 
 COLUMNS = ("name", "state", "view", "hears", "url")
 

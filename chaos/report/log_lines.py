@@ -14,7 +14,7 @@ BEFORE_SECONDS, AFTER_SECONDS = 1.0, 3.0
 LINES_MAX = 60  # Per fault.
 LINE_CHARACTERS_MAX = 400
 
-_STAMPED = re.compile(r"(\S+Z) ([A-Z]+) (\S+) (.*)")  # The format of `node/logs.py`.
+_STAMPED = re.compile(r"(\S+Z) ([A-Z]+) (\S+) (.*)")  # The format of `quorate/logs.py`.
 
 
 class Line(NamedTuple):

@@ -15,7 +15,7 @@ from quorate.chaos.lab.history import Type
 from quorate.chaos.lab.lab import Lab
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.sagas import Customer
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 
 # Only the workers in `workers.py` serve this queue, and all their requests are recorded.
 RECORDED_QUEUE = "recorded"

@@ -21,7 +21,7 @@ from quorate.chaos.soak.runner import Soaked, soak
 from quorate.chaos.soak.schedule import draw
 from quorate.cluster.errors import QuorateError
 from quorate.node.commands.options import FILE, Number
-from quorate.node.terminal import echo, echo_text
+from quorate.runtime.terminal import echo, echo_text
 
 SEEDS = 1_000_000
 MINUTES_MAX = 240.0

@@ -36,8 +36,8 @@ from quorate.chaos.soak.effective_faults import toothless, without_toothless
 from quorate.chaos.soak.injector import Injector
 from quorate.chaos.soak.schedule import Planned, draw
 from quorate.chaos.soak.workers import RecordedWorker
+from quorate.client.client import Client as Reader
 from quorate.cluster.errors import QuorateError
-from quorate.gateway.client.client import Client as Reader
 
 PROMISES = tuple(checker.name for checker in CHECKERS if checker.name != "witness")
 CLIENTS, WORKERS = 10, 3

@@ -24,7 +24,7 @@ from quorate.chaos.targets.docker_network import NetworkLinks, ends
 from quorate.chaos.targets.engine import Engine, State
 from quorate.chaos.targets.leftovers import KILLED, LINKS, PAUSED, UNPLUGGED, WORKER
 from quorate.chaos.targets.target import Impairing, Kind, NetworkLink, Unsupported
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from quorate.node.config import free_ports
 from quorate.node.local.cluster import wait_until
 from quorate.node.local.ports import HOST

@@ -1,2 +1,2 @@
-from quorate.node.testing import *
-from quorate.node.testing import __all__ as __all__
+from quorate.testing import *
+from quorate.testing import __all__ as __all__

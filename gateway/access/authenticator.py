@@ -27,9 +27,9 @@ from quorate.gateway.access.signed_tokens import KeyUnknown, SignedTokens, check
 from quorate.gateway.access.tokens import KnownTokens, Token
 from quorate.gateway.access.watched_files import LOOK_SECONDS, WatchedFiles
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.ids import wall_ms
-from quorate.gateway.wire.saved_text import as_utf8
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.ids import wall_ms
+from quorate.protocol.wire.saved_text import as_utf8
 
 OPTION = "--tokens-file"
 _BEARER = "bearer"

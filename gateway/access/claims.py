@@ -14,8 +14,8 @@ from urllib.parse import quote
 from quorate.gateway.access.callers import REALM, Caller, caller_with
 from quorate.gateway.access.issuers import Claims, Issuer, as_list, verified
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.ids import wall_ms
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.ids import wall_ms
 
 SKEW_SECONDS = 60  # How far the issuer's clock may be ahead.
 _YEAR_9999_SECONDS = 253_370_764_800

@@ -11,8 +11,8 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX
-from quorate.gateway import types
 from quorate.gateway.access.shared_settings import SharedSettings
+from quorate.protocol import types
 
 HIDDEN = "(hidden)"  # Stands in place of content.
 

@@ -12,10 +12,10 @@ import ssl
 from collections.abc import Iterable
 from typing import Literal
 
+from quorate.client.credentials import Credentials
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.roles import Role
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.wire.ids import random_bits
+from quorate.protocol.wire.ids import random_bits
 
 SCHEME = "Quorate-Node"
 _SAFE_METHODS = frozenset({"GET", "HEAD"})

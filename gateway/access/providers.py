@@ -19,16 +19,16 @@ from urllib.parse import quote_plus, urlencode, urlsplit
 
 import aiohttp
 
+from quorate.client.credentials import CA_FILE, Credentials
+from quorate.client.send_once import SentOnce, why_not
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.callers import REALM
 from quorate.gateway.access.issuers import Issuer, Login, Source, as_list, checked_url
-from quorate.gateway.client.credentials import CA_FILE, Credentials
-from quorate.gateway.client.send_once import SentOnce, why_not
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.wire.saved_text import as_utf8
+from quorate.protocol.wire.saved_text import as_utf8
 
 if TYPE_CHECKING:
-    from quorate.gateway import types
+    from quorate.protocol import types
 
 Object = dict[str, Any]
 

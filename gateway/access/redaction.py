@@ -30,8 +30,8 @@ from quorate.gateway.access.permits import current_caller, renewed_caller
 from quorate.gateway.access.roles import READ, Role
 from quorate.gateway.access.shared_settings import DEFAULT_SHARED, SharedSettings
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.types.values import Id, Time
-from quorate.gateway.validation.fields import Shape
+from quorate.protocol.types.values import Id, Time
+from quorate.protocol.validation.fields import Shape
 
 Redactor = Callable[[Any], Any]
 

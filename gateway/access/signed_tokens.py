@@ -19,12 +19,12 @@ from quorate.gateway.access.claims import TokenRefused, caller_from, shown, writ
 from quorate.gateway.access.issuers import Issuer, Login
 from quorate.gateway.access.providers import Object, Provider, refused_login
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.headers import TOKEN_BYTES_MAX
-from quorate.gateway.wire.ids import wall_ms
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.headers import TOKEN_BYTES_MAX
+from quorate.protocol.wire.ids import wall_ms
 
 if TYPE_CHECKING:
-    from quorate.gateway import types
+    from quorate.protocol import types
 
 ACCEPTED_MAX = 10_000  # An older token is checked again.
 # Only those with public keys. With a shared secret, whoever can check a token can also make one.

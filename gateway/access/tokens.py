@@ -20,10 +20,10 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access import issuers
 from quorate.gateway.access.grants import FIELDS as GRANT_FIELDS
 from quorate.gateway.access.grants import Grant, check_fields, grant_of, tables, within, written
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import Invalid
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.ids import random_bits
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import Invalid
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.ids import random_bits
 
 TOKENS_MAX = 1_000
 GRANTS_MAX = 100

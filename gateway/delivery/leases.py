@@ -7,7 +7,6 @@ from functools import lru_cache
 from typing import cast
 
 from quorate.cluster.state_machine.model import Lease
-from quorate.gateway import types
 from quorate.gateway.responses.steps import page_bytes_max, shown_page
 from quorate.gateway.schema.response_sizes import (
     AROUND_BYTES_MAX,
@@ -16,9 +15,10 @@ from quorate.gateway.schema.response_sizes import (
     text_bytes_max,
 )
 from quorate.gateway.schema.responses import stored
-from quorate.gateway.validation.field_types import number
-from quorate.gateway.wire import timestamps, trace_context
-from quorate.gateway.wire.encoding import Stored, pack
+from quorate.protocol import types
+from quorate.protocol.validation.field_types import number
+from quorate.protocol.wire import timestamps, trace_context
+from quorate.protocol.wire.encoding import Stored, pack
 
 
 def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:

@@ -43,7 +43,7 @@ from quorate.gateway.delivery.registrations import NO_ABILITIES, Abilities
 from quorate.gateway.schema.outcomes import accepted, after_step
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX
-from quorate.gateway.wire.ids import random_bits
+from quorate.protocol.wire.ids import random_bits
 
 _log = logging.getLogger(__name__)
 

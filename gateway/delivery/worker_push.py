@@ -40,9 +40,9 @@ from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.delivery.registrations import NO_ABILITIES, Abilities
 from quorate.gateway.schema.outcomes import accepted
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.wire import frames
-from quorate.gateway.wire.encoding import Format, written
-from quorate.gateway.wire.send_buffer import SendBuffer
+from quorate.protocol.wire import frames
+from quorate.protocol.wire.encoding import Format, written
+from quorate.protocol.wire.send_buffer import SendBuffer
 
 LEASED_BYTES_AIMED = 1 << 20  # Target size of a frame with leases; a larger lease is sent alone.
 # While this much waits for the link, no more leases are read. Replies and orders then wait behind

@@ -23,7 +23,6 @@ from quorate.cluster.state_machine import event_dates
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.events import Event, Position
 from quorate.cluster.state_machine.queue_patterns import matches
-from quorate.gateway import types
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.permits import current_caller, unchanged, while_allowed
 from quorate.gateway.access.redaction import hides_content, readable_queues, redactor
@@ -39,9 +38,10 @@ from quorate.gateway.schema.queries import STALE, query_shape
 from quorate.gateway.server import streams
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.streams import EVENT_HEADERS, EVENT_STREAM, LAST_SEEN, RETRY_MS
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.fields import Field
-from quorate.gateway.validation.task_options import check_name
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.fields import Field
+from quorate.protocol.validation.task_options import check_name
 
 # How many encoded events are cached, so that readers can share the encoding work.
 FRAMES_REMEMBERED_MAX = 4_096

@@ -29,8 +29,8 @@ from quorate.gateway.schema.metrics import counter, counters, gauge, gauges
 from quorate.gateway.server.installation import Installation
 from quorate.gateway.server.measurements import Measures
 from quorate.gateway.server.service import BackupAge, Service
-from quorate.gateway.wire.ids import wall_ms
-from quorate.gateway.wire.offload import run_on_thread
+from quorate.protocol.wire.ids import wall_ms
+from quorate.protocol.wire.offload import run_on_thread
 
 CLUSTER_LABEL = "quorate_cluster"  # Many installations use `cluster` for that of Kubernetes.
 

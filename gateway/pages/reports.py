@@ -17,8 +17,8 @@ from aiohttp import web
 
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.roles import READ
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.offload import run_on_thread
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.offload import run_on_thread
 
 PATH = "/dashboard/reports"
 META = "quorate-report"  # The name of the `meta` element that has the summary.

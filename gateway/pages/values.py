@@ -20,9 +20,9 @@ from quorate.gateway.schema.outcomes import read_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server import streams
 from quorate.gateway.server.service import Service
-from quorate.gateway.validation.fields import Shape
-from quorate.gateway.wire.copiers import MsgpackToJson
-from quorate.gateway.wire.encoding import Format, Undecodable
+from quorate.protocol.validation.fields import Shape
+from quorate.protocol.wire.copiers import MsgpackToJson
+from quorate.protocol.wire.encoding import Format, Undecodable
 
 _OF_DATA = queries.query_shape(*queries.FRESHNESS)
 _OF_RESULT = queries.query_shape(STEP, *queries.FRESHNESS)

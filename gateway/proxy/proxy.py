@@ -21,9 +21,9 @@ from aiohttp import hdrs, web
 from multidict import CIMultiDict
 from yarl import URL
 
-from quorate.gateway.client.client_socket import ClientSocket
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.send_once import SentOnce
+from quorate.client.client_socket import ClientSocket
+from quorate.client.credentials import Credentials
+from quorate.client.send_once import SentOnce
 from quorate.gateway.pages import reports
 from quorate.gateway.pages.dashboard import add_dashboard
 from quorate.gateway.proxy.repeatable_requests import is_request_repeatable

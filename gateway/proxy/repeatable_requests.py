@@ -10,8 +10,8 @@ from multidict import CIMultiDictProxy
 from quorate.gateway.routing.resource import Route
 from quorate.gateway.schema.bulk import decode_bulk
 from quorate.gateway.submitting.submissions import HEADER
-from quorate.gateway.wire.encoding import Format, Undecodable, decode
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol.wire.encoding import Format, Undecodable, decode
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 
 def is_request_repeatable(

@@ -13,15 +13,15 @@ import aiohttp
 from aiohttp import WSCloseCode, WSMsgType, web
 from yarl import URL
 
-from quorate.gateway.client.client_socket import ClientSocket
-from quorate.gateway.client.connection import Transfers
-from quorate.gateway.client.send_once import is_unauthorized
+from quorate.client.client_socket import ClientSocket
+from quorate.client.connection import Transfers
+from quorate.client.send_once import is_unauthorized
 from quorate.gateway.proxy.upstreams import Upstream, Upstreams, target_of
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.bodies import PONG_SECONDS, Arriving
 from quorate.gateway.server.listener import arriving, can_upgrade, receive
-from quorate.gateway.wire.frames import ARRIVING, MESSAGE_BYTES_MAX, PACKED_ARRIVING, PATH
-from quorate.gateway.wire.headers import CLUSTER_ID
+from quorate.protocol.wire.frames import ARRIVING, MESSAGE_BYTES_MAX, PACKED_ARRIVING, PATH
+from quorate.protocol.wire.headers import CLUSTER_ID
 
 ALIVE_SECONDS = 20.0  # Time between two pings, to the client and to the node.
 _CHALLENGE = "WWW-Authenticate"

@@ -16,12 +16,12 @@ from typing import Literal
 import aiohttp
 from aiohttp import web
 
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.known_cluster import OtherCluster, known_cluster
-from quorate.gateway.client.rotation import Rotation
-from quorate.gateway.client.urls import without_password
+from quorate.client.credentials import Credentials
+from quorate.client.known_cluster import OtherCluster, known_cluster
+from quorate.client.rotation import Rotation
+from quorate.client.urls import without_password
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.wire.headers import CLUSTER_ID
+from quorate.protocol.wire.headers import CLUSTER_ID
 
 PROBE_SECONDS = 0.5  # Pause between two probes of a node.
 PROBE_ANSWER_SECONDS = 1.0

@@ -33,7 +33,6 @@ from quorate.cluster.state_machine.tasks.commands import (
     Report,
 )
 from quorate.cluster.state_machine.tasks.queries import ListDurations
-from quorate.gateway import types
 from quorate.gateway.access.roles import WORK
 from quorate.gateway.delivery.awaited_results import are_awaited
 from quorate.gateway.resources import polls
@@ -47,12 +46,13 @@ from quorate.gateway.schema.responses import Reply, stored
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.uploads import owner
 from quorate.gateway.submitting.submissions import bounded, check_null
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.validation.task_options import check_name, check_seconds
-from quorate.gateway.validation.tickets import UPLOAD, replacing
-from quorate.gateway.wire.encoding import Format, encode, pack
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.task_options import check_name, check_seconds
+from quorate.protocol.validation.tickets import UPLOAD, replacing
+from quorate.protocol.wire.encoding import Format, encode, pack
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/tasks", key=TASK_ID)
 

@@ -11,7 +11,6 @@ from quorate.cluster.state_machine.audit.part import ReadTrail
 from quorate.cluster.state_machine.audit.recording import SetAuditRetention
 from quorate.cluster.state_machine.audit.trail import DAY_MS, Record, Trail
 from quorate.cluster.state_machine.rule_versions import AUDIT_FROM
-from quorate.gateway import types
 from quorate.gateway.access.issuers import is_named
 from quorate.gateway.access.roles import ADMIN, READ
 from quorate.gateway.resources.searches import CREATED_AFTER
@@ -29,10 +28,11 @@ from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.auditing import mentions_of
 from quorate.gateway.server.recorded_reads import READ_ACTIONS
 from quorate.gateway.server.service import Service
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/audit", since=Feature("the audit trail", AUDIT_FROM))
 

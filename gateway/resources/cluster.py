@@ -17,7 +17,7 @@ from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.tasks.queries import GetCounts
-from quorate.gateway import time_slices, types
+from quorate.gateway import time_slices
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import ADMIN, ALL, MONITOR, OPEN, READ
 from quorate.gateway.access.shared_settings import SharedSettings
@@ -42,13 +42,14 @@ from quorate.gateway.schema.responses import (
 from quorate.gateway.server import recorded_reads
 from quorate.gateway.server.member_views import url_of
 from quorate.gateway.server.service import Service
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import number
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.ids import wall_ms
-from quorate.gateway.wire.offload import run_on_thread
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import number
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.ids import wall_ms
+from quorate.protocol.wire.offload import run_on_thread
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 _ADDRESS = r"(\[[0-9A-Fa-f:.]{2,45}\]|[^\s:/\[\]]{1,253}):[0-9]{1,5}"
 _PORT_MAX = 65_535

@@ -8,7 +8,7 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import RetryDead
 from quorate.cluster.state_machine.searches.queries import GetStatus, ListDead
 from quorate.cluster.state_machine.tasks.commands import RemoveDead, Retry
-from quorate.gateway import time_slices, types
+from quorate.gateway import time_slices
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import retries, searches
 from quorate.gateway.resources.operations import started
@@ -23,10 +23,11 @@ from quorate.gateway.schema.outcomes import read_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import FRESH, Reading
 from quorate.gateway.schema.responses import Reply
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.validation.task_options import check_name, check_type
-from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.task_options import check_name, check_type
+from quorate.protocol.wire.ids import new_id
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/dlq", key=TASK_ID)
 

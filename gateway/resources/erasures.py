@@ -11,7 +11,6 @@ from quorate.cluster.state_machine.erasing.erasures import EraseTenant, GetErasu
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.operations.bulk_operations import unknown
 from quorate.cluster.state_machine.rule_versions import ERASING_FROM
-from quorate.gateway import types
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources.cluster import all_nodes
 from quorate.gateway.resources.operations import started
@@ -31,10 +30,11 @@ from quorate.gateway.schema.problems import of_refusal
 from quorate.gateway.schema.queries import READING, Reading
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.validation.task_options import check_tenant
-from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.task_options import check_tenant
+from quorate.protocol.wire.ids import new_id
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource(
     "/erasures", key=path_id("operation_unknown"), since=Feature("erasing", ERASING_FROM)

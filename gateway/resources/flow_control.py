@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from quorate.cluster.constants import COUNT_MAX
 from quorate.cluster.state_machine.records.settings import Rate
-from quorate.gateway import types
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import Check, number
-from quorate.gateway.validation.fields import Field, Shape
-from quorate.gateway.validation.task_options import SECONDS_MAX
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import Check, number
+from quorate.protocol.validation.fields import Field, Shape
+from quorate.protocol.validation.task_options import SECONDS_MAX
 
 _check_count = field_types.integer(1, COUNT_MAX)
 check_maximum = field_types.or_null(_check_count)

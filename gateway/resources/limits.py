@@ -14,7 +14,6 @@ from quorate.cluster.state_machine.flow_control.queries import (
 from quorate.cluster.state_machine.owners.disowning import Kind
 from quorate.cluster.state_machine.records.settings import LimitSettings
 from quorate.cluster.state_machine.rule_versions import FLOW_CONTROL_FROM
-from quorate.gateway import types
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import owners
@@ -34,12 +33,13 @@ from quorate.gateway.schema.queries import READING, PageRequest, Reading
 from quorate.gateway.schema.response_sizes import AROUND_BYTES_MAX, fitting_count, text_bytes_max
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import Schema
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.validation.task_options import check_tenant
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import Schema
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.task_options import check_tenant
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/limits", key=PATH_NAME, since=Feature("limits", FLOW_CONTROL_FROM))
 

@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from quorate.gateway import types
 from quorate.gateway.access.roles import OPEN
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, PATH_NAME, Resource, members_of
 from quorate.gateway.schema.responses import Reply
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/login", key=PATH_NAME)
 

@@ -13,7 +13,6 @@ from quorate.cluster.state_machine.maintenance.part import GetMaintenance, Maint
 from quorate.cluster.state_machine.maintenance.records import Maintenance, Restriction
 from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, RefuseType
 from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
-from quorate.gateway import types
 from quorate.gateway.access.roles import ADMIN, MONITOR
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import ALL_QUEUES, EMPTY_BODY, Feature, Resource, members_of
@@ -22,11 +21,12 @@ from quorate.gateway.schema.outcomes import after_step, read_headers, write_head
 from quorate.gateway.schema.queries import READING, Reading
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.validation.task_options import check_type
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.task_options import check_type
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/maintenance", since=Feature("maintenance", MAINTENANCE_FROM))
 

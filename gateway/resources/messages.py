@@ -8,7 +8,6 @@ from typing import Any
 from quorate.cluster.state_machine.messages.sending import Send
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, Idempotency, NewTask
 from quorate.cluster.state_machine.rule_versions import MESSAGES_FROM
-from quorate.gateway import types
 from quorate.gateway.access.roles import SUBMIT
 from quorate.gateway.responses.steps import check_signal_name
 from quorate.gateway.routing.calls import Body, BodyParser, Call
@@ -17,12 +16,13 @@ from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import write_headers
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.submitting import submissions
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import Check, Invalid
-from quorate.gateway.validation.fields import Field, Shape
-from quorate.gateway.validation.task_options import NOT_OF_RECIPIENT, RECIPIENT
-from quorate.gateway.wire.encoding import encode, pack
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import Check, Invalid
+from quorate.protocol.validation.fields import Field, Shape
+from quorate.protocol.validation.task_options import NOT_OF_RECIPIENT, RECIPIENT
+from quorate.protocol.wire.encoding import encode, pack
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource(
     "/messages", key=path_name(check_signal_name), since=Feature("messages", MESSAGES_FROM)

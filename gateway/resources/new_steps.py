@@ -48,10 +48,10 @@ from quorate.gateway.schema import problems
 from quorate.gateway.server.uploads import owner
 from quorate.gateway.submitting import submissions
 from quorate.gateway.submitting.submissions import bounded
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import Check, Invalid
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.validation.task_options import (
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import Check, Invalid
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.task_options import (
     ATTEMPTS_MAX,
     CHILD_TASK,
     FORWARD_OUTPUT,
@@ -60,8 +60,8 @@ from quorate.gateway.validation.task_options import (
     check_backoff,
     check_seconds,
 )
-from quorate.gateway.validation.tickets import UPLOAD, replacing
-from quorate.gateway.wire.encoding import encode
+from quorate.protocol.validation.tickets import UPLOAD, replacing
+from quorate.protocol.wire.encoding import encode
 
 Adding = Callable[[str], AddSteps]  # Makes the command for a task's id.
 

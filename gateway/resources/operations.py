@@ -14,7 +14,6 @@ from quorate.cluster.state_machine.operations.queries import (
     OperationView,
 )
 from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
-from quorate.gateway import types
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import EMPTY_BODY, OWN_QUEUES, Feature, Resource, path_id
@@ -22,7 +21,8 @@ from quorate.gateway.schema.outcomes import after_step, read_headers, write_head
 from quorate.gateway.schema.problems import of_refusal
 from quorate.gateway.schema.queries import READING, Reading
 from quorate.gateway.schema.responses import Reply
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/operations", key=path_id("operation_unknown"))
 

@@ -33,7 +33,6 @@ from quorate.cluster.state_machine.records.sources import Source
 from quorate.cluster.state_machine.records.streams import size_of
 from quorate.cluster.state_machine.rule_versions import OUTPUT_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
-from quorate.gateway import types
 from quorate.gateway.access.roles import READ, SUBMIT, WORK
 from quorate.gateway.resources.attempts import LEASE_TOKEN
 from quorate.gateway.resources.polls import WAIT, Poll, cursor_field, poll_of, polling, read_news
@@ -48,12 +47,13 @@ from quorate.gateway.schema.queries import FRESH, READING, Reading
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server import streams
 from quorate.gateway.server.service import Service
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import Invalid
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.encoding import Format, Stored, decode_stored, pack, written
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import Invalid
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.encoding import Format, Stored, decode_stored, pack, written
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 FEATURE = Feature("output and logs", OUTPUT_FROM)
 resource = Resource("/tasks", key=TASK_ID, since=FEATURE)

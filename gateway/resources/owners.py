@@ -5,14 +5,14 @@ from __future__ import annotations
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.owners.records import OWNERS_MAX, Owners
 from quorate.cluster.state_machine.rule_versions import OWNERS_FROM
-from quorate.gateway import types
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import Feature, members_of
 from quorate.gateway.schema.outcomes import write_headers
 from quorate.gateway.schema.response_sizes import HEADER_BYTES_MAX, text_bytes_max
 from quorate.gateway.schema.responses import Reply
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.fields import Field, Members, Shape
 
 FEATURE = Feature("owners", OWNERS_FROM)
 PROBLEMS = ("owned_by_others", "too_large")  # Of a request that names owners.

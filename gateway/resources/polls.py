@@ -13,9 +13,9 @@ from quorate.gateway.access.scopes import unknown_task
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.queries import WAIT_SECONDS_MAX, Reading
 from quorate.gateway.server.service import Service
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import Check
-from quorate.gateway.validation.fields import Field, Members
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import Check
+from quorate.protocol.validation.fields import Field, Members
 
 A = TypeVar("A")
 

@@ -13,7 +13,6 @@ from quorate.cluster.errors import QuorateError
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.searches.reach import CountReach, Figure
 from quorate.cluster.state_machine.tasks.commands import DeleteTask, RemoveDead
-from quorate.gateway import types
 from quorate.gateway.access.permits import acting_as, renewed_caller
 from quorate.gateway.access.roles import OPERATE, READ, SUBMIT
 from quorate.gateway.resources.search_steps import end_of_search, next_step
@@ -24,9 +23,10 @@ from quorate.gateway.schema.outcomes import write_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import Check
-from quorate.gateway.validation.fields import Field, Members
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import Check
+from quorate.protocol.validation.fields import Field, Members
 
 resource = Resource("/tasks")
 

@@ -26,7 +26,7 @@ from quorate.cluster.state_machine.scheduling.queries import (
 )
 from quorate.cluster.state_machine.scheduling.wanted_slots import CountWantedSlots
 from quorate.cluster.state_machine.tasks.queries import GetCounts
-from quorate.gateway import time_slices, types
+from quorate.gateway import time_slices
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import owners
 from quorate.gateway.resources.flow_control import check_maximum, check_rate, shown_rate
@@ -54,12 +54,13 @@ from quorate.gateway.schema.responses import (
 )
 from quorate.gateway.server.measurements import OTHER
 from quorate.gateway.server.service import Service
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import Check, number
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.validation.task_options import check_tenant
-from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import Check, number
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.task_options import check_tenant
+from quorate.protocol.wire.ids import new_id
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/queues", key=PATH_NAME)
 

@@ -45,7 +45,6 @@ from quorate.cluster.state_machine.step_values import (
     StepStatus,
     signal_of,
 )
-from quorate.gateway import types
 from quorate.gateway.access.roles import ADMIN, SUBMIT
 from quorate.gateway.responses.tasks import described_exception
 from quorate.gateway.routing.calls import Body, BodyParser, Call
@@ -54,11 +53,12 @@ from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import succeeded, write_headers
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.uploads import owner
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.fields import Field, Shape
-from quorate.gateway.validation.task_options import OPTIONS, STORED, check_type
-from quorate.gateway.wire.encoding import decode_stored
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.fields import Field, Shape
+from quorate.protocol.validation.task_options import OPTIONS, STORED, check_type
+from quorate.protocol.wire.encoding import decode_stored
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/tasks", since=Feature("resubmitting workflows", RESUBMIT_FROM))
 

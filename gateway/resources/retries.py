@@ -19,7 +19,6 @@ from quorate.cluster.state_machine.workflows.queries import (
     GetNewKeys,
     GetStrangers,
 )
-from quorate.gateway import types
 from quorate.gateway.access.permits import acting_as, renewed_caller
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import previews, retry_previews
@@ -31,9 +30,10 @@ from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import known, read_headers
 from quorate.gateway.schema.problems import FieldError, invalid, of_refusal
 from quorate.gateway.schema.responses import Reply
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/tasks", key=TASK_ID)
 

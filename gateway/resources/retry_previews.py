@@ -17,7 +17,6 @@ from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.cluster.state_machine.searches.retry_preview import Child, PreviewRetry, RetryPreview
 from quorate.cluster.state_machine.tasks.commands import Retry
-from quorate.gateway import types
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.resources.previews import COUNT_SECONDS, counted
 from quorate.gateway.resources.search_steps import end_of_search, next_step
@@ -25,6 +24,7 @@ from quorate.gateway.schema import queries
 from quorate.gateway.schema.problems import FieldError, Problem, invalid
 from quorate.gateway.schema.queries import Reading
 from quorate.gateway.server.service import Service
+from quorate.protocol import types
 
 Bulk = TypeVar("Bulk", ActOnTasks, RetryDead)
 

@@ -30,7 +30,7 @@ from quorate.cluster.state_machine.schedules.queries import (
 )
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
 from quorate.cluster.state_machine.schedules.sizes import definition_bytes
-from quorate.gateway import time_slices, types
+from quorate.gateway import time_slices
 from quorate.gateway.access.redaction import has_several_grants
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import owners
@@ -57,15 +57,16 @@ from quorate.gateway.schema.responses import (
 from quorate.gateway.server.service import Service
 from quorate.gateway.submitting import submissions
 from quorate.gateway.submitting.routes import submitted_reply
-from quorate.gateway.validation import field_types, task_options
-from quorate.gateway.validation.field_types import Check, number
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.validation.task_options import SCHEDULED_TASK, SECONDS_MAX
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.encoding import Stored, decode_stored, is_same
-from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.offload import run_on_thread
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation import field_types, task_options
+from quorate.protocol.validation.field_types import Check, number
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.task_options import SCHEDULED_TASK, SECONDS_MAX
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.encoding import Stored, decode_stored, is_same
+from quorate.protocol.wire.ids import new_id
+from quorate.protocol.wire.offload import run_on_thread
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 SCHEDULES = Feature("schedules", SCHEDULES_FROM)
 

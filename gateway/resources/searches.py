@@ -36,7 +36,7 @@ from quorate.cluster.state_machine.searches.failures import (
 )
 from quorate.cluster.state_machine.searches.queries import CountTasks, DeadPage, ListTasks, TaskPage
 from quorate.cluster.state_machine.searches.reach import CountReach
-from quorate.gateway import time_slices, types
+from quorate.gateway import time_slices
 from quorate.gateway.access.redaction import has_several_grants, readable_queues
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import workers
@@ -56,14 +56,15 @@ from quorate.gateway.schema.queries import FRESH, QueryParser, Reading
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
-from quorate.gateway.types.values import STATUS_ALIASES
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import Check, Schema
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.validation.task_options import OPTIONS, check_name, check_tenant, check_type
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.ids import new_id, wall_ms
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.types.values import STATUS_ALIASES
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import Check, Schema
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.task_options import OPTIONS, check_name, check_tenant, check_type
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.ids import new_id, wall_ms
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 P = TypeVar("P", TaskPage, DeadPage)
 

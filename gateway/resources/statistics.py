@@ -15,7 +15,6 @@ from quorate.cluster.state_machine.statistics.queries import (
     TableView,
 )
 from quorate.cluster.state_machine.statistics.records import RANGES_MS
-from quorate.gateway import types
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.searches import QUEUE, TENANT, TYPE
@@ -28,8 +27,9 @@ from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.gateway.statistics import breakdowns, throughput
 from quorate.gateway.statistics.window import RANGES, Window
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.fields import Field, Members
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.fields import Field, Members
 
 T = TypeVar("T")
 

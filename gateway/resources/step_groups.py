@@ -32,9 +32,9 @@ from quorate.gateway.schema.outcomes import write_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.service import Service
 from quorate.gateway.submitting.submit_groups import Outcome
-from quorate.gateway.validation.field_types import Invalid
-from quorate.gateway.wire.encoding import Format, pack
-from quorate.gateway.wire.frames import Called, packed_reply
+from quorate.protocol.validation.field_types import Invalid
+from quorate.protocol.wire.encoding import Format, pack
+from quorate.protocol.wire.frames import Called, packed_reply
 
 _MSGPACK = str(Format.MSGPACK)
 _FIRST = NewAttempt()

@@ -24,7 +24,6 @@ from quorate.cluster.state_machine.step_values import (
 from quorate.cluster.state_machine.tasks.commands import Wake
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Signal, Suspend
 from quorate.cluster.state_machine.workflows.queries import GetSteps
-from quorate.gateway import types
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.redaction import hides_content
 from quorate.gateway.access.roles import MONITOR, OPERATE, SUBMIT, WORK
@@ -56,11 +55,12 @@ from quorate.gateway.schema.outcomes import after_step, known, read_headers, wri
 from quorate.gateway.schema.queries import FRESH, STALE
 from quorate.gateway.schema.responses import Reply, stored
 from quorate.gateway.submitting.submissions import bounded
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import Check
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.wire.encoding import Format, decode_stored, encode
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import Check
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.wire.encoding import Format, decode_stored, encode
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 FEATURE = Feature("steps and signals", STEPS_FROM)
 _NEWER_FIELDS = "forward_output and the fields of version 2 of replays"

@@ -30,7 +30,6 @@ from quorate.cluster.state_machine.store.queries import (
     ReadKeys,
 )
 from quorate.cluster.state_machine.store.records import MISSING, Store
-from quorate.gateway import types
 from quorate.gateway.access.permits import while_allowed
 from quorate.gateway.access.roles import READ, STORE
 from quorate.gateway.resources.polls import WAIT
@@ -49,12 +48,13 @@ from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import FRESH, WAIT_SECONDS_MAX, PageRequest, Reading
 from quorate.gateway.schema.responses import Reply, stored
 from quorate.gateway.server.service import Service
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import Check
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.encoding import encode
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import Check
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.encoding import encode
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 KEY_CHARACTERS_MAX = EVENT_ERROR_MAX  # An event has the whole key, by which it wakes the readers.
 KEYS_MAX = 1_000  # In one read.

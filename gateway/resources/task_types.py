@@ -18,7 +18,6 @@ from quorate.cluster.state_machine.tasks.required_encryption import (
     ListEncryptionRules,
     SetEncryptionRule,
 )
-from quorate.gateway import types
 from quorate.gateway.access.permits import current_caller, may_name
 from quorate.gateway.access.roles import OPERATE, READ, Role
 from quorate.gateway.routing.calls import Call
@@ -27,10 +26,11 @@ from quorate.gateway.schema.outcomes import read_headers, succeeded, write_heade
 from quorate.gateway.schema.queries import READING, Reading
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.submitting.submissions import type_options_of
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.validation.task_options import OPTIONS_OF_TYPE, check_type
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.task_options import OPTIONS_OF_TYPE, check_type
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/types", since=Feature("options of task types", OPTIONS_KEPT_FROM))
 

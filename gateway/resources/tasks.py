@@ -28,7 +28,6 @@ from quorate.cluster.state_machine.tasks.commands import (
     DeleteTask,
 )
 from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline, TaskTimeline
-from quorate.gateway import types
 from quorate.gateway.access.roles import MONITOR, OPERATE, SUBMIT
 from quorate.gateway.access.scopes import unknown_task
 from quorate.gateway.resources.previews import deleted, spared_by_cancel
@@ -46,11 +45,12 @@ from quorate.gateway.schema.responses import (
 )
 from quorate.gateway.server import recorded_reads
 from quorate.gateway.server.service import Service
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.fields import Field, Members
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.offload import run_on_thread
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.fields import Field, Members
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.offload import run_on_thread
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 if TYPE_CHECKING:
     pass

@@ -10,7 +10,7 @@ from prometheus_client.core import Metric
 
 from quorate.cluster.topics.buffer import Message
 from quorate.cluster.topics.relay import MESSAGE_BYTES_MAX
-from quorate.gateway import time_slices, types
+from quorate.gateway import time_slices
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.permits import renewed_caller, while_allowed
 from quorate.gateway.access.roles import READ, TOPICS
@@ -23,10 +23,11 @@ from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server import streams
 from quorate.gateway.server.service import Service
 from quorate.gateway.submitting.submissions import bounded
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.wire.encoding import Format, Stored, pack, written
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.wire.encoding import Format, Stored, pack, written
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/topics", key=PATH_NAME)
 

@@ -15,7 +15,6 @@ from quorate.cluster.state_machine.tasks.uploads import disk_bytes
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
 from quorate.cluster.state_machine.uploads.queries import Chunk, GetChunk
 from quorate.cluster.state_machine.uploads.records import Uploads
-from quorate.gateway import types
 from quorate.gateway.access.permits import acting_as
 from quorate.gateway.access.roles import READ, SUBMIT, WORK
 from quorate.gateway.resources.tasks import TASK_ID
@@ -29,9 +28,10 @@ from quorate.gateway.schema.queries import Reading
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.uploads import commit_chunk, owner
-from quorate.gateway.validation import field_types, tickets
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation import field_types, tickets
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/tasks", key=TASK_ID)
 READERS = READ + SUBMIT + WORK

@@ -6,7 +6,6 @@ from dataclasses import replace
 
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.searches.waits import ListWaits, WaitGroup, add
-from quorate.gateway import types
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.redaction import has_several_grants, readable_queues
 from quorate.gateway.access.roles import MONITOR
@@ -19,9 +18,10 @@ from quorate.gateway.schema.outcomes import read_headers
 from quorate.gateway.schema.queries import Reading
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
-from quorate.gateway.validation.fields import Members
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.ids import wall_ms
+from quorate.protocol import types
+from quorate.protocol.validation.fields import Members
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.ids import wall_ms
 
 resource = Resource("/tasks")
 

@@ -28,7 +28,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, ListWorkers, WorkerView
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY, NEWEST_REPLAY, newest_replay
 from quorate.cluster.state_machine.tasks.queries import GetCounts
-from quorate.gateway import time_slices, types
+from quorate.gateway import time_slices
 from quorate.gateway.access.roles import MONITOR, OPERATE, WORK
 from quorate.gateway.access.scopes import unknown_worker
 from quorate.gateway.delivery.lease_reads import with_arriving
@@ -63,13 +63,14 @@ from quorate.gateway.schema.responses import (
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting.submissions import type_options_of
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import number
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.validation.task_options import BATCHING, check_name, check_tags, check_type
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import number
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.task_options import BATCHING, check_name, check_tags, check_type
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.ids import new_id
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 T = TypeVar("T")
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from quorate.cluster.constants import KEY_EVENT_KINDS
 from quorate.cluster.state_machine.events import Event
-from quorate.gateway import types
 from quorate.gateway.schema import positions
-from quorate.gateway.wire import timestamps
+from quorate.protocol import types
+from quorate.protocol.wire import timestamps
 
 _OF_THE_ENTRY = ("position", "index", "term", "time", "date")
 

@@ -7,7 +7,7 @@ from functools import lru_cache
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, Extras, Notify, TaskSpec
 from quorate.gateway.access.permits import current_caller, may_name
 from quorate.gateway.access.roles import MONITOR
-from quorate.gateway.validation.task_options import OPTIONS, STORED, StoredOptions
+from quorate.protocol.validation.task_options import OPTIONS, STORED, StoredOptions
 
 _RETURNED = tuple(option for option in OPTIONS.values() if option.is_returned)
 _RETURNED_EXTRAS = tuple(option for option in _RETURNED if option.record is Extras)

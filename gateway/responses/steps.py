@@ -10,13 +10,13 @@ from quorate.cluster.state_machine.step_values import (
     StepPage,
     StepView,
 )
-from quorate.gateway import types
 from quorate.gateway.responses.tasks import described_exception
 from quorate.gateway.schema.response_sizes import stored_bytes, text_bytes_max
 from quorate.gateway.schema.responses import stored
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import Check
-from quorate.gateway.wire import timestamps
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import Check
+from quorate.protocol.wire import timestamps
 
 CURSOR = "s[0-9a-f]{1,15}-[0-9a-f]{1,15}"
 SIGNAL_NAME = "[^#:]{1,200}"

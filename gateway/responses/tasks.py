@@ -12,14 +12,14 @@ import msgspec
 
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.searches.queries import TaskView
-from quorate.gateway import types
 from quorate.gateway.responses.options import returned_options
 from quorate.gateway.schema.response_sizes import AROUND_BYTES_MAX, fitting_count, stored_bytes
 from quorate.gateway.schema.responses import (
     stored,
 )
-from quorate.gateway.wire import timestamps, trace_context
-from quorate.gateway.wire.encoding import Format, Stored, decode_stored, pack
+from quorate.protocol import types
+from quorate.protocol.wire import timestamps, trace_context
+from quorate.protocol.wire.encoding import Format, Stored, decode_stored, pack
 
 GONE: Final = "gone"  # The status of a task that was removed.
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from quorate.cluster.agreement.trouble import Trouble
-from quorate.gateway import types
 from quorate.gateway.access.permits import current_caller
+from quorate.protocol import types
 
 
 def shown_trouble(trouble: Trouble | None) -> types.Trouble | None:

@@ -26,15 +26,15 @@ from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.bodies import HEAD_BYTES, Reader, bodies
 from quorate.gateway.server.service import Service, limited_to
 from quorate.gateway.server.uploads import RequestUpload
-from quorate.gateway.validation.fields import Shape
-from quorate.gateway.validation.tickets import UPLOAD
-from quorate.gateway.wire.encoding import Format, Undecodable, decode, json_bytes_min, written
-from quorate.gateway.wire.frames import HEADERS, NEWEST_PROTOCOL, PROTOCOLS_WITH_STEPS, Called
-from quorate.gateway.wire.headers import HEADER_CHARACTERS_MAX, listed
-from quorate.gateway.wire.ids import normalized
-from quorate.gateway.wire.offload import INLINE_BYTES_MAX, free_gradually, run_on_thread
-from quorate.gateway.wire.preferences import preferred_wait
-from quorate.gateway.wire.send_buffer import SendBuffer
+from quorate.protocol.validation.fields import Shape
+from quorate.protocol.validation.tickets import UPLOAD
+from quorate.protocol.wire.encoding import Format, Undecodable, decode, json_bytes_min, written
+from quorate.protocol.wire.frames import HEADERS, NEWEST_PROTOCOL, PROTOCOLS_WITH_STEPS, Called
+from quorate.protocol.wire.headers import HEADER_CHARACTERS_MAX, listed
+from quorate.protocol.wire.ids import normalized
+from quorate.protocol.wire.offload import INLINE_BYTES_MAX, free_gradually, run_on_thread
+from quorate.protocol.wire.preferences import preferred_wait
+from quorate.protocol.wire.send_buffer import SendBuffer
 
 if TYPE_CHECKING:
     from quorate.gateway.routing.resource import Route

@@ -21,10 +21,10 @@ from quorate.gateway.schema.bulk import LINES, VALUES_MAX
 from quorate.gateway.schema.problems import CONTENT_TYPE, PROBLEM_TYPES
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
 from quorate.gateway.server.streams import EVENT_STREAM
-from quorate.gateway.validation.field_types import Schema, uuid
-from quorate.gateway.validation.fields import Field, Shape
-from quorate.gateway.wire.encoding import Format
-from quorate.gateway.wire.frames import PATH, PROTOCOL
+from quorate.protocol.validation.field_types import Schema, uuid
+from quorate.protocol.validation.fields import Field, Shape
+from quorate.protocol.wire.encoding import Format
+from quorate.protocol.wire.frames import PATH, PROTOCOL
 
 OPENAPI = "3.1.0"
 DESCRIPTION = (

@@ -39,12 +39,12 @@ from quorate.gateway.schema.queries import IGNORED_QUERY, NO_QUERY, QueryParser
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.auditing import Action, performing
 from quorate.gateway.server.service import Service
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import Invalid, Schema
-from quorate.gateway.validation.fields import Members, Shape
-from quorate.gateway.wire.ids import normalized
-from quorate.gateway.wire.offload import run_on_thread
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import Invalid, Schema
+from quorate.protocol.validation.fields import Members, Shape
+from quorate.protocol.wire.ids import normalized
+from quorate.protocol.wire.offload import run_on_thread
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 T = TypeVar("T")
 

@@ -15,8 +15,8 @@ from itertools import islice
 import msgpack
 
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.wire import c_encoding, pieces
-from quorate.gateway.wire.encoding import DEPTH_MAX, Format, Undecodable, decode
+from quorate.protocol.wire import c_encoding, pieces
+from quorate.protocol.wire.encoding import DEPTH_MAX, Format, Undecodable, decode
 
 LINES = "application/x-ndjson"
 BATCH_TASKS_MAX = 1_000

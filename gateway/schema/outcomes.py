@@ -10,10 +10,10 @@ from typing import TypeVar
 from quorate.cluster.errors import BodyUnavailable, NotCaughtUp, NotCommitted, OutcomeUnknown
 from quorate.cluster.results import Answered, Committed, Consistency
 from quorate.cluster.state_machine.commands import Refused
-from quorate.gateway import types
 from quorate.gateway.schema.problems import Problem, of_refusal
 from quorate.gateway.schema.queries import Reading
 from quorate.gateway.schema.responses import Reply
+from quorate.protocol import types
 
 R = TypeVar("R")
 A = TypeVar("A")

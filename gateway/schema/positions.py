@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine.event_history import START
 from quorate.cluster.state_machine.events import Position
-from quorate.gateway.validation import field_types
+from quorate.protocol.validation import field_types
 
 _VERSION = "1"
 _PREFIX_CHARACTERS = 6

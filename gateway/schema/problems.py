@@ -26,7 +26,7 @@ from quorate.cluster.errors import (
     QuorateError,
 )
 from quorate.cluster.state_machine.commands import Refusal, Refused
-from quorate.gateway.validation.fields import ERRORS_MAX, Members, Shape
+from quorate.protocol.validation.fields import ERRORS_MAX, Members, Shape
 
 CONTENT_TYPE = "application/problem+json"
 RETRY_LATER = {"Retry-After": "1"}  # One second is roughly how long an election takes.

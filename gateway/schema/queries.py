@@ -9,9 +9,9 @@ from typing import Any, Generic, NamedTuple, TypeVar
 
 from quorate.cluster.results import Consistency
 from quorate.gateway.schema import problems
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import Check
-from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import Check
+from quorate.protocol.validation.fields import Field, Members, Shape
 
 T_co = TypeVar("T_co", covariant=True)
 C = TypeVar("C", bound=int | str)

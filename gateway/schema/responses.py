@@ -1,6 +1,6 @@
 """What handlers return, and the JSON Schema of it.
 
-A response is one of `gateway/types`, so mypy checks each handler against the type that
+A response is one of `quorate/protocol/types`, so mypy checks each handler against the type that
 `/openapi.json` describes and the client returns. Nothing is checked at run time.
 """
 
@@ -24,9 +24,9 @@ from typing import (
 
 from msgspec import Struct
 
-from quorate.gateway.types.values import Keywords, Named
-from quorate.gateway.validation.field_types import Schema
-from quorate.gateway.wire.encoding import Stored
+from quorate.protocol.types.values import Keywords, Named
+from quorate.protocol.validation.field_types import Schema
+from quorate.protocol.wire.encoding import Stored
 
 T_co = TypeVar("T_co", covariant=True)
 

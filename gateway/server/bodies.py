@@ -16,7 +16,7 @@ from aiohttp import web
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.gateway.schema.problems import Problem, too_large
 from quorate.gateway.server.expectations import ask_for_body
-from quorate.gateway.wire.offload import INLINE_BYTES_MAX
+from quorate.protocol.wire.offload import INLINE_BYTES_MAX
 
 B = TypeVar("B", bytes, bytearray)
 

@@ -18,10 +18,10 @@ from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
 from quorate.cluster.state_machine.tasks.required_encryption import EncryptionRule
 from quorate.cluster.state_machine.workflows.commands import AddSteps
-from quorate.gateway.conversion.encryption.envelopes import ARGUMENT, TAG, is_envelope, is_marked
+from quorate.conversion.encryption.envelopes import ARGUMENT, TAG, is_envelope, is_marked
 from quorate.gateway.schema.problems import FieldError, Problem
-from quorate.gateway.wire.encoding import decode_stored
-from quorate.gateway.wire.offload import INLINE_BYTES_MAX, run_on_thread
+from quorate.protocol.wire.encoding import decode_stored
+from quorate.protocol.wire.offload import INLINE_BYTES_MAX, run_on_thread
 
 _BY_NAME = "*"  # The `argument` of data that has the arguments by name.
 _CIPHERTEXT = re.compile(r"(gcm|siv):[0-9a-z]{1,8}:[A-Za-z0-9+/]{22,}={0,2}")

@@ -20,13 +20,13 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.replication.status import ClusterStatus
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.scheduling.queries import ListQueues
-from quorate.gateway import types
 from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.schema.queries import LIST_LIMIT_MAX, STALE
 from quorate.gateway.server.member_views import MemberViews
 from quorate.gateway.server.queue_history import QueueHistory
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.ids import wall_ms
+from quorate.protocol import types
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.ids import wall_ms
 
 STEP_MS = 10_000
 STEPS_MAX = 360

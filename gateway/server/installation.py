@@ -9,10 +9,10 @@ import shutil
 from pathlib import Path
 
 from quorate.cluster.settings import ReplicaSettings
-from quorate.gateway import types
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.certificates import authority_expiry_ms, chain_expiry_ms
 from quorate.gateway.access.tls import ServerTls
+from quorate.protocol import types
 
 
 class Installation:

@@ -28,9 +28,9 @@ from quorate.gateway.server.admission import ConnectionLimit, StartLimit, check_
 from quorate.gateway.server.bodies import Arriving, bodies
 from quorate.gateway.server.expectations import deferring, expecting
 from quorate.gateway.server.repeated_requests import ShortcutConnection
-from quorate.gateway.tracing.active import attached
-from quorate.gateway.wire.frames import PACKED_ARRIVING
-from quorate.gateway.wire.headers import HEADER_CHARACTERS_MAX, LINE_BYTES_MAX, TOKEN_BYTES_MAX
+from quorate.protocol.wire.frames import PACKED_ARRIVING
+from quorate.protocol.wire.headers import HEADER_CHARACTERS_MAX, LINE_BYTES_MAX, TOKEN_BYTES_MAX
+from quorate.tracing.active import attached
 
 # The time limit for the headers of a request. For the first request, it starts when the connection
 # opens. For later requests, it starts with their first byte.

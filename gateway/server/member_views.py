@@ -14,10 +14,10 @@ from urllib.parse import urlsplit
 
 import aiohttp
 
+from quorate.client.send_once import SentOnce, why_untrusted
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.status import MemberStatus
 from quorate.gateway.access.peers import Peers
-from quorate.gateway.client.send_once import SentOnce, why_untrusted
 
 ANSWER_SECONDS = 1.0  # How long a node may take to answer.
 _ANY_HOST = ("0.0.0.0", "::")  # noqa: S104 - Nodes that listen on all addresses announce these.

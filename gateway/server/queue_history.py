@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from heapq import nlargest
 from typing import Any
 
-from quorate.gateway import types
-from quorate.gateway.wire import timestamps
+from quorate.protocol import types
+from quorate.protocol.wire import timestamps
 
 STEP_MS = 120_000
 STEPS_MAX = 30

@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.uploads.queries import GetChunk
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.auditing import subject_of
-from quorate.gateway.wire.ids import wall_ms
+from quorate.protocol.wire.ids import wall_ms
 
 REPEAT_MS = 3_600_000  # For this long, a record also stands for the caller's equal reads.
 READ_TASK, LIST_TASKS, READ_LOG = READ_ACTIONS = ("read_task", "list_tasks", "read_log")

@@ -58,7 +58,7 @@ from quorate.gateway.server.readiness import Readiness
 from quorate.gateway.server.recorded_reads import Read, RecordedReads
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.server.transfers import Transfers
-from quorate.gateway.wire.ids import random_bits
+from quorate.protocol.wire.ids import random_bits
 
 _log = logging.getLogger(__name__)
 

@@ -7,14 +7,14 @@ from typing import NamedTuple, TypeVar
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.new_task import Backoff, Policy
-from quorate.gateway.validation.field_types import (
+from quorate.protocol.validation.field_types import (
     Check,
     Invalid,
     decimal_text,
     integer,
     integer_text,
 )
-from quorate.gateway.validation.task_options import ATTEMPTS_MAX, check_multiplier, check_seconds
+from quorate.protocol.validation.task_options import ATTEMPTS_MAX, check_multiplier, check_seconds
 
 T = TypeVar("T")
 

@@ -11,10 +11,10 @@ from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload, 
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.schema.problems import FieldError, Problem, too_large
 from quorate.gateway.server.service import Service
-from quorate.gateway.validation import tickets
-from quorate.gateway.wire.copiers import Diversion, JsonCopier, MsgpackCopier, Read
-from quorate.gateway.wire.encoding import Format, Undecodable, encode
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.validation import tickets
+from quorate.protocol.wire.copiers import Diversion, JsonCopier, MsgpackCopier, Read
+from quorate.protocol.wire.encoding import Format, Undecodable, encode
+from quorate.protocol.wire.ids import new_id
 
 TRIES_MAX = 3  # For each chunk, so that a request outlasts a change of the leader.
 

@@ -10,9 +10,10 @@ from typing import Any
 from quorate.cluster.state_machine.statistics.figures import Figures, Histogram, percentile_ms
 from quorate.cluster.state_machine.statistics.queries import TableView
 from quorate.cluster.state_machine.statistics.records import Key
-from quorate.gateway import time_slices, types
+from quorate.gateway import time_slices
 from quorate.gateway.statistics.versions import change_of, newest_first
 from quorate.gateway.statistics.window import Window
+from quorate.protocol import types
 
 NAMES_MAX = 10  # How many versions and queues each type or tenant has in a list of all.
 _QUEUE, _NAME, _VERSION = range(3)  # The parts of a key.

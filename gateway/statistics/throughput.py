@@ -8,8 +8,9 @@ from collections.abc import Iterable
 from quorate.cluster.state_machine.statistics.figures import Figures
 from quorate.cluster.state_machine.statistics.queries import TableView
 from quorate.cluster.state_machine.statistics.records import SAMPLE_MS, Period
-from quorate.gateway import time_slices, types
+from quorate.gateway import time_slices
 from quorate.gateway.statistics.window import Window
+from quorate.protocol import types
 
 
 class _Series:

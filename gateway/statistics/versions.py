@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from math import sqrt
 
 from quorate.cluster.state_machine.statistics.figures import Figures, bucket_of, percentile_ms
-from quorate.gateway import types
 from quorate.gateway.statistics.window import Window
+from quorate.protocol import types
 
 ATTEMPTS_MIN = 10  # With fewer attempts of either version, there is no verdict.
 # A difference counts only if it is at least this large, and too large for chance.

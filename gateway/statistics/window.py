@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple, get_args
 
-from quorate.gateway import types
-from quorate.gateway.wire import timestamps
+from quorate.protocol import types
+from quorate.protocol.wire import timestamps
 
 RANGES: tuple[types.Range, ...] = get_args(types.Range)  # The names of `RANGES_MS`.
 

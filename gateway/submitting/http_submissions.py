@@ -34,9 +34,9 @@ from quorate.gateway.server.service import Service
 from quorate.gateway.submitting import routes, submit_groups
 from quorate.gateway.submitting.new_task_responses import NewTaskResponses
 from quorate.gateway.submitting.submit_groups import Grouped
-from quorate.gateway.wire.encoding import Format, Undecodable, decode, written
-from quorate.gateway.wire.headers import listed
-from quorate.gateway.wire.preferences import MINIMAL
+from quorate.protocol.wire.encoding import Format, Undecodable, decode, written
+from quorate.protocol.wire.headers import listed
+from quorate.protocol.wire.preferences import MINIMAL
 
 ROUTE = routes.submit
 

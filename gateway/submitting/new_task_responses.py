@@ -6,9 +6,9 @@ from quorate.cluster.state_machine.bodies import BodiesMissing
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView, likeness
-from quorate.gateway import types
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.responses.tasks import shown_like, shown_task
+from quorate.protocol import types
 
 
 class NewTaskResponses:

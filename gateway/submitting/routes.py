@@ -18,7 +18,6 @@ from quorate.cluster.state_machine.tasks.commands import (
     Submitted,
     SubmittedTask,
 )
-from quorate.gateway import types
 from quorate.gateway.access.roles import SUBMIT
 from quorate.gateway.responses.tasks import (
     GONE,
@@ -35,18 +34,19 @@ from quorate.gateway.schema.responses import (
 )
 from quorate.gateway.server.service import Service
 from quorate.gateway.submitting import submissions
-from quorate.gateway.tracing.active import active
-from quorate.gateway.validation.field_types import Schema
-from quorate.gateway.validation.task_options import SUBMISSION, rules_needed
-from quorate.gateway.wire import trace_context
-from quorate.gateway.wire.encoding import decode_stored, is_same
-from quorate.gateway.wire.headers import listed
-from quorate.gateway.wire.offload import run_on_thread
-from quorate.gateway.wire.preferences import MINIMAL
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.validation.field_types import Schema
+from quorate.protocol.validation.task_options import SUBMISSION, rules_needed
+from quorate.protocol.wire import trace_context
+from quorate.protocol.wire.encoding import decode_stored, is_same
+from quorate.protocol.wire.headers import listed
+from quorate.protocol.wire.offload import run_on_thread
+from quorate.protocol.wire.preferences import MINIMAL
+from quorate.protocol.wire.retry_safety import RetrySafety
+from quorate.tracing.active import active
 
 if TYPE_CHECKING:
-    from quorate.gateway.tracing.spans import Spans
+    from quorate.tracing.spans import Spans
 
 resource = Resource("/tasks")
 

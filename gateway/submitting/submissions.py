@@ -40,10 +40,10 @@ from quorate.gateway.schema import problems
 from quorate.gateway.schema.bulk import BATCH_TASKS_MAX
 from quorate.gateway.schema.problems import FieldError, Problem, invalid, upgrade_pending
 from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import Check, Invalid
-from quorate.gateway.validation.fields import ERRORS_MAX, Field, Members, Shape
-from quorate.gateway.validation.task_options import (
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import Check, Invalid
+from quorate.protocol.validation.fields import ERRORS_MAX, Field, Members, Shape
+from quorate.protocol.validation.task_options import (
     BATCHING,
     DATA,
     OF_TYPE,
@@ -53,10 +53,10 @@ from quorate.gateway.validation.task_options import (
     Option,
     is_wait_too_short,
 )
-from quorate.gateway.validation.tickets import UPLOAD
-from quorate.gateway.wire import debounce, trace_context
-from quorate.gateway.wire.encoding import Format, canonical, encode, pack, plain
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.validation.tickets import UPLOAD
+from quorate.protocol.wire import debounce, trace_context
+from quorate.protocol.wire.encoding import Format, canonical, encode, pack, plain
+from quorate.protocol.wire.ids import new_id
 
 TASKS = Field(
     "tasks",

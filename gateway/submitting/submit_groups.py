@@ -25,15 +25,15 @@ from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.service import Service
 from quorate.gateway.submitting import submissions
 from quorate.gateway.submitting.routes import with_receipt
-from quorate.gateway.tracing.active import active
-from quorate.gateway.validation.task_options import ALL_OPTIONS_FROM, rules_needed
-from quorate.gateway.wire import trace_context
-from quorate.gateway.wire.encoding import Format, pack
-from quorate.gateway.wire.frames import HEADERS, Called, packed_reply
-from quorate.gateway.wire.preferences import MINIMAL
+from quorate.protocol.validation.task_options import ALL_OPTIONS_FROM, rules_needed
+from quorate.protocol.wire import trace_context
+from quorate.protocol.wire.encoding import Format, pack
+from quorate.protocol.wire.frames import HEADERS, Called, packed_reply
+from quorate.protocol.wire.preferences import MINIMAL
+from quorate.tracing.active import active
 
 if TYPE_CHECKING:
-    from quorate.gateway.tracing.spans import Commit
+    from quorate.tracing.spans import Commit
 
 # The outcome of one call: its encoded reply, or an error. None means that the call must be run
 # again on its own, outside the group. A handler finishes the call there.

@@ -16,7 +16,7 @@ from typing import Any, NewType
 
 from quorate.cluster.errors import ConfigurationError, StorageDamaged, StorageError, how_to_install
 from quorate.cluster.snapshots.targets import Target, Writing
-from quorate.gateway.wire.saved_text import as_utf8
+from quorate.protocol.wire.saved_text import as_utf8
 
 Recipient = NewType("Recipient", object)  # A public key.
 Identity = NewType("Identity", object)  # A private key.

@@ -24,7 +24,7 @@ from typing import Any, TypeVar
 from quorate.cluster.errors import ConfigurationError, StorageError, how_to_install
 from quorate.cluster.snapshots.file import READ_BYTES
 from quorate.cluster.snapshots.targets import Target, Writing
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 
 SCHEME = "s3://"
 # The size of a backup is not known in advance, and Cloudflare R2 demands that all parts but the

@@ -13,10 +13,10 @@ from typing import Any, NotRequired, TypedDict, cast
 import msgspec
 
 from quorate.cluster.errors import ConfigurationError
-from quorate.gateway import types
-from quorate.gateway.wire.encoding import Format, Undecodable, decode, encode
-from quorate.gateway.wire.saved_text import as_utf8
 from quorate.node.checking.saved_tasks import SavedTask
+from quorate.protocol import types
+from quorate.protocol.wire.encoding import Format, Undecodable, decode, encode
+from quorate.protocol.wire.saved_text import as_utf8
 
 FORMAT = "quorate-task"
 VERSION = 1

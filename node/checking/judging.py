@@ -19,19 +19,19 @@ from quorate.cluster.state_machine.step_values import (
     StepKind,
     StepStatus,
 )
-from quorate.gateway.conversion.annotations import Annotation
-from quorate.gateway.conversion.dropped_fields import dropped_fields
+from quorate.conversion.annotations import Annotation
+from quorate.conversion.dropped_fields import dropped_fields
 from quorate.node.checking.findings import Finding
 from quorate.node.checking.local_run import LocalRun, Program, Start
 from quorate.node.checking.saved_tasks import SavedTask
 from quorate.node.checking.step_use import may_use_steps
-from quorate.node.worker.context import NotStarted
-from quorate.node.worker.outcomes import CANCELLED, Completed, Failed, Suspended
-from quorate.node.worker.progress import Progress
-from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.core.journal import is_asked_for, is_of_code
-from quorate.node.worker.steps.errors import INVALID_PREFIX, is_saved
-from quorate.node.worker.steps.matching.matching import base_of
+from quorate.worker.context import NotStarted
+from quorate.worker.outcomes import CANCELLED, Completed, Failed, Suspended
+from quorate.worker.progress import Progress
+from quorate.worker.session.actions import Object
+from quorate.worker.steps.core.journal import is_asked_for, is_of_code
+from quorate.worker.steps.errors import INVALID_PREFIX, is_saved
+from quorate.worker.steps.matching.matching import base_of
 
 RUN_SECONDS_MAX = 30.0
 _NAMES_MAX = 3

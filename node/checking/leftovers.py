@@ -10,9 +10,9 @@ from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, PATCH_PREFIX
 from quorate.node.checking.findings import EXAMPLES_MAX, LEVELS, Finding
 from quorate.node.checking.local_run import LocalRun
 from quorate.node.checking.saved_tasks import SavedTask
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.matching.matching import base_of
+from quorate.worker.handler import Handler
+from quorate.worker.session.actions import Object
+from quorate.worker.steps.matching.matching import base_of
 
 Means = Literal["former_name", "renamed_step", "patch"]
 

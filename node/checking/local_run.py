@@ -15,26 +15,26 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
+from quorate.client.read_only import refused_calls
 from quorate.cluster.state_machine.step_values import StepKind
-from quorate.gateway.client.read_only import refused_calls
-from quorate.gateway.conversion.results import ResultType
+from quorate.conversion.results import ResultType
 from quorate.node.checking.saved_tasks import SavedTask
-from quorate.node.worker.context import Context, GiveUp
-from quorate.node.worker.executor import HandlerRun
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.handlers import on_thread
-from quorate.node.worker.middleware import RunMiddleware
-from quorate.node.worker.outcomes import Outcome
-from quorate.node.worker.processes.process_pool import Processes
-from quorate.node.worker.resources import Resource
-from quorate.node.worker.session.actions import Object, OnAnswer
-from quorate.node.worker.steps.core.journal import Journal
-from quorate.node.worker.steps.core.replay import Replay
-from quorate.node.worker.steps.interpreter import compensation
-from quorate.node.worker.steps.kinds import Single, Wait
-from quorate.node.worker.steps.patches import OtherPath
-from quorate.node.worker.steps.running.link import WorkerSteps
-from quorate.node.worker.steps.running.saving import Pending, Shared
+from quorate.worker.context import Context, GiveUp
+from quorate.worker.executor import HandlerRun
+from quorate.worker.handler import Handler
+from quorate.worker.loading.handlers import on_thread
+from quorate.worker.middleware import RunMiddleware
+from quorate.worker.outcomes import Outcome
+from quorate.worker.processes.process_pool import Processes
+from quorate.worker.resources import Resource
+from quorate.worker.session.actions import Object, OnAnswer
+from quorate.worker.steps.core.journal import Journal
+from quorate.worker.steps.core.replay import Replay
+from quorate.worker.steps.interpreter import compensation
+from quorate.worker.steps.kinds import Single, Wait
+from quorate.worker.steps.patches import OtherPath
+from quorate.worker.steps.running.link import WorkerSteps
+from quorate.worker.steps.running.saving import Pending, Shared
 
 _PATHS_MAX = 16  # As many refused starts as the cluster allows.
 

@@ -7,9 +7,9 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from quorate.node.checking.local_run import Program
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.handlers import surroundings_in
-from quorate.node.worker.runs.open_resources import WorkerResources
+from quorate.worker.handler import Handler
+from quorate.worker.loading.handlers import surroundings_in
+from quorate.worker.runs.open_resources import WorkerResources
 
 
 @asynccontextmanager

@@ -6,19 +6,19 @@ for in their place. This module only reads.
 
 from __future__ import annotations
 
+from quorate.client.client import Client
+from quorate.client.errors import RequestRefused, TaskUnknown
 from quorate.cluster.constants import LARGE_BYTES_MAX
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused, TaskUnknown
 from quorate.node.checking.findings import Finding
 from quorate.node.checking.local_run import LocalRun
 from quorate.node.checking.saved_tasks import SavedTask
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.kept_values import kept_with_size
-from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.core.journal import is_asked_for
-from quorate.node.worker.steps.kinds import Single
-from quorate.node.worker.steps.matching.matching import base_of
-from quorate.node.worker.steps.versions import rules_of
+from quorate.worker.handler import Handler
+from quorate.worker.kept_values import kept_with_size
+from quorate.worker.session.actions import Object
+from quorate.worker.steps.core.journal import is_asked_for
+from quorate.worker.steps.kinds import Single
+from quorate.worker.steps.matching.matching import base_of
+from quorate.worker.steps.versions import rules_of
 
 
 async def judge_children(client: Client, saved: SavedTask, run: LocalRun) -> list[Finding]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any, NamedTuple
 
+from quorate.client.client import Client
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.step_values import (
     DEPENDENCY_PREFIX,
@@ -14,10 +15,9 @@ from quorate.cluster.state_machine.step_values import (
     SIGNAL_PREFIX,
     StepKind,
 )
-from quorate.gateway import types
-from quorate.gateway.client.client import Client
-from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.core.journal import is_asked_for
+from quorate.protocol import types
+from quorate.worker.session.actions import Object
+from quorate.worker.steps.core.journal import is_asked_for
 
 
 class SavedTask(NamedTuple):

@@ -11,7 +11,7 @@ from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any
 
 from quorate.node.checking.saved_tasks import SavedTask
-from quorate.node.worker.handler import Handler
+from quorate.worker.handler import Handler
 
 _FUNCTIONS_MAX = 500
 _OF_AGENT = re.compile(r" \d+/model \d+#")

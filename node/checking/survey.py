@@ -11,16 +11,14 @@ from collections import Counter
 from collections.abc import Collection
 from itertools import chain, product
 
+from quorate.client.calls import TaskFilters
+from quorate.client.client import Client
+from quorate.client.declarations import Queue, name_of
+from quorate.client.errors import RequestRefused, TaskUnknown
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.queue_patterns import matches
-from quorate.gateway import types
 from quorate.gateway.access.roles import Role, queues_with
-from quorate.gateway.client.calls import TaskFilters
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.declarations import Queue, name_of
-from quorate.gateway.client.errors import RequestRefused, TaskUnknown
-from quorate.gateway.mistakes import suggestion
 from quorate.node.applying import ApplyOptions, renamed_schedules
 from quorate.node.checking.findings import Finding, Findings
 from quorate.node.checking.judging import can_start, judge_data, judge_steps
@@ -28,10 +26,12 @@ from quorate.node.checking.leftovers import Leftovers
 from quorate.node.checking.local_run import Program
 from quorate.node.checking.retried_children import judge_children
 from quorate.node.checking.saved_tasks import is_large, may_be_workflow, read_rest
-from quorate.node.worker.loading.declared import Modules, declarations_in
-from quorate.node.worker.schedules import schedules_of
-from quorate.node.worker.session.actions import Object
-from quorate.node.worker.tasks import queues_of
+from quorate.protocol import types
+from quorate.runtime.mistakes import suggestion
+from quorate.worker.loading.declared import Modules, declarations_in
+from quorate.worker.schedules import schedules_of
+from quorate.worker.session.actions import Object
+from quorate.worker.tasks import queues_of
 
 WORKFLOWS_MAX = 100  # At a time, each with up to one page of steps. Larger ones take turns.
 # In the order in which most tasks pass them, so that a task that moves on is seen later.

@@ -12,10 +12,10 @@ from collections.abc import Iterator, Mapping
 from functools import cache
 from typing import Any
 
-from quorate.gateway.client.signals import Signal, hint_of
-from quorate.gateway.conversion.annotations import Annotation
-from quorate.gateway.conversion.encryption.places import Places
-from quorate.gateway.conversion.json_schemas import (
+from quorate.client.signals import Signal, hint_of
+from quorate.conversion.annotations import Annotation
+from quorate.conversion.encryption.places import Places
+from quorate.conversion.json_schemas import (
     HIDDEN_DEFAULT,
     UNDESCRIBED,
     Schema,
@@ -23,13 +23,13 @@ from quorate.gateway.conversion.json_schemas import (
     json_schemas,
     or_null,
 )
-from quorate.gateway.conversion.values import plain
+from quorate.conversion.values import plain
 from quorate.node.codegen.defaults import is_public_field, public_default, written_defaults
 from quorate.node.codegen.unions import mark_tags
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.imports import referred_to_by, values_in, with_imported
-from quorate.node.worker.readings import doubt
-from quorate.node.worker.tasks import options_of
+from quorate.worker.handler import Handler
+from quorate.worker.loading.imports import referred_to_by, values_in, with_imported
+from quorate.worker.readings import doubt
+from quorate.worker.tasks import options_of
 
 ENCRYPTED = "x-encrypted"
 OPTIONS = "x-options"

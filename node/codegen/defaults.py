@@ -15,8 +15,8 @@ from enum import Enum
 from functools import cache
 from typing import Any, get_type_hints
 
-from quorate.gateway.conversion.encryption.places import has_encrypted
-from quorate.gateway.conversion.json_schemas import Schema
+from quorate.conversion.encryption.places import has_encrypted
+from quorate.conversion.json_schemas import Schema
 
 _ARITHMETIC = (ast.Constant, ast.UnaryOp, ast.BinOp, ast.unaryop, ast.operator)
 _LITERALS = (*_ARITHMETIC, ast.List, ast.Tuple, ast.Set, ast.Dict, ast.Load, ast.keyword)

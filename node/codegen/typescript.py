@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from quorate.gateway.conversion.json_schemas import ADJUSTED, HIDDEN_DEFAULT, Schema
+from quorate.conversion.json_schemas import ADJUSTED, HIDDEN_DEFAULT, Schema
 from quorate.node.codegen.catalogue import ENCRYPTED, OPTIONS
 from quorate.node.codegen.unions import TAGS
 

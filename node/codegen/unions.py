@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from itertools import combinations
 from typing import Any
 
-from quorate.gateway.conversion.json_schemas import Schema
+from quorate.conversion.json_schemas import Schema
 
 TAGS = "x-tags"
 

@@ -18,13 +18,13 @@ from typing import NamedTuple
 import click
 from click.shell_completion import shell_complete
 
+from quorate.client.errors import RequestRefused
 from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.cluster.system.support import IS_POSIX, require_posix
-from quorate.gateway.client.errors import RequestRefused
 from quorate.node.cli import INTERRUPTED
 from quorate.node.commands.repeats import check_repeats
-from quorate.node.terminal import echo, echo_text, escaped
 from quorate.node.tracebacks import traceback_text
+from quorate.runtime.terminal import echo, echo_text, escaped
 
 # Other packages, such as `chaos`, add commands through this entry point group.
 ENTRY_POINTS = "quorate.commands"

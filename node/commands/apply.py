@@ -6,14 +6,14 @@ from typing import Any
 
 import click
 
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from quorate.node.applying import ApplyOptions, Change, applied, apply_type_options
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options, option
 from quorate.node.commands.output import print_table
-from quorate.node.terminal import echo
-from quorate.node.worker.loading.declared import Modules, declarations_in, load_objects
-from quorate.node.worker.loading.unserved import load_overlooked, warn_of_overlooked
+from quorate.runtime.terminal import echo
+from quorate.worker.loading.declared import Modules, declarations_in, load_objects
+from quorate.worker.loading.unserved import load_overlooked, warn_of_overlooked
 
 application_option = option(
     "--application",

@@ -7,14 +7,14 @@ from typing import Any
 
 import click
 
-from quorate.gateway import types
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from quorate.node.commands.calls import hand_down, with_client
 from quorate.node.commands.listings import limit_options, print_pages
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, as_json
 from quorate.node.commands.repeats import Filter
-from quorate.node.terminal import echo
+from quorate.protocol import types
+from quorate.runtime.terminal import echo
 
 COLUMNS = ("date", "by", "action", "target", "details")
 

@@ -14,6 +14,7 @@ from typing import IO, BinaryIO
 
 import click
 
+from quorate.client.client import Client
 from quorate.cluster import codec, lineage
 from quorate.cluster.errors import StorageError
 from quorate.cluster.host import RealHost
@@ -24,8 +25,6 @@ from quorate.cluster.snapshots.offline import THE_END, Until, read_directory
 from quorate.cluster.snapshots.restore import Backup, check_empty
 from quorate.cluster.snapshots.restore import restore as write_data
 from quorate.cluster.state_machine.tasks.queries import GetCounts
-from quorate.gateway.client.client import Client
-from quorate.gateway.wire.timestamps import written
 from quorate.node.backup_storage import age, places
 from quorate.node.backup_storage.s3 import S3Object, S3Path
 from quorate.node.commands.backup_options import BACKUP_FILE, encryption_option, identity_option
@@ -34,7 +33,8 @@ from quorate.node.commands.maintenance import prepare_maintenance
 from quorate.node.commands.options import DIRECTORY, client_options
 from quorate.node.commands.output import as_json
 from quorate.node.commands.until import parse_until
-from quorate.node.terminal import echo
+from quorate.protocol.wire.timestamps import written
+from quorate.runtime.terminal import echo
 
 
 @click.command()

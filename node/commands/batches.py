@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
+from quorate.client.submissions import ALL_ARGUMENTS, Submission
 from quorate.cluster.state_machine.step_values import DEPENDENCIES_MAX
-from quorate.gateway.client.submissions import ALL_ARGUMENTS, Submission
 from quorate.gateway.schema.bulk import BATCH_TASKS_MAX
-from quorate.gateway.wire.encoding import Format, encode
-from quorate.gateway.wire.ids import new_id
 from quorate.node.commands.output import as_json
 from quorate.node.commands.records import Unreadable, json_records, rows_or_json_records
+from quorate.protocol.wire.encoding import Format, encode
+from quorate.protocol.wire.ids import new_id
 
 BATCH_BYTES_MAX = 1 << 20  # The limit for the total size of a batch's tasks.
 

@@ -9,11 +9,11 @@ from typing import Any, TypeVar
 import click
 from click.core import ParameterSource
 
-from quorate.gateway import types
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused, TaskUnknown
+from quorate.client.client import Client
+from quorate.client.errors import RequestRefused, TaskUnknown
 from quorate.node.commands.output import as_json
-from quorate.node.terminal import echo, echo_progress, escaped_line
+from quorate.protocol import types
+from quorate.runtime.terminal import echo, echo_progress, escaped_line
 
 T = TypeVar("T")
 

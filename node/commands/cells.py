@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from quorate.gateway.conversion.values import Ambiguous
+from quorate.conversion.values import Ambiguous
 
 DATE_ORDERS = ("dmy", "mdy")
 

@@ -14,10 +14,10 @@ from typing import Any
 
 import click
 
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.defaults import adopt_cluster
-from quorate.gateway.client.read_only import read_only
-from quorate.gateway.client.urls import parse_urls
+from quorate.client.client import Client
+from quorate.client.defaults import adopt_cluster
+from quorate.client.read_only import read_only
+from quorate.client.urls import parse_urls
 from quorate.node.checking.findings import LEVELS, Group, is_accepted
 from quorate.node.checking.leftovers import Leftover
 from quorate.node.checking.programs import opened
@@ -26,9 +26,9 @@ from quorate.node.commands.apply import application_option
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
-from quorate.node.terminal import echo, echo_heading, echo_progress, echo_text
-from quorate.node.worker.loading.declared import load_objects
-from quorate.node.worker.loading.handlers import load_handlers
+from quorate.runtime.terminal import echo, echo_heading, echo_progress, echo_text
+from quorate.worker.loading.declared import load_objects
+from quorate.worker.loading.handlers import load_handlers
 
 PROBLEMS = 1
 INCOMPLETE = 3

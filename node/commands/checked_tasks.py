@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from quorate.client.submissions import comparable
 from quorate.cluster.errors import EncryptionError
-from quorate.gateway.client.submissions import comparable
 from quorate.node.commands.batches import PlacedTask, task_of
 from quorate.node.commands.cells import Notation
 from quorate.node.commands.records import Record, Unreadable
 from quorate.node.commands.rows import Rows
-from quorate.node.worker.context import NotStarted
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.handlers import load_handlers
+from quorate.worker.context import NotStarted
+from quorate.worker.handler import Handler
+from quorate.worker.loading.handlers import load_handlers
 
 MISTAKES_MAX = 10  # How many mistakes of a file are shown.
 

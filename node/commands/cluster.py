@@ -9,22 +9,22 @@ from pathlib import Path
 
 import click
 
+from quorate.client.client import Client
+from quorate.client.errors import RequestRefused
+from quorate.client.failover import Object
 from quorate.cluster.agreement.trouble import MANUAL
 from quorate.cluster.errors import NoQuorum, QuorateError
 from quorate.cluster.lineage import describe_old, describe_other
 from quorate.cluster.raft import retirement
 from quorate.cluster.raft.membership import LOST_MAJORITY, majority_is_lost
-from quorate.gateway import types
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import ListGroup, hand_down, with_client
 from quorate.node.commands.options import DIRECTORY, client_options
 from quorate.node.commands.output import Row, as_json, print_object, print_table
 from quorate.node.commands.roll import roll
 from quorate.node.doctor.progress import progress
 from quorate.node.local.cluster import wait_until
-from quorate.node.terminal import echo
+from quorate.protocol import types
+from quorate.runtime.terminal import echo
 
 ADD_SECONDS = 60.0  # How long each request waits for a new node to catch up.
 PROGRESS_SECONDS = 5.0  # Between two lines about its progress.

@@ -9,11 +9,11 @@ from pathlib import Path
 import click
 
 from quorate.cluster.errors import QuorateError
-from quorate.gateway.conversion.json_schemas import Schema
+from quorate.conversion.json_schemas import Schema
 from quorate.node.codegen.catalogue import catalogue_of
 from quorate.node.codegen.typescript import typescript_of
-from quorate.node.terminal import echo
-from quorate.node.worker.loading.handlers import load_handlers
+from quorate.runtime.terminal import echo
+from quorate.worker.loading.handlers import load_handlers
 
 _WRITERS: dict[str, Callable[[Schema], str]] = {
     ".ts": typescript_of,

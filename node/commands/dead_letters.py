@@ -7,8 +7,7 @@ from typing import Any
 
 import click
 
-from quorate.gateway import types
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from quorate.node.commands.calls import (
     ListGroup,
     hand_down,
@@ -22,6 +21,7 @@ from quorate.node.commands.options import client_options
 from quorate.node.commands.repeats import Filter
 from quorate.node.commands.retry_notices import Previewer, tell_of_retry, warn_of_workflows
 from quorate.node.commands.task_actions import confirm_children, each, removed
+from quorate.protocol import types
 
 COLUMNS = ("id", "type", "queue", "attempts", "finished_at", "error")
 LEAST_FIRST = ("queue", "attempts", "finished_at")

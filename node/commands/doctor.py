@@ -12,15 +12,15 @@ from pathlib import Path
 
 import click
 
+from quorate.client.urls import parse_urls
 from quorate.cluster.errors import StorageError
-from quorate.gateway.client.urls import parse_urls
 from quorate.node.commands.options import FILE, Number, json_option, url_option
 from quorate.node.commands.output import as_json
 from quorate.node.doctor.bundle import bundle
 from quorate.node.doctor.checks import examine
 from quorate.node.doctor.findings import Finding, Level
 from quorate.node.doctor.survey import survey
-from quorate.node.terminal import echo
+from quorate.runtime.terminal import echo
 
 _LEVEL_WIDTH, _CHECK_WIDTH, _TEXT_WIDTH_MIN = 9, 14, 40
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import click
 
-from quorate.gateway.conversion.encryption.keys import new_key
-from quorate.node.terminal import echo
+from quorate.conversion.encryption.keys import new_key
+from quorate.runtime.terminal import echo
 
 
 @click.command("encryption-key")

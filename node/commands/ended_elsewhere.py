@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from datetime import datetime
 from itertools import islice
 
+from quorate.client.client import Client
+from quorate.client.errors import TaskUnknown
 from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.archive.blocks import finished_ms
@@ -15,15 +17,13 @@ from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import StepKind
 from quorate.cluster.state_machine.uploads.queries import whole
-from quorate.gateway import types
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import TaskUnknown
-from quorate.gateway.wire.encoding import decode_stored
-from quorate.gateway.wire.timestamps import written
 from quorate.node.commands.calls import LOOKUPS_MAX, number_of_tasks, task_if_known
 from quorate.node.commands.output import as_json
 from quorate.node.commands.twins import SETTLED, Twins
-from quorate.node.terminal import echo
+from quorate.protocol import types
+from quorate.protocol.wire.encoding import decode_stored
+from quorate.protocol.wire.timestamps import written
+from quorate.runtime.terminal import echo
 
 _OPEN = "completed or cancelled in the source, but STILL TO RUN here; `quorate cancel ID` stops one"
 _TWICE = "completed in the source AND here; look for double effects"

@@ -10,20 +10,20 @@ from typing import Any, cast
 
 import click
 
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.errors import EntriesGone, EventsGone
-from quorate.gateway.client.events import EventSource
-from quorate.gateway.client.failover import Object
-from quorate.gateway.client.urls import parse_urls
-from quorate.gateway.types.values import STATUS_ALIASES
+from quorate.client.client import Client
+from quorate.client.credentials import Credentials
+from quorate.client.errors import EntriesGone, EventsGone
+from quorate.client.events import EventSource
+from quorate.client.failover import Object
+from quorate.client.urls import parse_urls
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, as_json, print_table
 from quorate.node.commands.repeats import Filter
-from quorate.node.runtime import run, unless_set
-from quorate.node.signals import stop_signal
-from quorate.node.terminal import echo
+from quorate.protocol.types.values import STATUS_ALIASES
+from quorate.runtime.event_loop import run, unless_set
+from quorate.runtime.signals import stop_signal
+from quorate.runtime.terminal import echo
 
 PAGE_ENTRIES = 200
 INDEX_MAX = (1 << 63) - 1

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import click
 
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
-from quorate.node.terminal import echo, echo_text
+from quorate.runtime.terminal import echo, echo_text
 
 
 @click.command("output")

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from quorate.logs import configure_logging
 from quorate.node.commands.options import (
     FILE,
     allowed_hosts_option,
@@ -23,8 +24,7 @@ from quorate.node.config import (
 )
 from quorate.node.coordinator import run_gateway
 from quorate.node.http_security import server_tls, server_tls_credentials
-from quorate.node.logs import configure_logging
-from quorate.node.runtime import run
+from quorate.runtime.event_loop import run
 
 
 @click.command()

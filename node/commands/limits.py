@@ -7,16 +7,16 @@ from typing import Any
 
 import click
 
+from quorate.client.client import Client
+from quorate.client.errors import LimitUnknown
+from quorate.client.failover import Object
 from quorate.cluster.constants import COUNT_MAX
-from quorate.gateway import types
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import LimitUnknown
-from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import ListGroup, hand_down, with_client
 from quorate.node.commands.options import client_options, rate
 from quorate.node.commands.output import Row, print_object, print_table
 from quorate.node.commands.repeats import Filter
-from quorate.node.terminal import echo
+from quorate.protocol import types
+from quorate.runtime.terminal import echo
 
 COLUMNS = ("name", "concurrency", "rate", "per", "in_use", "waiting", "owners")
 SETTINGS = ("concurrency", "rate", "per")

@@ -11,10 +11,10 @@ from typing import Any
 
 import click
 
-from quorate.gateway.client.calls import PAGE_LIMIT
+from quorate.client.calls import PAGE_LIMIT
 from quorate.node.commands.calls import number_of_tasks
 from quorate.node.commands.output import Row, print_table
-from quorate.node.terminal import echo
+from quorate.runtime.terminal import echo
 
 LIMIT_MAX = 1_000_000_000
 _ADVICE = "use --all or --limit"

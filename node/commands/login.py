@@ -19,17 +19,17 @@ from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 import click
 from aiohttp import web
 
+from quorate.client.client import Client
+from quorate.client.credentials import TOKEN, TOKEN_FILE
+from quorate.client.errors import RequestRefused
+from quorate.client.urls import parse_urls
 from quorate.cluster.errors import QuorateError
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.credentials import TOKEN, TOKEN_FILE
-from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.client.urls import parse_urls
-from quorate.gateway.wire.ids import random_bits
 from quorate.node import logins
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options, url_option_without_login
 from quorate.node.commands.output import as_json
-from quorate.node.terminal import echo
+from quorate.protocol.wire.ids import random_bits
+from quorate.runtime.terminal import echo
 
 PORT = 8400
 WAIT_SECONDS = 600.0

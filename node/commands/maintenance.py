@@ -6,15 +6,15 @@ from collections.abc import Awaitable, Callable
 
 import click
 
+from quorate.client.client import Client
 from quorate.cluster.state_machine import new_cluster
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.part import GetMaintenance
-from quorate.gateway import types
-from quorate.gateway.client.client import Client
 from quorate.node.commands.calls import hand_down, with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
-from quorate.node.terminal import echo
+from quorate.protocol import types
+from quorate.runtime.terminal import echo
 
 _reason = click.option("--reason", help="Why. Clients whose submissions are refused get this text.")
 _type = click.argument("task_type", metavar="TYPE")

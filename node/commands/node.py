@@ -22,7 +22,9 @@ from quorate.cluster.settings import (
 from quorate.cluster.state_machine.idempotency.records import REMEMBERED_MS
 from quorate.cluster.system.allocator import share_one_heap
 from quorate.gateway.server.submit_defaults import SubmitDefaults
+from quorate.logs import configure_logging
 from quorate.node.commands.backup_options import backup_options
+from quorate.node.commands.disk_option import disk_option
 from quorate.node.commands.options import (
     BYTES_MAX,
     DIRECTORY,
@@ -32,7 +34,6 @@ from quorate.node.commands.options import (
     Number,
     Size,
     allowed_hosts_option,
-    disk_option,
     http_tls_options,
     log_level_option,
     memory_option,
@@ -52,9 +53,8 @@ from quorate.node.config import (
 from quorate.node.coordinator import NodeSettings, run_node
 from quorate.node.disk import DiskLimit
 from quorate.node.http_security import node_security
-from quorate.node.logs import configure_logging
 from quorate.node.memory import memory_bytes_default, nodes_on_host
-from quorate.node.runtime import run
+from quorate.runtime.event_loop import run
 
 YEAR_SECONDS = 365 * 86_400
 

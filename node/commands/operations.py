@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import click
 
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from quorate.node.commands.calls import ListGroup, hand_down, number_of_tasks, with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json, print_table
-from quorate.node.terminal import echo
+from quorate.runtime.terminal import echo
 
 COLUMNS = ("id", "kind", "queue", "type", "done", "total", "held", "by")
 

@@ -13,10 +13,10 @@ from typing import Any, TypeVar
 import click
 from click.core import ParameterSource
 
-from quorate.gateway.client.declarations import parse_rate
-from quorate.gateway.client.local_address import DEFAULT_URL, local_url
-from quorate.gateway.wire.encoding import Format, Undecodable, decode
-from quorate.node import disk, logins, sizes
+from quorate.client.declarations import parse_rate
+from quorate.client.local_address import DEFAULT_URL, local_url
+from quorate.node import logins, sizes
+from quorate.protocol.wire.encoding import Format, Undecodable, decode
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -186,19 +186,6 @@ memory_option = option(
     help="Memory that all tasks may use on each node, such as 2GiB; default: up to a third of the"
     " memory, 4 GiB at most.",
 )
-
-
-def disk_option(user: str) -> Callable[[F], F]:
-    """The option `disk_bytes_max`. *user* says who uses the space."""
-    return option(
-        "--disk-bytes-max",
-        variable=disk.VARIABLE,
-        type=disk.parse_limit,
-        metavar="SIZE",
-        default=f"{disk.DEFAULT.number}%",
-        show_default=True,
-        help=f"Disk space for {user}: a size such as 10GB, or a percentage of the free space.",
-    )
 
 
 allowed_hosts_option = option(

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
-from quorate.node.terminal import echo, echo_heading, escaped_line, json_line
+from quorate.runtime.terminal import echo, echo_heading, escaped_line, json_line
 
 Row = Mapping[str, Any]  # Any object of the API, for code that reads its fields by their names.
 

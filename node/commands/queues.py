@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 
+from quorate.client.client import Client
 from quorate.cluster.constants import LENGTH_MAX, WEIGHT_MAX
-from quorate.gateway.client.client import Client
 from quorate.node.commands.calls import (
     ListGroup,
     check_strict,

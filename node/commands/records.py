@@ -15,7 +15,7 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
-from quorate.gateway.wire.encoding import Format, Undecodable, decode
+from quorate.protocol.wire.encoding import Format, Undecodable, decode
 
 SEPARATORS = ",;\t|"  # Spreadsheets use semicolons in locales with a decimal comma.
 _MARKED_BYTES = 4  # The encoding is detected from this many bytes at the start.

@@ -11,7 +11,7 @@ from copy import copy
 import click
 
 from quorate.cluster.errors import ConfigurationError
-from quorate.node.terminal import echo
+from quorate.runtime.terminal import echo
 
 
 class Filter(click.Option):

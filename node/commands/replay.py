@@ -11,13 +11,14 @@ from typing import Any
 
 import click
 
+from quorate.client.client import Client
+from quorate.client.defaults import adopt_cluster
+from quorate.client.errors import TaskUnknown
+from quorate.client.read_only import read_only
+from quorate.client.urls import parse_urls
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.step_values import StepKind
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.defaults import adopt_cluster
-from quorate.gateway.client.errors import TaskUnknown
-from quorate.gateway.client.read_only import read_only
-from quorate.gateway.client.urls import parse_urls
+from quorate.logs import configure_logging
 from quorate.node.checking.exports import read_export
 from quorate.node.checking.findings import LEVELS, Finding
 from quorate.node.checking.judging import (
@@ -36,13 +37,12 @@ from quorate.node.commands.calls import confirm, yes_option
 from quorate.node.commands.check import resources_option
 from quorate.node.commands.options import patience_option, url_option
 from quorate.node.commands.output import as_json
-from quorate.node.logs import configure_logging
-from quorate.node.terminal import echo
-from quorate.node.worker.exceptions import frames_of_handler
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.handlers import load_handlers
-from quorate.node.worker.outcomes import CANCELLED, Completed, Failed, Suspended
-from quorate.node.worker.steps.errors import StepFailed
+from quorate.runtime.terminal import echo
+from quorate.worker.exceptions import frames_of_handler
+from quorate.worker.handler import Handler
+from quorate.worker.loading.handlers import load_handlers
+from quorate.worker.outcomes import CANCELLED, Completed, Failed, Suspended
+from quorate.worker.steps.errors import StepFailed
 
 _ID = re.compile(r"[0-9a-fA-F-]{32,36}")
 _REAL = "for real? The effects are real, and the task in the cluster may repeat them."

@@ -13,6 +13,9 @@ from typing import Any, NamedTuple
 
 import click
 
+from quorate.client.client import Client
+from quorate.client.errors import Forbidden, TaskEnded
+from quorate.client.failover import Object
 from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import Backup
@@ -40,12 +43,7 @@ from quorate.cluster.state_machine.step_values import (
 from quorate.cluster.state_machine.uploads.queries import whole
 from quorate.cluster.state_machine.workflows import endings
 from quorate.gateway.access.roles import Role, queues_with
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import Forbidden, TaskEnded
-from quorate.gateway.client.failover import Object
 from quorate.gateway.responses.tasks import shown_task
-from quorate.gateway.validation.task_options import STORED
-from quorate.gateway.wire.encoding import decode_stored
 from quorate.node.backup_storage import age, places
 from quorate.node.commands import whole_workflows
 from quorate.node.commands.backup_options import BACKUP_FILE, identity_option
@@ -57,7 +55,9 @@ from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
 from quorate.node.commands.repeats import Filter
 from quorate.node.commands.twins import SETTLED, Twins
-from quorate.node.terminal import echo
+from quorate.protocol.validation.task_options import STORED
+from quorate.protocol.wire.encoding import decode_stored
+from quorate.runtime.terminal import echo
 
 _SCHEDULED = "of schedules; `quorate schedules run` submits a schedule's task"
 _HIDDEN = "of queues for which the token is not valid"

@@ -5,12 +5,12 @@ from __future__ import annotations
 from contextlib import aclosing, suppress
 from typing import Any, NamedTuple
 
-from quorate.gateway import types
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused
+from quorate.client.client import Client
+from quorate.client.errors import RequestRefused
 from quorate.node.commands.calls import cluster_name, confirm
 from quorate.node.commands.output import as_json, table_lines
-from quorate.node.terminal import echo
+from quorate.protocol import types
+from quorate.runtime.terminal import echo
 
 _ASKED_MAX = 20  # The children that a question lists.
 _CHILD_COLUMNS = ("id", "type", "tenant", "status", "action", "completed_steps", "step")

@@ -15,18 +15,18 @@ from typing import NamedTuple
 import click
 from click.core import ParameterSource
 
+from quorate.client.client import Client
+from quorate.client.errors import RequestRefused
+from quorate.client.failover import Object
+from quorate.client.urls import parse_urls, without_password
 from quorate.cluster.errors import QuorateError
 from quorate.gateway.access.roles import Role
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.client.failover import Object
-from quorate.gateway.client.urls import parse_urls, without_password
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import SECONDS_MAX, Number, client_options
 from quorate.node.commands.output import as_json
 from quorate.node.local.cluster import wait_until
 from quorate.node.shell import execute
-from quorate.node.terminal import echo
+from quorate.runtime.terminal import echo
 
 PLACES = ("{id}", "{host}")
 NODES_MIN = 3  # With fewer nodes, no majority is left while one restarts.

@@ -12,17 +12,17 @@ from enum import Enum
 from types import NoneType
 from typing import Any, NamedTuple, get_args
 
-from quorate.gateway.conversion.annotations import shown
-from quorate.gateway.conversion.shapes.base import Composite, Constants, Shape, Simple, Validated
-from quorate.gateway.conversion.shapes.making import shape_of
-from quorate.gateway.conversion.shapes.records import Record
-from quorate.gateway.conversion.shapes.unions import Choice
-from quorate.gateway.conversion.values import Ambiguous, plain
-from quorate.gateway.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, decode
+from quorate.conversion.annotations import shown
+from quorate.conversion.shapes.base import Composite, Constants, Shape, Simple, Validated
+from quorate.conversion.shapes.making import shape_of
+from quorate.conversion.shapes.records import Record
+from quorate.conversion.shapes.unions import Choice
+from quorate.conversion.values import Ambiguous, plain
 from quorate.node.commands import cells
 from quorate.node.commands.cells import Notation
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.readings import Reading, may_be_object
+from quorate.protocol.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, decode
+from quorate.worker.handler import Handler
+from quorate.worker.readings import Reading, may_be_object
 
 _NOT_IN_NAMES = re.compile(r"[\s_-]+")
 

@@ -6,15 +6,15 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 
 import click
 
+from quorate.client.client import Client
+from quorate.client.failover import Object
 from quorate.cluster.errors import ConfigurationError
-from quorate.gateway import types
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import ListGroup, hand_down, with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, print_object, print_table
-from quorate.node.worker.loading.declared import load_schedules
-from quorate.node.worker.schedules import Stated
+from quorate.protocol import types
+from quorate.worker.loading.declared import load_schedules
+from quorate.worker.schedules import Stated
 
 COLUMNS = (
     "name",

@@ -7,15 +7,15 @@ from typing import Any, TypeVar
 
 import click
 
-from quorate.gateway.client.calls import PAGE_LIMIT
-from quorate.gateway.client.client import Client
+from quorate.client.calls import PAGE_LIMIT
+from quorate.client.client import Client
 from quorate.gateway.statistics.window import RANGES
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.listings import limit_options, note_more_groups
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, print_table
 from quorate.node.commands.repeats import Filter
-from quorate.node.terminal import echo
+from quorate.runtime.terminal import echo
 
 F = TypeVar("F", bound=Callable[..., Any])
 

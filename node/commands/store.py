@@ -7,11 +7,10 @@ from typing import Any
 
 import click
 
+from quorate.client.client import Client
+from quorate.client.failover import Object
+from quorate.client.store import Entry
 from quorate.cluster.state_machine.store.commands import TTL_SECONDS_MAX
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.failover import Object
-from quorate.gateway.client.store import Entry
-from quorate.gateway.wire import timestamps
 from quorate.node.commands.calls import (
     ListGroup,
     cluster_name,
@@ -23,7 +22,8 @@ from quorate.node.commands.calls import (
 from quorate.node.commands.options import SECONDS_MAX, Number, client_options, json_value
 from quorate.node.commands.output import as_json, print_table
 from quorate.node.commands.repeats import Filter
-from quorate.node.terminal import echo
+from quorate.protocol.wire import timestamps
+from quorate.runtime.terminal import echo
 
 COLUMNS = ("key", "version", "expires_at", "value")
 VALUE_CHARACTERS_MAX = 60  # In a table.

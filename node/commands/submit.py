@@ -12,12 +12,10 @@ from typing import IO, TYPE_CHECKING, Any
 
 import click
 
-from quorate.gateway import types
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import InvalidRequest, RequestRefused
-from quorate.gateway.client.failover import Object
-from quorate.gateway.client.submissions import Submission, requested
-from quorate.gateway.wire.saved_text import as_utf8
+from quorate.client.client import Client
+from quorate.client.errors import InvalidRequest, RequestRefused
+from quorate.client.failover import Object
+from quorate.client.submissions import Submission, requested
 from quorate.node.commands.batches import Batch, PlacedTask, batches, tasks_of_type, whole_tasks
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.cells import DATE_ORDERS, Notation
@@ -26,7 +24,9 @@ from quorate.node.commands.output import as_json
 from quorate.node.commands.records import Unreadable, rows_or_json_records
 from quorate.node.commands.task_flags import chosen_options, task_flags
 from quorate.node.commands.waiting import finished, wait_options
-from quorate.node.terminal import echo
+from quorate.protocol import types
+from quorate.protocol.wire.saved_text import as_utf8
+from quorate.runtime.terminal import echo
 
 if TYPE_CHECKING:
     from quorate.node.commands.checked_tasks import Application

@@ -10,11 +10,10 @@ from typing import Any, Literal, NamedTuple
 
 import click
 
+from quorate.client.calls import SignalChoice
+from quorate.client.client import Client
+from quorate.client.errors import RequestRefused
 from quorate.cluster.state_machine.step_values import DORMANT, advice_for_failed
-from quorate.gateway import types
-from quorate.gateway.client.calls import SignalChoice
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused
 from quorate.node.commands.calls import (
     check_strict,
     cluster_name,
@@ -30,7 +29,8 @@ from quorate.node.commands.filters import filter_options
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, as_json
 from quorate.node.commands.retry_notices import Previewer, tell_of_retry, warn_of_workflows
-from quorate.node.terminal import echo
+from quorate.protocol import types
+from quorate.runtime.terminal import echo
 
 ActionName = Literal["cancel", "retry", "wake", "delete"]
 

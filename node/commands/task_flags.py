@@ -11,8 +11,8 @@ from typing import Any, TypeVar
 
 import click
 
-from quorate.gateway.validation.task_options import OF_USERS, OPTIONS, Option
 from quorate.node.commands.options import Number, share
+from quorate.protocol.validation.task_options import OF_USERS, OPTIONS, Option
 
 F = TypeVar("F", bound=Callable[..., Any])
 Schema = Mapping[str, Any]

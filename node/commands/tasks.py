@@ -11,10 +11,9 @@ from typing import Any
 
 import click
 
-from quorate.gateway import types
-from quorate.gateway.client.calls import PAGE_LIMIT, SEARCH_SECONDS, as_parameters
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import InvalidRequest, RequestRefused
+from quorate.client.calls import PAGE_LIMIT, SEARCH_SECONDS, as_parameters
+from quorate.client.client import Client
+from quorate.client.errors import InvalidRequest, RequestRefused
 from quorate.node.checking.exports import write_export
 from quorate.node.checking.saved_tasks import read_task
 from quorate.node.commands.calls import with_client
@@ -25,7 +24,8 @@ from quorate.node.commands.options import FILE, client_options
 from quorate.node.commands.output import Row, as_json, print_object, print_table
 from quorate.node.commands.waiting import finished, wait_options
 from quorate.node.commands.workflows import print_steps, print_tree
-from quorate.node.terminal import echo, echo_text, escaped_line
+from quorate.protocol import types
+from quorate.runtime.terminal import echo, echo_text, escaped_line
 
 COLUMNS = ("id", "type", "queue", "priority", "status", "attempts", "created_at", "error")
 LEAST_FIRST = ("error", "attempts", "queue", "priority", "created_at")

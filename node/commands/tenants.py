@@ -6,8 +6,7 @@ import asyncio
 
 import click
 
-from quorate.gateway import types
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from quorate.node.commands import statistics
 from quorate.node.commands.calls import (
     PAUSE_SECONDS,
@@ -20,7 +19,8 @@ from quorate.node.commands.calls import (
 )
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
-from quorate.node.terminal import echo, echo_text
+from quorate.protocol import types
+from quorate.runtime.terminal import echo, echo_text
 
 _STAGES = {
     "tasks": "deleting tasks",

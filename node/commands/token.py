@@ -9,8 +9,8 @@ import click
 from quorate.gateway.access.callers import caller_of
 from quorate.gateway.access.roles import Role
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
-from quorate.gateway.wire.ids import wall_ms
-from quorate.node.terminal import echo_text
+from quorate.protocol.wire.ids import wall_ms
+from quorate.runtime.terminal import echo_text
 
 
 def _grant(written: str) -> tuple[list[str], list[str]]:

@@ -6,11 +6,11 @@ from itertools import count, islice
 
 import click
 
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options, json_value
 from quorate.node.commands.output import as_json
-from quorate.node.terminal import echo
+from quorate.runtime.terminal import echo
 
 
 @click.command("publish")

@@ -8,6 +8,7 @@ from itertools import islice
 
 import msgspec
 
+from quorate.client.client import Client
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.archive import blocks, lookups
 from quorate.cluster.state_machine.archive.records import KEYS, Archive
@@ -18,9 +19,8 @@ from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.resubmitting.exporting import RECORDS_MAX
 from quorate.cluster.state_machine.resubmitting.keys import SavedKey
 from quorate.cluster.state_machine.state import State
-from quorate.gateway.client.client import Client
-from quorate.gateway.wire.ids import wall_ms
-from quorate.gateway.wire.timestamps import written
+from quorate.protocol.wire.ids import wall_ms
+from quorate.protocol.wire.timestamps import written
 
 SETTLED = (TaskStatus.COMPLETED, TaskStatus.CANCELLED)  # Such a task must not run again.
 

@@ -7,8 +7,8 @@ import re
 import click
 
 from quorate.cluster.snapshots.offline import Until
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.ids import wall_ms
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.ids import wall_ms
 
 _INDEX_MIN = 2  # Every log begins with an entry that changes nothing.
 

@@ -9,20 +9,20 @@ from pathlib import Path
 import click
 
 from quorate.cluster.errors import ConfigurationError
+from quorate.node.commands.disk_option import disk_option
 from quorate.node.commands.options import (
     DIRECTORY,
     LEASE_SECONDS_MIN,
     SECONDS_MAX,
     Number,
-    disk_option,
     json_option,
     memory_option,
     option,
 )
 from quorate.node.disk import DiskLimit
-from quorate.node.local.child_process import PROGRAM
 from quorate.node.local.narration import HumanNarrator, JsonNarrator
 from quorate.node.local.up import UpSettings, run_up
+from quorate.runtime.child_process import PROGRAM
 
 
 @click.command()

@@ -10,10 +10,10 @@ from typing import Any, TypeVar
 
 import click
 
-from quorate.gateway import types
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from quorate.node.commands.options import SECONDS_MAX, Number, option
-from quorate.node.terminal import echo
+from quorate.protocol import types
+from quorate.runtime.terminal import echo
 
 F = TypeVar("F", bound=Callable[..., Any])
 

@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import TypeVar
 
+from quorate.client.client import Client
+from quorate.client.large_values import Uploads
 from quorate.cluster import codec
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.new_task import NewTask
@@ -13,10 +15,8 @@ from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.resubmitting import exporting
 from quorate.cluster.state_machine.resubmitting.commands import Resubmit, SavedRun, SavedStep
 from quorate.cluster.state_machine.state import State
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.large_values import Uploads
-from quorate.gateway.validation.tickets import UPLOAD
-from quorate.gateway.wire import timestamps
+from quorate.protocol.validation.tickets import UPLOAD
+from quorate.protocol.wire import timestamps
 
 Saved = TypeVar("Saved", SavedRun, SavedStep)
 

@@ -13,13 +13,12 @@ from typing import Any, NamedTuple
 
 import click
 
+from quorate.client.client import Client
+from quorate.client.defaults import adopt_cluster
+from quorate.client.urls import parse_urls
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.system.support import require_posix
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.defaults import adopt_cluster
-from quorate.gateway.client.urls import parse_urls
-from quorate.gateway.tracing.active import WORKER, finish
-from quorate.gateway.tracing.active import start as start_tracing
+from quorate.logs import configure_logging
 from quorate.node.commands.options import (
     BYTES_MAX,
     FILE,
@@ -30,25 +29,26 @@ from quorate.node.commands.options import (
     option,
     url_option_without_login,
 )
-from quorate.node.logs import configure_logging
-from quorate.node.runtime import collect_less_often, run
-from quorate.node.signals import leave_terminal, stop_signal, stop_signals
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.declared import limits_in
-from quorate.node.worker.loading.handlers import (
+from quorate.runtime.event_loop import collect_less_often, run
+from quorate.runtime.signals import leave_terminal, stop_signal, stop_signals
+from quorate.tracing.active import WORKER, finish
+from quorate.tracing.active import start as start_tracing
+from quorate.worker.handler import Handler
+from quorate.worker.loading.declared import limits_in
+from quorate.worker.loading.handlers import (
     Surroundings,
     load_handlers,
     queue_of,
     surroundings_in,
 )
-from quorate.node.worker.loading.unapplied import Declarations
-from quorate.node.worker.loading.unserved import (
+from quorate.worker.loading.unapplied import Declarations
+from quorate.worker.loading.unserved import (
     load_overlooked,
     log_other_queues,
     warn_of_overlooked,
     warn_of_src,
 )
-from quorate.node.worker.processes.process_exit import (
+from quorate.worker.processes.process_exit import (
     ProcessExit,
     cancel_limit,
     exit_now,
@@ -56,19 +56,19 @@ from quorate.node.worker.processes.process_exit import (
     kill_abandoned_multiprocessing,
     limit_wait_for_threads,
 )
-from quorate.node.worker.processes.supervisor import announce_drained, supervise, worker_number
-from quorate.node.worker.processes.watched_process import (
+from quorate.worker.processes.supervisor import announce_drained, supervise, worker_number
+from quorate.worker.processes.watched_process import (
     create_liveness_file,
     end_at_next_signal,
     keep_ticking,
     watch_process,
 )
-from quorate.node.worker.runs.run_logs import log_thread, mark_all_records
-from quorate.node.worker.worker import Worker, WorkerSettings, default_name
+from quorate.worker.runs.run_logs import log_thread, mark_all_records
+from quorate.worker.worker import Worker, WorkerSettings, default_name
 
 WORKERS_MAX = 256
 RUNS_MAX = 1_000_000_000
-BUILT_IN = "quorate.node.worker.builtin_tasks"
+BUILT_IN = "quorate.worker.builtin_tasks"
 
 
 class ProcessOptions(NamedTuple):
@@ -246,7 +246,7 @@ def start_processes(
 
 
 def _reloading_status(modules: Iterable[str]) -> int | None:
-    from quorate.node.worker.processes.reloading import run_reloading  # noqa: PLC0415 - A slow import.
+    from quorate.worker.processes.reloading import run_reloading  # noqa: PLC0415 - A slow import.
 
     return run_reloading(modules)
 

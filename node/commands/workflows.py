@@ -8,21 +8,21 @@ from typing import Any
 
 import click
 
+from quorate.client.calls import PAGE_LIMIT
+from quorate.client.client import Client
+from quorate.client.failover import Object
+from quorate.client.submissions import Submission
 from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX
-from quorate.gateway import types
-from quorate.gateway.client.calls import PAGE_LIMIT
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.failover import Object
-from quorate.gateway.client.submissions import Submission
-from quorate.gateway.validation.task_options import NOT_OF_RECIPIENT
-from quorate.gateway.wire.ids import new_id
 from quorate.node.commands.calls import LOOKUPS_MAX, task_if_known, with_client
 from quorate.node.commands.listings import limit_options, note_more_groups
 from quorate.node.commands.options import client_options, json_value
 from quorate.node.commands.output import Row, as_json, print_table
 from quorate.node.commands.repeats import Filter
 from quorate.node.commands.task_flags import chosen_options, flags_except
-from quorate.node.terminal import echo
+from quorate.protocol import types
+from quorate.protocol.validation.task_options import NOT_OF_RECIPIENT
+from quorate.protocol.wire.ids import new_id
+from quorate.runtime.terminal import echo
 
 STEP_COLUMNS = ("name", "kind", "status", "created_at", "finished_at", "task_id", "detail")
 STEP_LEAST_FIRST = ("created_at", "task_id", "kind", "finished_at")

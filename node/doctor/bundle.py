@@ -13,10 +13,10 @@ from typing import Any
 
 from prometheus_client.samples import Sample
 
-from quorate.gateway.client.failover import Object
-from quorate.gateway.wire import timestamps
+from quorate.client.failover import Object
 from quorate.node.doctor.findings import Finding
 from quorate.node.doctor.survey import Node, Survey
+from quorate.protocol.wire import timestamps
 
 LEFT_OUT = "(left out)"
 # The fields of `GET /cluster` whose texts a node writes, or its operator.

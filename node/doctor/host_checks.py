@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from urllib.parse import urlsplit
 
-from quorate.gateway.wire import timestamps
 from quorate.node.config import Address
 from quorate.node.doctor.findings import Finding, Level, duration, origin, size
 from quorate.node.doctor.survey import Node, Survey
+from quorate.protocol.wire import timestamps
 
 LOW_SPACE_SHARE = 0.1  # Of the disk quota.
 SMALL_NODE_SHARE = 0.95  # Of the cluster's quota.

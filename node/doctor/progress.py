@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from quorate.gateway.client.failover import Object
+from quorate.client.failover import Object
 
 BEHIND_ENTRIES = 10_000
 

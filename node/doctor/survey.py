@@ -19,13 +19,13 @@ import aiohttp
 from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
-from quorate.gateway.client.calls import PAGE_LIMIT
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.failover import Object
-from quorate.gateway.client.send_once import SentOnce, why_not
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.headers import CLUSTER_ID
-from quorate.gateway.wire.ids import wall_ms
+from quorate.client.calls import PAGE_LIMIT
+from quorate.client.credentials import Credentials
+from quorate.client.failover import Object
+from quorate.client.send_once import SentOnce, why_not
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.headers import CLUSTER_ID
+from quorate.protocol.wire.ids import wall_ms
 
 HASH_ROUNDS = 5  # How often the nodes are asked in order to find them at the same index.
 LOG_ENTRIES = 200

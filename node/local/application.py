@@ -9,9 +9,9 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from quorate.node.local.child_process import Child
 from quorate.node.local.cluster import LocalCluster
 from quorate.node.local.narration import Narrator
+from quorate.runtime.child_process import Child
 
 _PROGRAM = ("quorate.node.local.application_process",)
 _NAME = "app"  # Of that process, in the output and for its log.

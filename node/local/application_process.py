@@ -13,15 +13,15 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from quorate.client.client import Client
 from quorate.cluster.errors import ConfigurationError, QuorateError
-from quorate.gateway.client.client import Client
 from quorate.node.applying import ApplyOptions, applied
 from quorate.node.cli import prepare_process
 from quorate.node.local.examples import example_task
 from quorate.node.tracebacks import traceback_text
-from quorate.node.worker.loading.declared import declared_in, load_objects
-from quorate.node.worker.loading.handlers import load_handlers
-from quorate.node.worker.schedules import Stated
+from quorate.worker.loading.declared import declared_in, load_objects
+from quorate.worker.loading.handlers import load_handlers
+from quorate.worker.schedules import Stated
 
 
 def report_on(urls: str, modules: list[str]) -> dict[str, Any]:

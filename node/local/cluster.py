@@ -16,14 +16,14 @@ from pathlib import Path
 from types import TracebackType
 from typing import Protocol, Self, TypeVar
 
+from quorate.client.client import Client
 from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.cluster.settings import ELECTION_SECONDS
-from quorate.gateway import types
-from quorate.gateway.client.client import Client
 from quorate.node import disk
-from quorate.node.local.child_process import QUORATE, Child
 from quorate.node.local.ports import HOST, PassedOver, passed_over, reserve_places
 from quorate.node.memory import NODES_VARIABLE
+from quorate.protocol import types
+from quorate.runtime.child_process import QUORATE, Child
 
 HTTP_PORT = 5000
 RAFT_PORT = 7600

@@ -8,11 +8,11 @@ import shlex
 import time
 from collections.abc import Mapping, Sequence
 
-from quorate.gateway import types
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import TaskUnknown
+from quorate.client.client import Client
+from quorate.client.errors import TaskUnknown
 from quorate.node.local.cluster import LocalCluster, wait_until
 from quorate.node.local.narration import Narrator
+from quorate.protocol import types
 
 FINISH_SECONDS = 30.0  # How long one small task may take, including an election.
 

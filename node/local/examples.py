@@ -23,7 +23,7 @@ from typing import (
     is_typeddict,
 )
 
-from quorate.node.worker.handler import Handler
+from quorate.worker.handler import Handler
 
 _TEXT = "Hello World"
 _DEPTH_MAX = 5

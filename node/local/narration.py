@@ -13,7 +13,7 @@ from typing import Any, Protocol
 from rich.console import Console
 from rich.text import Text
 
-from quorate.node.terminal import echo, escaped, json_line
+from quorate.runtime.terminal import echo, escaped, json_line
 
 # Matches a log line in the format of `node.logs`. A terminal shows only the message, coloured by
 # level.

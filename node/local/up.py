@@ -18,18 +18,18 @@ from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from quorate.client import local_address
 from quorate.cluster import compiled
 from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.cluster.raft.identity import is_unclaimed
-from quorate.gateway.client import local_address
 from quorate.node import disk
 from quorate.node.local.application import Application
 from quorate.node.local.cluster import LocalCluster, LocalSettings, ProcessDied, raft_port_for
 from quorate.node.local.demo import Demo, curl_commands
 from quorate.node.local.narration import Narrator, is_routine
-from quorate.node.runtime import unless_set
-from quorate.node.signals import restart_signal, stop_signals
-from quorate.node.source_changes import SourceChanges, watched
+from quorate.runtime.event_loop import unless_set
+from quorate.runtime.signals import restart_signal, stop_signals
+from quorate.runtime.source_changes import SourceChanges, watched
 
 _BUILT_IN_TASK = {"type": "process", "data": "Hello World"}
 _FORM = "up.json"  # This file in the data directory stores the cluster's number of nodes.

@@ -32,7 +32,7 @@ from quorate.node.queuesync.requests import (
 )
 from quorate.node.queuesync.signals import forget, stop_on_signals
 from quorate.node.queuesync.status_updates import Updates
-from quorate.node.worker.outcomes import failure
+from quorate.worker.outcomes import failure
 
 CLIENTS_MAX = 100
 # Disconnect clients that are idle for longer than this. Workers reconnect automatically.

@@ -27,7 +27,7 @@ from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Fail
 from quorate.gateway.delivery.lease_reads import read_leases
 from quorate.gateway.delivery.notifier import Notifier, Wakeup
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 
 QUEUE = "queuesync"
 LOOK_SECONDS = 1.0  # How often a peer checks that it is still the leader while no events arrive.

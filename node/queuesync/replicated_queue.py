@@ -26,7 +26,7 @@ from quorate.node.config import SECRET_BYTES_MIN, parse_address
 from quorate.node.memory import memory_bytes_default, with_buffers
 from quorate.node.queuesync.requests import AskLater, Request, RequestOutcome, failed
 from quorate.node.queuesync.shared_queue import SharedQueue
-from quorate.node.runtime import run, unless_set
+from quorate.runtime.event_loop import run, unless_set
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.node.terminal import echo
+from quorate.runtime.terminal import echo
 
 
 class Updates:

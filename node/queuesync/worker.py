@@ -12,14 +12,14 @@ from collections.abc import Callable, Iterable
 from types import TracebackType
 from typing import Self, TypeVar
 
+from quorate.client.rotation import Rotation
 from quorate.cluster.errors import ConfigurationError, QuorateError
-from quorate.gateway.client.rotation import Rotation
-from quorate.gateway.wire.ids import new_id
 from quorate.node.config import Address as Place
 from quorate.node.config import parse_address
 from quorate.node.queuesync import frames
 from quorate.node.queuesync.frames import DATA_BYTES_MAX, Deadline, Frame, FrameError, FrameKind
 from quorate.node.queuesync.status_updates import Updates
+from quorate.protocol.wire.ids import new_id
 
 T = TypeVar("T")
 

@@ -9,8 +9,8 @@ from hashlib import blake2b
 from urllib.parse import parse_qsl, unquote
 
 from quorate.celery.scheme import SCHEMES, sanitize_url
+from quorate.client.urls import parse_urls
 from quorate.cluster.errors import ConfigurationError
-from quorate.gateway.client.urls import parse_urls
 
 NAME_CHARACTERS_MAX = 128
 PORT = 5000

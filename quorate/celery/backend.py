@@ -26,6 +26,7 @@ from quorate.celery.patience import Wishes, of_backend, wishes
 from quorate.celery.settings import report_for_backend
 from quorate.celery.values import Value, Values, ttl_of
 from quorate.celery.watches import LATE_SECONDS, Watch
+from quorate.moved_modules import current_name, released_name
 
 INTERVAL_SECONDS = 1.0  # How often `get` calls `on_interval`, which looks for failed parents.
 
@@ -55,6 +56,12 @@ class Backend(KeyValueStoreBackend):
 
     def exception_safe_to_retry(self, exc: BaseException) -> bool:
         return isinstance(exc, ClusterUnavailable)
+
+    def prepare_exception(self, exc: BaseException, serializer: str | None = None) -> Any:
+        return _with_module(super().prepare_exception(exc, serializer), released_name)
+
+    def exception_to_python(self, exc: Any) -> Any:
+        return super().exception_to_python(_with_module(exc, current_name))
 
     # Keys.
 
@@ -220,6 +227,13 @@ class Backend(KeyValueStoreBackend):
     def _joined(self, header: Any) -> object:
         with allow_join_result():
             return header.join_native(timeout=self.app.conf.result_chord_join_timeout)
+
+
+def _with_module(stored: Any, rename: Callable[[str], str]) -> Any:
+    """Rename the module of a stored exception. Celery looks it up, and does not import it."""
+    if isinstance(stored, dict) and isinstance(module := stored.get("exc_module"), str):
+        return {**stored, "exc_module": rename(module)}
+    return stored
 
 
 def _caused(what: str, cause: BaseException) -> Exception:

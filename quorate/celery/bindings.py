@@ -13,7 +13,7 @@ from typing import NamedTuple
 from quorate.celery.address import valid_name
 from quorate.celery.link import Link
 from quorate.cluster.errors import QuorateError
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 
 HELD_SECONDS = 120.0  # For how long a temporary binding outlasts a process that has died.
 RENEW_SECONDS = 10.0

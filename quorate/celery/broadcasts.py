@@ -12,7 +12,7 @@ from quorate.celery.link import Link
 from quorate.celery.messages import Envelope
 from quorate.celery.values import PART_BYTES, Values
 from quorate.cluster.errors import OutcomeUnknown
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 
 CONTROL = ".pidbox"  # The end of the names of the exchanges and queues for remote control.
 KEPT_SECONDS = 300

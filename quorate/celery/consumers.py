@@ -21,8 +21,8 @@ from quorate.celery.link import Link
 from quorate.celery.listeners import Listener
 from quorate.celery.messages import Envelope, due_at
 from quorate.cluster.constants import WORKER_QUEUES_MAX
-from quorate.node.worker.outcomes import Completed, Failed
-from quorate.node.worker.retry import SECONDS_MAX, Retry
+from quorate.worker.outcomes import Completed, Failed
+from quorate.worker.retry import SECONDS_MAX, Retry
 
 EARLY_SECONDS_MAX = 1.0  # A task may wait so long for its eta in a worker's slot.
 

@@ -7,7 +7,7 @@ from enum import Enum
 from typing import Protocol
 
 from quorate.celery.messages import Envelope, Object
-from quorate.node.worker.outcomes import Failed, Outcome
+from quorate.worker.outcomes import Failed, Outcome
 
 STARTED = "started"  # The progress of a task that Celery has acknowledged early.
 RETURNED = Failed("returned to its queue", is_returned=True)

@@ -22,7 +22,7 @@ from celery.worker import control
 from quorate.celery.link import Link, retrying
 from quorate.celery.patience import wishes
 from quorate.celery.values import Value
-from quorate.gateway import forks
+from quorate.runtime import forks
 
 IN_FLIGHT_MAX = 200
 READ_MIN = 32  # `ready` stops at the first task that is not, so the first read is small.

@@ -17,8 +17,8 @@ from quorate.celery.inbox import Inbox
 from quorate.celery.link import Link
 from quorate.celery.session import ConsumerSession
 from quorate.cluster.state_machine.model import SLOTS_MAX
-from quorate.node.logs import Rarely
-from quorate.node.worker.session.description import Description
+from quorate.logs import Rarely
+from quorate.worker.session.description import Description
 
 PREFETCH_MAX = 10 * SLOTS_MAX  # Each session has a process for its heartbeats.
 FULL_SHARE = 0.9  # Some slots are always being refilled.

@@ -22,13 +22,13 @@ from quorate.celery.address import Address
 from quorate.celery.messages import Object
 from quorate.celery.patience import Patience, Watchdog, wishes
 from quorate.celery.time_limits import has_function_ended, spared
+from quorate.client.blocking_submissions import DirectCall
+from quorate.client.client import Client
+from quorate.client.credentials import Credentials
+from quorate.client.errors import RequestRefused
+from quorate.client.portal import Portal
+from quorate.client.store import Bucket
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
-from quorate.gateway.client.blocking_submissions import DirectCall
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.client.portal import Portal
-from quorate.gateway.client.store import Bucket
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -13,9 +13,9 @@ from quorate.celery.broadcasts import received
 from quorate.celery.inbox import Inbox
 from quorate.celery.link import Link
 from quorate.celery.messages import Envelope
+from quorate.client.topics import Subscription
 from quorate.cluster.errors import QuorateError
-from quorate.gateway.client.topics import Subscription
-from quorate.node.logs import Rarely
+from quorate.logs import Rarely
 
 UNREAD_MAX = 10_000
 AGAIN_SECONDS = 1.0

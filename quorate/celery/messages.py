@@ -12,8 +12,8 @@ from celery.utils.time import maybe_make_aware
 from kombu.utils import json
 
 from quorate.celery.address import Address
-from quorate.gateway.client.submissions import requested
-from quorate.gateway.wire.ids import normalized
+from quorate.client.submissions import requested
+from quorate.protocol.wire.ids import normalized
 
 Object = dict[str, Any]
 

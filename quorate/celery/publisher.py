@@ -17,12 +17,12 @@ from quorate.celery.groups import open_pipeline
 from quorate.celery.link import ClusterUnavailable, Link
 from quorate.celery.messages import RUNS_AS, SENT, Envelope, Object, own_id, submission_of
 from quorate.celery.revocations import Revocations, revoked_by
+from quorate.client.blocking_submissions import DirectCall
+from quorate.client.errors import RequestRefused
 from quorate.cluster.errors import QuorateError
-from quorate.gateway import forks
-from quorate.gateway.client.blocking_submissions import DirectCall
-from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.wire.preferences import MINIMAL
-from quorate.node.logs import Rarely
+from quorate.logs import Rarely
+from quorate.protocol.wire.preferences import MINIMAL
+from quorate.runtime import forks
 
 META_CHARACTERS_MAX = 1_024
 EVENTS_MAX = 1_000  # While this many events are unsent, new ones are dropped.

@@ -23,8 +23,8 @@ from quorate.celery.deliveries import REJECTED, RETURNED, REVOKED, Delivery, Obs
 from quorate.celery.link import ClusterUnavailable
 from quorate.celery.messages import encodable
 from quorate.celery.publisher import retried
-from quorate.gateway.conversion.scrubbing import scrubbed
-from quorate.node.worker.outcomes import Completed, Failed, Outcome
+from quorate.conversion.scrubbing import scrubbed
+from quorate.worker.outcomes import Completed, Failed, Outcome
 
 TEXT_CHARACTERS_MAX = 7_000  # Of an error or a traceback. Each may take four bytes.
 RESULT_CHARACTERS_MAX = 100_000  # Of the text that a task shows. The backend has the whole result.

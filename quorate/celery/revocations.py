@@ -20,9 +20,9 @@ from quorate.celery.address import valid_name
 from quorate.celery.link import Link
 from quorate.celery.messages import SENT, Envelope
 from quorate.celery.values import Values
+from quorate.client.errors import RequestRefused
 from quorate.cluster.errors import QuorateError
-from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.wire.ids import new_id, unix_ms_of, wall_ms
+from quorate.protocol.wire.ids import new_id, unix_ms_of, wall_ms
 
 KEPT = timedelta(days=30)
 # For how long a worker relies on the broadcasts alone, after it has found no revocations at all.

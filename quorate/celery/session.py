@@ -19,10 +19,10 @@ from quorate.celery.inbox import Inbox
 from quorate.celery.link import OUTAGES, Link
 from quorate.celery.messages import CANCELLED, RUNS_AS, envelope_of
 from quorate.celery.revocations import Revocations
-from quorate.gateway.client.errors import RequestRefused, TaskUnknown
-from quorate.node.worker.outcomes import Completed, Failed, Outcome
-from quorate.node.worker.session.description import Description
-from quorate.node.worker.session.session_driver import SessionDriver
+from quorate.client.errors import RequestRefused, TaskUnknown
+from quorate.worker.outcomes import Completed, Failed, Outcome
+from quorate.worker.session.description import Description
+from quorate.worker.session.session_driver import SessionDriver
 
 MARK_SECONDS = 0.02  # Shorter tasks are not worth a write.
 GATHER_SECONDS = 0.02  # Outcomes that nothing waits for are gathered, to share one write.

@@ -22,8 +22,8 @@ from quorate.celery.messages import SENT, Envelope, Object
 from quorate.celery.patience import of_broker, wishes
 from quorate.celery.publisher import Publisher
 from quorate.celery.settings import report_for_broker
-from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.wire.ids import new_id
+from quorate.client.errors import RequestRefused
+from quorate.protocol.wire.ids import new_id
 
 PURGE_POLL_SECONDS = 0.05
 EXCHANGE_TYPES = frozenset({"direct", "topic", "fanout"})

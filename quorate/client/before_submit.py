@@ -5,10 +5,10 @@ from __future__ import annotations
 from copy import copy
 from typing import TypeVar
 
-from quorate.gateway.client.current_run import origin_fields
-from quorate.gateway.client.defaults import sources
-from quorate.gateway.client.middleware import Outgoing
-from quorate.gateway.client.submissions import Submission, without_none
+from quorate.client.current_run import origin_fields
+from quorate.client.defaults import sources
+from quorate.client.middleware import Outgoing
+from quorate.client.submissions import Submission, without_none
 
 R = TypeVar("R")
 

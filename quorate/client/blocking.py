@@ -17,23 +17,23 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Self, TypeVar, Unpack, cast, overload
 
-from quorate.gateway import types
-from quorate.gateway.client.blocking_methods import blocking, iterating
-from quorate.gateway.client.client import Client, many_tasks, one_message, one_task
-from quorate.gateway.client.following import OnGap, OnRestart, OnRewind
-from quorate.gateway.client.handles import Handle, refuse_attribute
-from quorate.gateway.client.middleware import entered
-from quorate.gateway.client.portal import Portal
-from quorate.gateway.client.schedules import BlockingSchedules
-from quorate.gateway.client.signals import Signal
-from quorate.gateway.client.store import BlockingBucket
-from quorate.gateway.client.submissions import Submission, SubmitOptions, Submittable, submission_of
-from quorate.gateway.client.topics import Message
-from quorate.gateway.mistakes import warn
-from quorate.gateway.wire.timestamps import Duration
+from quorate.client.blocking_methods import blocking, iterating
+from quorate.client.client import Client, many_tasks, one_message, one_task
+from quorate.client.following import OnGap, OnRestart, OnRewind
+from quorate.client.handles import Handle, refuse_attribute
+from quorate.client.middleware import entered
+from quorate.client.portal import Portal
+from quorate.client.schedules import BlockingSchedules
+from quorate.client.signals import Signal
+from quorate.client.store import BlockingBucket
+from quorate.client.submissions import Submission, SubmitOptions, Submittable, submission_of
+from quorate.client.topics import Message
+from quorate.protocol import types
+from quorate.protocol.wire.timestamps import Duration
+from quorate.runtime.mistakes import warn
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.sendable import Sendable
+    from quorate.client.sendable import Sendable
 
 P = ParamSpec("P")
 T = TypeVar("T")

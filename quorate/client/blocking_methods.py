@@ -7,7 +7,7 @@ from functools import wraps
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.portal import Portal
+    from quorate.client.portal import Portal
 
 T = TypeVar("T")
 P = ParamSpec("P")

@@ -23,11 +23,11 @@ from urllib.parse import urlsplit
 import msgpack
 import msgspec
 
+from quorate.client.connection import Answer, AnswerLost, Connection
+from quorate.client.credentials import Credentials
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.system.clocks import monotonic_seconds
-from quorate.gateway.client.connection import Answer, AnswerLost, Connection
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.conversion.values import simplified
+from quorate.conversion.values import simplified
 
 WAIT_SECONDS = 0.1  # How long the caller's thread waits for a response by itself.
 OPEN_SECONDS = 0.5  # For each step of opening the connection.

@@ -11,16 +11,16 @@ import weakref
 from contextvars import Context
 from functools import partial
 
-from quorate.gateway import forks
-from quorate.gateway.client import open_connections
-from quorate.gateway.client.before_submit import before_submit
-from quorate.gateway.client.defaults import ClientOptions, ClientSettings, default_settings
-from quorate.gateway.client.failover import PATIENCE_SECONDS, Caller
-from quorate.gateway.client.known_cluster import known_cluster
-from quorate.gateway.client.middleware import Middleware, Outgoing
-from quorate.gateway.client.rotation import Rotation
-from quorate.gateway.client.traces import traced, with_traceparent
-from quorate.gateway.wire.timestamps import seconds_to_wait
+from quorate.client import open_connections
+from quorate.client.before_submit import before_submit
+from quorate.client.defaults import ClientOptions, ClientSettings, default_settings
+from quorate.client.failover import PATIENCE_SECONDS, Caller
+from quorate.client.known_cluster import known_cluster
+from quorate.client.middleware import Middleware, Outgoing
+from quorate.client.rotation import Rotation
+from quorate.client.traces import traced, with_traceparent
+from quorate.protocol.wire.timestamps import seconds_to_wait
+from quorate.runtime import forks
 
 _ByLoop = dict[asyncio.AbstractEventLoop, Caller]
 

@@ -9,17 +9,17 @@ import logging
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack, overload
 
-from quorate.gateway import types
-from quorate.gateway.client.callers import Callers, DefaultCallers
-from quorate.gateway.client.failover import ANSWER_SECONDS, Caller
-from quorate.gateway.client.large_values import download
-from quorate.gateway.client.signals import Signal, as_sent
-from quorate.gateway.types.values import StatusAlias
-from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.timestamps import Duration, PointInTime, of_caller, seconds_to_wait
+from quorate.client.callers import Callers, DefaultCallers
+from quorate.client.failover import ANSWER_SECONDS, Caller
+from quorate.client.large_values import download
+from quorate.client.signals import Signal, as_sent
+from quorate.protocol import types
+from quorate.protocol.types.values import StatusAlias
+from quorate.protocol.wire.ids import new_id
+from quorate.protocol.wire.timestamps import Duration, PointInTime, of_caller, seconds_to_wait
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.sendable import Sendable
+    from quorate.client.sendable import Sendable
 
 T = TypeVar("T")
 log = logging.getLogger(__name__)

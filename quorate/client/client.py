@@ -9,40 +9,40 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, Unpack, overload
 
-from quorate.gateway.client.audit import Audit
-from quorate.gateway.client.blocking_submissions import DirectCall
-from quorate.gateway.client.callers import Callers, DefaultCallers
-from quorate.gateway.client.calls import Pages
-from quorate.gateway.client.connection import Answer
-from quorate.gateway.client.defaults import ClientOptions, ClientSettings
-from quorate.gateway.client.flow_control import FlowControl
-from quorate.gateway.client.handles import Handle
-from quorate.gateway.client.maintenance import Maintenance
-from quorate.gateway.client.middleware import Outgoing, entered
-from quorate.gateway.client.nodes import Nodes
-from quorate.gateway.client.queues import Queues
-from quorate.gateway.client.schedules import Schedules
-from quorate.gateway.client.signals import Signal, as_sent
-from quorate.gateway.client.statistics import Statistics
-from quorate.gateway.client.store import Buckets
-from quorate.gateway.client.submissions import (
+from quorate.client.audit import Audit
+from quorate.client.blocking_submissions import DirectCall
+from quorate.client.callers import Callers, DefaultCallers
+from quorate.client.calls import Pages
+from quorate.client.connection import Answer
+from quorate.client.defaults import ClientOptions, ClientSettings
+from quorate.client.flow_control import FlowControl
+from quorate.client.handles import Handle
+from quorate.client.maintenance import Maintenance
+from quorate.client.middleware import Outgoing, entered
+from quorate.client.nodes import Nodes
+from quorate.client.queues import Queues
+from quorate.client.schedules import Schedules
+from quorate.client.signals import Signal, as_sent
+from quorate.client.statistics import Statistics
+from quorate.client.store import Buckets
+from quorate.client.submissions import (
     Submission,
     SubmitOptions,
     Submittable,
     check_data,
     submission_of,
 )
-from quorate.gateway.client.topics import Topics
-from quorate.gateway.client.urls import parse_urls
-from quorate.gateway.client.work import Work
-from quorate.gateway.conversion.annotations import shown
-from quorate.gateway.conversion.reports import UNDECLARED
-from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.preferences import MINIMAL
-from quorate.gateway.wire.timestamps import Duration
+from quorate.client.topics import Topics
+from quorate.client.urls import parse_urls
+from quorate.client.work import Work
+from quorate.conversion.annotations import shown
+from quorate.conversion.reports import UNDECLARED
+from quorate.protocol.wire.ids import new_id
+from quorate.protocol.wire.preferences import MINIMAL
+from quorate.protocol.wire.timestamps import Duration
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.sendable import Sendable
+    from quorate.client.sendable import Sendable
 
 P = ParamSpec("P")
 R = TypeVar("R")

@@ -11,7 +11,7 @@ from typing import Any
 
 import aiohttp
 
-from quorate.gateway.wire.headers import CLUSTER_ID
+from quorate.protocol.wire.headers import CLUSTER_ID
 
 # Before 3.14, aiohttp notices only whole messages. It closes a connection on which one is slow.
 NOTICES_PARTS = hasattr(aiohttp.ClientWebSocketResponse, "_on_data_received")

@@ -17,17 +17,17 @@ import aiohttp
 import msgpack
 from msgspec import Struct
 
+from quorate.client import open_connections
+from quorate.client.client_socket import ClientSocket
+from quorate.client.credentials import Credentials
+from quorate.client.known_cluster import KnownCluster, OtherCluster
+from quorate.client.older_nodes import UPGRADE_PENDING, for_older_node
+from quorate.client.send_once import AnswerNotReceived, SentOnce, is_unauthorized, why_not
+from quorate.client.urls import without_password
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
-from quorate.gateway.client import open_connections
-from quorate.gateway.client.client_socket import ClientSocket
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.known_cluster import KnownCluster, OtherCluster
-from quorate.gateway.client.older_nodes import UPGRADE_PENDING, for_older_node
-from quorate.gateway.client.send_once import AnswerNotReceived, SentOnce, is_unauthorized, why_not
-from quorate.gateway.client.urls import without_password
-from quorate.gateway.conversion.values import simplified
-from quorate.gateway.wire import frames
-from quorate.gateway.wire.frames import (
+from quorate.conversion.values import simplified
+from quorate.protocol.wire import frames
+from quorate.protocol.wire.frames import (
     ARRIVING,
     FRAME_BYTES_MAX,
     MESSAGE_BYTES_MAX,
@@ -39,11 +39,11 @@ from quorate.gateway.wire.frames import (
     Pushed,
     Replied,
 )
-from quorate.gateway.wire.headers import CLUSTER_ID
-from quorate.gateway.wire.send_buffer import SendBuffer
+from quorate.protocol.wire.headers import CLUSTER_ID
+from quorate.protocol.wire.send_buffer import SendBuffer
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.blocking_submissions import DirectCall, DirectConnection
+    from quorate.client.blocking_submissions import DirectCall, DirectConnection
 
 OPEN_SECONDS = 3.0
 ALIVE_SECONDS = 10.0  # Time between two pings; a node must answer within half of that time.

@@ -16,7 +16,7 @@ from typing import Literal, Self
 from urllib.parse import urlsplit
 
 from quorate.cluster.errors import ConfigurationError
-from quorate.gateway.wire.headers import TOKEN_BYTES_MAX
+from quorate.protocol.wire.headers import TOKEN_BYTES_MAX
 
 TOKEN = "QUORATE_TOKEN"  # noqa: S105 - The name of a variable.
 TOKEN_FILE = "QUORATE_TOKEN_FILE"  # noqa: S105 - The name of a variable.

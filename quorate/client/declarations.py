@@ -11,9 +11,9 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal, Required, TypedDict, Unpack
 
 from quorate.cluster.constants import COUNT_MAX, LENGTH_MAX, TENANTS_WEIGHTED_MAX, WEIGHT_MAX
-from quorate.gateway.mistakes import suggestion
-from quorate.gateway.validation import field_types
-from quorate.gateway.wire.timestamps import Duration, in_seconds
+from quorate.protocol.validation import field_types
+from quorate.protocol.wire.timestamps import Duration, in_seconds
+from quorate.runtime.mistakes import suggestion
 
 
 class Rate(TypedDict, total=False):

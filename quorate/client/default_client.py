@@ -5,8 +5,8 @@ They follow `defaults.py` at each call. Nobody closes them, so exit hooks can st
 
 from __future__ import annotations
 
-from quorate.gateway.client.blocking import BlockingClient, keep_open_at_exit
-from quorate.gateway.client.client import Client
+from quorate.client.blocking import BlockingClient, keep_open_at_exit
+from quorate.client.client import Client
 
 # Neither connects or starts a thread before its first call.
 client = Client()

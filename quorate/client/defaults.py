@@ -16,15 +16,15 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypedDict, Unpack, cast
 
+from quorate.client.credentials import Credentials
+from quorate.client.local_address import local_url
+from quorate.client.urls import parse_urls
 from quorate.cluster.errors import ConfigurationError
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.local_address import local_url
-from quorate.gateway.client.urls import parse_urls
-from quorate.gateway.mistakes import suggestion
-from quorate.gateway.wire.timestamps import Duration
+from quorate.protocol.wire.timestamps import Duration
+from quorate.runtime.mistakes import suggestion
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.submissions import Submission
+    from quorate.client.submissions import Submission
 
 URL_VARIABLE = "QUORATE_URL"
 _PARENT_VARIABLE = "QUORATE_PARENT_CLUSTER"

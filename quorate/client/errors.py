@@ -34,10 +34,10 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, cast
 
 from quorate.cluster.errors import QuorateError
-from quorate.gateway.wire.encoding import Undecodable
+from quorate.protocol.wire.encoding import Undecodable
 
 if TYPE_CHECKING:
-    from quorate.gateway.types import Task
+    from quorate.protocol.types import Task
 
 
 class RequestRefused(QuorateError):

@@ -13,15 +13,15 @@ from typing import Any, NamedTuple
 
 import aiohttp
 
+from quorate.client.credentials import Credentials
+from quorate.client.errors import refusal, refusal_in
+from quorate.client.known_cluster import OtherCluster, known_cluster
+from quorate.client.rotation import Rotation
+from quorate.client.send_once import SentOnce, why_not
+from quorate.client.urls import without_password
 from quorate.cluster.errors import NoQuorum
-from quorate.gateway import types
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.errors import refusal, refusal_in
-from quorate.gateway.client.known_cluster import OtherCluster, known_cluster
-from quorate.gateway.client.rotation import Rotation
-from quorate.gateway.client.send_once import SentOnce, why_not
-from quorate.gateway.client.urls import without_password
-from quorate.gateway.wire.headers import CLUSTER_ID
+from quorate.protocol import types
+from quorate.protocol.wire.headers import CLUSTER_ID
 
 Object = dict[str, Any]
 

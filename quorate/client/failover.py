@@ -15,23 +15,23 @@ from typing import Any
 
 from msgspec import Struct
 
+from quorate.client import large_values, read_only
+from quorate.client.blocking_submissions import DirectCall, submit_beside
+from quorate.client.connection import Answer, AnswerLost, Connection, Oversized, Unreachable
+from quorate.client.credentials import Credentials
+from quorate.client.errors import may_blame_value, refusal
+from quorate.client.leader_route import WRITES, LeaderRoute
+from quorate.client.older_nodes import without_members
+from quorate.client.pool import Connections
+from quorate.client.repeatable_calls import READS, is_repeatable
+from quorate.client.rotation import Rotation
+from quorate.client.urls import without_password
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded, QuorateError
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
-from quorate.gateway.client import large_values, read_only
-from quorate.gateway.client.blocking_submissions import DirectCall, submit_beside
-from quorate.gateway.client.connection import Answer, AnswerLost, Connection, Oversized, Unreachable
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.errors import may_blame_value, refusal
-from quorate.gateway.client.leader_route import WRITES, LeaderRoute
-from quorate.gateway.client.older_nodes import without_members
-from quorate.gateway.client.pool import Connections
-from quorate.gateway.client.repeatable_calls import READS, is_repeatable
-from quorate.gateway.client.rotation import Rotation
-from quorate.gateway.client.urls import without_password
-from quorate.gateway.conversion.refusals import explained
-from quorate.gateway.wire.frames import FRAME_BYTES_MAX
-from quorate.gateway.wire.preferences import preferring_wait
+from quorate.conversion.refusals import explained
+from quorate.protocol.wire.frames import FRAME_BYTES_MAX
+from quorate.protocol.wire.preferences import preferring_wait
 
 UNREACHED = 0
 UNAUTHORIZED = 401

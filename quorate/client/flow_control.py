@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Literal, Unpack
 
-from quorate.gateway import types
-from quorate.gateway.client.calls import Calls
-from quorate.gateway.client.declarations import QueueSettings as QueueSettings  # noqa: PLC0414 - Released here.
-from quorate.gateway.client.declarations import Rate as Rate  # noqa: PLC0414 - Released here.
-from quorate.gateway.client.declarations import parse_rate
-from quorate.gateway.client.submissions import requested, without_none
+from quorate.client.calls import Calls
+from quorate.client.declarations import QueueSettings as QueueSettings  # noqa: PLC0414 - Released here.
+from quorate.client.declarations import Rate as Rate  # noqa: PLC0414 - Released here.
+from quorate.client.declarations import parse_rate
+from quorate.client.submissions import requested, without_none
+from quorate.protocol import types
 
 
 class FlowControl(Calls):

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Any, NamedTuple
 
-from quorate.gateway import types
-from quorate.gateway.client.errors import NO_RESULTS, OutputGone, RequestRefused, Restarted
-from quorate.gateway.client.failover import Object
+from quorate.client.errors import NO_RESULTS, OutputGone, RequestRefused, Restarted
+from quorate.client.failover import Object
+from quorate.protocol import types
 
 FINAL = frozenset({"completed", *NO_RESULTS})
 # How long one poll waits. A node that has lost the leader is noticed only by the next poll.

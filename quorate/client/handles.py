@@ -10,11 +10,9 @@ from contextlib import AbstractContextManager, aclosing, nullcontext
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, cast, overload
 
-from quorate.cluster.errors import NotCommitted, OutcomeUnknown
-from quorate.gateway import types
-from quorate.gateway.client.calls import SignalChoice
-from quorate.gateway.client.errors import NO_RESULTS
-from quorate.gateway.client.following import (
+from quorate.client.calls import SignalChoice
+from quorate.client.errors import NO_RESULTS
+from quorate.client.following import (
     FINAL,
     OnGap,
     OnRestart,
@@ -23,16 +21,18 @@ from quorate.gateway.client.following import (
     changes,
     output_pages,
 )
-from quorate.gateway.client.signals import Signal
-from quorate.gateway.conversion.annotations import Annotation, Misfit
-from quorate.gateway.conversion.encryption.envelopes import decrypt
-from quorate.gateway.conversion.reports import UNDECLARED, Report, ReportTypes
-from quorate.gateway.wire.timestamps import Duration, seconds_to_wait
+from quorate.client.signals import Signal
+from quorate.cluster.errors import NotCommitted, OutcomeUnknown
+from quorate.conversion.annotations import Annotation, Misfit
+from quorate.conversion.encryption.envelopes import decrypt
+from quorate.conversion.reports import UNDECLARED, Report, ReportTypes
+from quorate.protocol import types
+from quorate.protocol.wire.timestamps import Duration, seconds_to_wait
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.client import Client
-    from quorate.gateway.client.failover import Object
-    from quorate.gateway.client.sendable import Sendable
+    from quorate.client.client import Client
+    from quorate.client.failover import Object
+    from quorate.client.sendable import Sendable
 
 T = TypeVar("T")
 R = TypeVar("R")

@@ -10,8 +10,8 @@ import logging
 from collections.abc import Callable, Iterable
 from weakref import WeakValueDictionary
 
+from quorate.client.urls import without_password
 from quorate.cluster.lineage import own_part, replaced_by, replaces
-from quorate.gateway.client.urls import without_password
 
 _log = logging.getLogger(__name__)
 

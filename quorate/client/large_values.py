@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import msgpack
 
+from quorate.client.errors import RequestRefused, refusal
 from quorate.cluster.constants import CHUNK_BYTES, LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.cluster.errors import QuorateError
-from quorate.gateway.client.errors import RequestRefused, refusal
-from quorate.gateway.conversion.values import simplified
-from quorate.gateway.wire.encoding import Format, decode, decode_stored
-from quorate.gateway.wire.ids import new_id
+from quorate.conversion.values import simplified
+from quorate.protocol.wire.encoding import Format, decode, decode_stored
+from quorate.protocol.wire.ids import new_id
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.failover import Caller
+    from quorate.client.failover import Caller
 
 Body = Mapping[str, Any]
 

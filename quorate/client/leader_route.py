@@ -11,16 +11,16 @@ from collections.abc import Mapping
 from contextvars import Context
 from functools import partial
 
-from quorate.gateway.client.connection import Connection
-from quorate.gateway.client.leader_search import (
+from quorate.client.connection import Connection
+from quorate.client.leader_search import (
     UNAWARE_SECONDS,
     LeaderSearch,
     is_unaware,
     leads,
     watches,
 )
-from quorate.gateway.client.pool import Connections
-from quorate.gateway.client.repeatable_calls import is_repeatable
+from quorate.client.pool import Connections
+from quorate.client.repeatable_calls import is_repeatable
 
 WRITES = frozenset({"submit", "submit_batch", "signal", "put_key", "delete_key"})
 WRITES_MIN = 3  # A program that writes less often would not gain from a search.

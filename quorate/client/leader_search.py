@@ -14,7 +14,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 
-from quorate.gateway.client.connection import OPEN_SECONDS, Connection, Unreachable
+from quorate.client.connection import OPEN_SECONDS, Connection, Unreachable
 
 PAUSE_SECONDS_MIN = 1.0  # Between two searches for the same leader. It doubles each time.
 PAUSE_SECONDS_MAX = 300.0

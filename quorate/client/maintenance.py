@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from quorate.gateway import types
-from quorate.gateway.client.calls import Calls
+from quorate.client.calls import Calls
+from quorate.protocol import types
 
 
 class Maintenance(Calls):

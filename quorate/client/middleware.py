@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeVar
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.submissions import Submission
+    from quorate.client.submissions import Submission
 
 T = TypeVar("T")
 

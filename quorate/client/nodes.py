@@ -8,9 +8,9 @@ from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, TypedDict, Unpack
 
-from quorate.gateway import types
-from quorate.gateway.client.calls import Calls
-from quorate.gateway.client.events import EventSource
+from quorate.client.calls import Calls
+from quorate.client.events import EventSource
+from quorate.protocol import types
 
 if TYPE_CHECKING:
     from quorate.cluster.snapshots.targets import Target
@@ -105,7 +105,7 @@ class Nodes(Calls):
             NoQuorum: no node sent a complete backup.
         """
         # It imports the nodes' storage, which needs POSIX. The rest of the client runs anywhere.
-        from quorate.gateway.client.backup import save_backup  # noqa: PLC0415
+        from quorate.client.backup import save_backup  # noqa: PLC0415
 
         patience = self._caller.patience_seconds
         return await save_backup(

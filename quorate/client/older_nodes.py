@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from quorate.gateway.wire.frames import PROTOCOL, PROTOCOL_1_3, PROTOCOLS_WITH_STEPS
+from quorate.protocol.wire.frames import PROTOCOL, PROTOCOL_1_3, PROTOCOLS_WITH_STEPS
 
 Body = Mapping[str, Any]
 _Members = Mapping[str, frozenset[str]]  # Fields, by the name of their call.

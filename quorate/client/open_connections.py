@@ -12,10 +12,10 @@ import sys
 import threading
 from typing import TYPE_CHECKING
 
-from quorate.gateway import forks
+from quorate.runtime import forks
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.connection import Connection
+    from quorate.client.connection import Connection
 
 # For each loop, its connections and the threads that opened them.
 _open: dict[asyncio.AbstractEventLoop, dict[Connection, int]] = {}

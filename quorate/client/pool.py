@@ -6,13 +6,13 @@ import asyncio
 from contextvars import Context
 from functools import partial
 
-from quorate.gateway.client import silence
-from quorate.gateway.client.connection import Connection, Unreachable
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.known_cluster import known_cluster
-from quorate.gateway.client.repeatable_calls import is_repeatable
-from quorate.gateway.client.rotation import Rotation
-from quorate.gateway.wire.frames import Pushed
+from quorate.client import silence
+from quorate.client.connection import Connection, Unreachable
+from quorate.client.credentials import Credentials
+from quorate.client.known_cluster import known_cluster
+from quorate.client.repeatable_calls import is_repeatable
+from quorate.client.rotation import Rotation
+from quorate.protocol.wire.frames import Pushed
 
 
 class Connections:

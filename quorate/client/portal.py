@@ -14,8 +14,8 @@ from concurrent.futures import CancelledError, Future
 from functools import partial
 from typing import Any, TypeVar
 
-from quorate.gateway import forks
-from quorate.gateway.threads import begin_on, new_event_loop, result_of, start_thread
+from quorate.runtime import forks
+from quorate.runtime.threads import begin_on, new_event_loop, result_of, start_thread
 
 T = TypeVar("T")
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator
 from typing import TypedDict, Unpack
 
-from quorate.gateway import types
-from quorate.gateway.client.calls import Calls, page_body
-from quorate.gateway.wire.ids import new_id
+from quorate.client.calls import Calls, page_body
+from quorate.protocol import types
+from quorate.protocol.wire.ids import new_id
 
 
 class DeadFilters(TypedDict, total=False):

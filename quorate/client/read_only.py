@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
+from quorate.client.repeatable_calls import READS
 from quorate.cluster.errors import NotCommitted
-from quorate.gateway.client.repeatable_calls import READS
 
 # Collects the names of refused calls, because the caller may catch the error.
 refused_calls: ContextVar[list[str] | None] = ContextVar("quorate.refused_calls", default=None)

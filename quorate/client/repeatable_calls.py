@@ -6,7 +6,7 @@ with them. A call that is not listed here is never repeated.
 
 from __future__ import annotations
 
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 READS = frozenset({
     "access", "cluster", "cluster_history", "cluster_log", "dead_letters", "failures", "health",

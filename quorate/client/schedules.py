@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Literal, TypedDict, Unpack, overload
 
-from quorate.gateway import types
-from quorate.gateway.client.blocking_methods import blocking
-from quorate.gateway.client.calls import Calls
-from quorate.gateway.client.failover import Object
-from quorate.gateway.client.portal import Portal
-from quorate.gateway.client.submissions import Submission, requested
-from quorate.gateway.conversion.encryption.envelopes import deterministic
-from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.timestamps import Duration, PointInTime, of_caller
+from quorate.client.blocking_methods import blocking
+from quorate.client.calls import Calls
+from quorate.client.failover import Object
+from quorate.client.portal import Portal
+from quorate.client.submissions import Submission, requested
+from quorate.conversion.encryption.envelopes import deterministic
+from quorate.protocol import types
+from quorate.protocol.wire.ids import new_id
+from quorate.protocol.wire.timestamps import Duration, PointInTime, of_caller
 
 
 class ScheduleOptions(TypedDict, total=False):

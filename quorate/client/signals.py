@@ -8,9 +8,9 @@ from __future__ import annotations
 from types import GenericAlias, NoneType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from quorate.gateway.conversion import results
-from quorate.gateway.conversion.annotations import Annotation, Misfit, shown
-from quorate.gateway.conversion.refusals import placed_plain
+from quorate.conversion import results
+from quorate.conversion.annotations import Annotation, Misfit, shown
+from quorate.conversion.refusals import placed_plain
 
 T = TypeVar("T")
 

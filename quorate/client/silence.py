@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 
-from quorate.gateway.client.connection import BYTES_PER_SECOND_MIN, Connection, Unreachable
+from quorate.client.connection import BYTES_PER_SECOND_MIN, Connection, Unreachable
 
 # After this long without data, a node with open calls gets a ping. It has as long again to answer.
 QUIET_SECONDS = 0.7

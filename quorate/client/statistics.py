@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, TypedDict, Unpack
 
-from quorate.gateway import types
-from quorate.gateway.client.calls import Calls
+from quorate.client.calls import Calls
+from quorate.protocol import types
 
 
 class Selection(TypedDict, total=False):

@@ -8,16 +8,16 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
-from quorate.gateway import types
-from quorate.gateway.client.blocking_methods import blocking, iterating
-from quorate.gateway.client.calls import PAGE_LIMIT, Calls
-from quorate.gateway.client.following import WAIT_SECONDS
-from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.timestamps import Duration, as_datetime, in_seconds, seconds_to_wait
+from quorate.client.blocking_methods import blocking, iterating
+from quorate.client.calls import PAGE_LIMIT, Calls
+from quorate.client.following import WAIT_SECONDS
+from quorate.protocol import types
+from quorate.protocol.wire.ids import new_id
+from quorate.protocol.wire.timestamps import Duration, as_datetime, in_seconds, seconds_to_wait
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.portal import Portal
-    from quorate.gateway.client.sendable import Sendable
+    from quorate.client.portal import Portal
+    from quorate.client.sendable import Sendable
 
 # A write is not repeated for longer, because the cluster remembers its id for a minute.
 WRITE_PATIENCE_SECONDS = 45.0

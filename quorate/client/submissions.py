@@ -17,26 +17,26 @@ from typing import (
     cast,
 )
 
-from quorate.gateway.client.declarations import LimitUnits, Queue, name_of, units_by_name
-from quorate.gateway.client.errors import RequestRefused, may_blame_value
-from quorate.gateway.client.other_options import our_options
-from quorate.gateway.conversion.annotations import Annotation, shown
-from quorate.gateway.conversion.encryption.envelopes import deterministic, is_marked
-from quorate.gateway.conversion.refusals import explained
-from quorate.gateway.conversion.reports import UNDECLARED
-from quorate.gateway.conversion.values import from_text, to_text
-from quorate.gateway.mistakes import suggestion, warn
-from quorate.gateway.wire.ids import new_id, new_moment_us
-from quorate.gateway.wire.timestamps import (
+from quorate.client.declarations import LimitUnits, Queue, name_of, units_by_name
+from quorate.client.errors import RequestRefused, may_blame_value
+from quorate.client.other_options import our_options
+from quorate.conversion.annotations import Annotation, shown
+from quorate.conversion.encryption.envelopes import deterministic, is_marked
+from quorate.conversion.refusals import explained
+from quorate.conversion.reports import UNDECLARED
+from quorate.conversion.values import from_text, to_text
+from quorate.protocol.wire.ids import new_id, new_moment_us
+from quorate.protocol.wire.timestamps import (
     Duration,
     PointInTime,
     in_seconds,
     of_caller,
     written_exactly,
 )
+from quorate.runtime.mistakes import suggestion, warn
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.sendable import Sendable
+    from quorate.client.sendable import Sendable
 
 P = ParamSpec("P")
 Options = TypeVar("Options", bound=Mapping[str, Any])

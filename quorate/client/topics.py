@@ -6,10 +6,10 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
-from quorate.gateway.client.calls import Calls
+from quorate.client.calls import Calls
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.sendable import Sendable
+    from quorate.client.sendable import Sendable
 
 WAIT_SECONDS = 20.0
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 
-from quorate.gateway.client.middleware import Outgoing
-from quorate.gateway.tracing.active import active
+from quorate.client.middleware import Outgoing
+from quorate.tracing.active import active
 
 
 def with_traceparent(traceparent: Callable[[], str | None], outgoing: Outgoing) -> None:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TypedDict, Unpack
 
-from quorate.gateway import types
-from quorate.gateway.client.calls import Calls
-from quorate.gateway.client.errors import WorkerUnknown
-from quorate.gateway.client.large_values import download
-from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.timestamps import Duration, in_seconds
+from quorate.client.calls import Calls
+from quorate.client.errors import WorkerUnknown
+from quorate.client.large_values import download
+from quorate.protocol import types
+from quorate.protocol.wire.ids import new_id
+from quorate.protocol.wire.timestamps import Duration, in_seconds
 
 
 class WorkerSession(TypedDict, total=False):

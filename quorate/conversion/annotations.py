@@ -14,26 +14,26 @@ from typing import TYPE_CHECKING, Annotated, Any, Union, get_args, get_origin
 
 import msgpack
 
-from quorate.gateway.conversion.dropped_fields import undeclared_keys
-from quorate.gateway.conversion.encryption.envelopes import decrypt, encrypt, is_envelope
-from quorate.gateway.conversion.encryption.places import (
+from quorate.conversion.dropped_fields import undeclared_keys
+from quorate.conversion.encryption.envelopes import decrypt, encrypt, is_envelope
+from quorate.conversion.encryption.places import (
     Places,
     has_encrypted,
     named_in,
     without_mark,
 )
-from quorate.gateway.conversion.hints import evaluated, module_of
-from quorate.gateway.conversion.refusals import UNSENDABLE, explained, place_of, placed_plain
-from quorate.gateway.conversion.scrubbing import remember
-from quorate.gateway.conversion.shapes.base import SCALARS, Changed, Shape
-from quorate.gateway.conversion.shapes.losses import Losses, LostBehaviour
-from quorate.gateway.conversion.shapes.making import shape_of
-from quorate.gateway.conversion.union_members import doubts
-from quorate.gateway.conversion.values import Ambiguous, advice_for, are_equal, plain, will_encrypt
-from quorate.gateway.mistakes import warn
+from quorate.conversion.hints import evaluated, module_of
+from quorate.conversion.refusals import UNSENDABLE, explained, place_of, placed_plain
+from quorate.conversion.scrubbing import remember
+from quorate.conversion.shapes.base import SCALARS, Changed, Shape
+from quorate.conversion.shapes.losses import Losses, LostBehaviour
+from quorate.conversion.shapes.making import shape_of
+from quorate.conversion.union_members import doubts
+from quorate.conversion.values import Ambiguous, advice_for, are_equal, plain, will_encrypt
+from quorate.runtime.mistakes import warn
 
 if TYPE_CHECKING:
-    from quorate.gateway.conversion.shapes.conversion import Conversion
+    from quorate.conversion.shapes.conversion import Conversion
 
 VALUE_CHARACTERS_MAX = 100  # Longer values are shortened in error messages.
 READ_BACK_MAX = 3  # How many results of one function and class are compared with what arrives.
@@ -402,7 +402,7 @@ class Annotation:
         if self._is_text:
             _log.warning("%s is not converted, because %r cannot be resolved", self._owner, self)
             return None
-        from quorate.gateway.conversion.shapes.conversion import Conversion  # noqa: PLC0415 - It is slow.
+        from quorate.conversion.shapes.conversion import Conversion  # noqa: PLC0415 - It is slow.
 
         try:
             return Conversion(self.hint, is_result=self._is_result)

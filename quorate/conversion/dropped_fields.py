@@ -8,20 +8,20 @@ from functools import lru_cache
 from itertools import repeat
 from typing import TYPE_CHECKING, Annotated, Any, get_args, get_origin, is_typeddict
 
-from quorate.gateway.conversion.shapes.base import Shape, Validated
-from quorate.gateway.conversion.shapes.containers import Entries, Items
-from quorate.gateway.conversion.shapes.members import (
+from quorate.conversion.shapes.base import Shape, Validated
+from quorate.conversion.shapes.containers import Entries, Items
+from quorate.conversion.shapes.members import (
     Member,
     alias_paths,
     config_of,
     has_pydantic_fields,
     members_of,
 )
-from quorate.gateway.conversion.shapes.records import Record
-from quorate.gateway.conversion.shapes.unions import Choice
+from quorate.conversion.shapes.records import Record
+from quorate.conversion.shapes.unions import Choice
 
 if TYPE_CHECKING:
-    from quorate.gateway.conversion.annotations import Annotation
+    from quorate.conversion.annotations import Annotation
 
 Dropped = tuple[Record | Items, str]  # A key, after the class that lacks it.
 

@@ -23,10 +23,10 @@ from pydantic import TypeAdapter
 from pydantic.json_schema import GenerateJsonSchema, JsonSchemaMode, SkipJsonSchema
 from pydantic_core import PydanticOmit
 
-from quorate.gateway.conversion.annotations import Annotation
-from quorate.gateway.conversion.pydantic_types import adapter_of, dump_model
-from quorate.gateway.conversion.shapes.making import classes_in, shape_of
-from quorate.gateway.conversion.shapes.members import has_pydantic_fields, is_model, members_of
+from quorate.conversion.annotations import Annotation
+from quorate.conversion.pydantic_types import adapter_of, dump_model
+from quorate.conversion.shapes.making import classes_in, shape_of
+from quorate.conversion.shapes.members import has_pydantic_fields, is_model, members_of
 
 Schema = dict[str, Any]
 

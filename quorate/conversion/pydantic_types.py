@@ -40,9 +40,9 @@ from pydantic import (
     WrapValidator,
 )
 
-from quorate.gateway.conversion.encryption.places import entries_of
-from quorate.gateway.conversion.hints import modules_of, with_missing_names
-from quorate.gateway.conversion.shapes.members import members_of
+from quorate.conversion.encryption.places import entries_of
+from quorate.conversion.hints import modules_of, with_missing_names
+from quorate.conversion.shapes.members import members_of
 
 _ANYTHING: TypeAdapter[Any] = TypeAdapter(Any)
 _dump = _ANYTHING.serializer.to_python  # The same as `dump_python`, which takes twice as long.

@@ -9,8 +9,8 @@ import math
 from collections.abc import Sequence
 from typing import Any
 
-from quorate.gateway.conversion.values import plain, simplified, will_encrypt, with_text_keys
-from quorate.gateway.wire.encoding import DEPTH_MAX, INTEGER_MAX, INTEGER_MIN
+from quorate.conversion.values import plain, simplified, will_encrypt, with_text_keys
+from quorate.protocol.wire.encoding import DEPTH_MAX, INTEGER_MAX, INTEGER_MIN
 
 UNSENDABLE = (TypeError, ValueError, OverflowError)  # What the encoders raise.
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Literal
 
-from quorate.gateway.conversion.annotations import Annotation, Misfit, resolved
-from quorate.gateway.conversion.encryption.envelopes import ARGUMENT, decrypt, is_marked
+from quorate.conversion.annotations import Annotation, Misfit, resolved
+from quorate.conversion.encryption.envelopes import ARGUMENT, decrypt, is_marked
 
 Report = Literal["output", "progress", "checkpoint"]
 

@@ -13,14 +13,14 @@ from types import FunctionType, MethodType, NoneType, UnionType
 from typing import Any, Union, get_args, get_origin
 
 from quorate.cluster.errors import EncryptionError
-from quorate.gateway.conversion.annotations import (
+from quorate.conversion.annotations import (
     Annotation,
     Misfit,
     annotations_of,
     shown,
     signature_of,
 )
-from quorate.gateway.conversion.encryption.envelopes import is_envelope
+from quorate.conversion.encryption.envelopes import is_envelope
 
 _CACHED_MAX = 4_096
 _SCALARS = (bool, int, float, str, NoneType)

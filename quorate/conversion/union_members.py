@@ -12,16 +12,16 @@ from difflib import get_close_matches
 from functools import lru_cache
 from typing import Any, NamedTuple, get_args
 
-from quorate.gateway.conversion.dropped_fields import (
+from quorate.conversion.dropped_fields import (
     decides_itself,
     has_own_init,
     may_take,
     shapes_by_key,
 )
-from quorate.gateway.conversion.shapes.base import Shape, Validated
-from quorate.gateway.conversion.shapes.containers import Entries, Items
-from quorate.gateway.conversion.shapes.records import Record
-from quorate.gateway.conversion.shapes.unions import Choice
+from quorate.conversion.shapes.base import Shape, Validated
+from quorate.conversion.shapes.containers import Entries, Items
+from quorate.conversion.shapes.records import Record
+from quorate.conversion.shapes.unions import Choice
 
 _RESEMBLANCE_MIN = 0.75
 _READING_FIRST = ("BeforeValidator", "WrapValidator", "PlainValidator")

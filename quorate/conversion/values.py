@@ -34,12 +34,12 @@ from uuid import UUID
 import msgpack
 
 from quorate.cluster.constants import LARGE_BYTES_MAX
-from quorate.gateway.conversion.encryption.places import (
+from quorate.conversion.encryption.places import (
     NOWHERE,
     encrypted_fields,
     is_in_use,
 )
-from quorate.gateway.conversion.shapes.members import has_members
+from quorate.conversion.shapes.members import has_members
 
 # What msgpack itself supports.
 _PLAIN = (NoneType, int, float, str, bytes, bytearray, memoryview, list, tuple, dict)
@@ -144,7 +144,7 @@ def _simplifier(kind: type) -> Callable[[Any], Any] | None:
 
 
 def _by_pydantic(kind: type, *, is_model: bool) -> Callable[[Any], Any]:
-    from quorate.gateway.conversion import pydantic_types  # noqa: PLC0415 - It is slow.
+    from quorate.conversion import pydantic_types  # noqa: PLC0415 - It is slow.
 
     if not is_model:
         return partial(_dumped, (pydantic_types.dump_simple, pydantic_types.dump_by_class))

@@ -12,14 +12,14 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from typing import Any
 
+from quorate.client.client import Client
+from quorate.client.errors import Forbidden
 from quorate.cluster.errors import QuorateError
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import Forbidden
-from quorate.gateway.validation.task_options import SECONDS_MAX
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.handlers import Surroundings
-from quorate.node.worker.resources import Resource
-from quorate.node.worker.worker import Worker, WorkerSettings
+from quorate.protocol.validation.task_options import SECONDS_MAX
+from quorate.worker.handler import Handler
+from quorate.worker.loading.handlers import Surroundings
+from quorate.worker.resources import Resource
+from quorate.worker.worker import Worker, WorkerSettings
 
 LOOK_SECONDS = 1.0
 QUEUES_MAX = 64  # A worker cannot register more. The queues that were found first are left.

@@ -16,6 +16,12 @@ from django.apps import apps
 from django.core import checks
 from django.utils.module_loading import import_string
 
+from quorate.client.before_submit import prepared
+from quorate.client.blocking import BlockingClient, keep_open_at_exit
+from quorate.client.defaults import default_settings
+from quorate.client.errors import Forbidden, TaskUnknown
+from quorate.client.submissions import Submission
+from quorate.client.urls import parse_urls
 from quorate.cluster.errors import ConfigurationError
 from quorate.django.commits import is_in_transaction
 from quorate.django.interface import (
@@ -44,13 +50,7 @@ from quorate.django.task import (
     options_of,
     submission_of,
 )
-from quorate.gateway.client.before_submit import prepared
-from quorate.gateway.client.blocking import BlockingClient, keep_open_at_exit
-from quorate.gateway.client.defaults import default_settings
-from quorate.gateway.client.errors import Forbidden, TaskUnknown
-from quorate.gateway.client.submissions import Submission
-from quorate.gateway.client.urls import parse_urls
-from quorate.gateway.validation.task_options import SECONDS_MAX
+from quorate.protocol.validation.task_options import SECONDS_MAX
 
 if TYPE_CHECKING:
     from quorate.django.outbox import Outbox

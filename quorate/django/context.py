@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quorate.django.threads import DatabaseThread
-from quorate.node.worker.context import Context
+from quorate.worker.context import Context
 
 
 def current_context() -> Context:

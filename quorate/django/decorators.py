@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any, TypeVar, Unpack, cast
 from quorate.django.backend import check_arguments
 from quorate.django.interface import Task
 from quorate.django.task import OPTIONS, QuorateTask, as_stored
-from quorate.gateway.mistakes import suggestion
-from quorate.node.worker.handler import MatchSteps
+from quorate.runtime.mistakes import suggestion
+from quorate.worker.handler import MatchSteps
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.schedules import ScheduleOptions
+    from quorate.client.schedules import ScheduleOptions
 
 T = TypeVar("T", bound="Task[..., Any]")
 
@@ -81,7 +81,7 @@ def schedule(
         ValueError: the expression or the time zone is invalid.
         TypeError: an option is missing or unknown, or the task does not accept the arguments.
     """
-    from quorate.node.worker import schedules, tasks  # noqa: PLC0415 - Few projects need them.
+    from quorate.worker import schedules, tasks  # noqa: PLC0415 - Few projects need them.
 
     kwargs = as_stored("@schedule", arguments or {})
     add = schedules.schedule(cron, name=name, arguments={"args": [], "kwargs": kwargs}, **timing)

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Any
 
+from quorate.conversion.annotations import Annotation
+from quorate.conversion.encryption.places import ENCRYPTED_ANY
+from quorate.conversion.results import encrypted_parameters, of_function
 from quorate.django.interface import Task
-from quorate.gateway.conversion.annotations import Annotation
-from quorate.gateway.conversion.encryption.places import ENCRYPTED_ANY
-from quorate.gateway.conversion.results import encrypted_parameters, of_function
 
 _CLEAR = Annotation(Any, owner="a Django task")
 _ENCRYPTED = Annotation(ENCRYPTED_ANY, owner="a Django task")

@@ -12,6 +12,8 @@ from django.conf import settings
 from django.urls import get_resolver
 from django.utils.module_loading import autodiscover_modules
 
+from quorate.client.submissions import ALL_ARGUMENTS
+from quorate.conversion.reports import UNDECLARED
 from quorate.django.backend import QuorateBackend
 from quorate.django.encryption import of_arguments, of_result
 from quorate.django.interface import Task
@@ -21,13 +23,11 @@ from quorate.django.runs import Run
 from quorate.django.task import options_of
 from quorate.django.tenants import forget_tenant_of_process
 from quorate.django.threads import check_asgiref, moved_here
-from quorate.gateway.client.submissions import ALL_ARGUMENTS
-from quorate.gateway.conversion.reports import UNDECLARED
-from quorate.node.worker.context import Context
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.handlers import handlers_in
-from quorate.node.worker.middleware import middleware
-from quorate.node.worker.webhooks import is_webhook
+from quorate.worker.context import Context
+from quorate.worker.handler import Handler
+from quorate.worker.loading.handlers import handlers_in
+from quorate.worker.middleware import middleware
+from quorate.worker.webhooks import is_webhook
 
 PROCESSES = "quorate.django.processes"  # The module in which a handler's process finds it.
 

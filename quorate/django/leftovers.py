@@ -17,8 +17,8 @@ from typing import Any
 from django.db import connections
 from django.db.backends.signals import connection_created
 
-from quorate.node.worker.runs.handler_threads import HandlerThread
-from quorate.node.worker.runs.thread_pools import after_each_job
+from quorate.worker.runs.handler_threads import HandlerThread
+from quorate.worker.runs.thread_pools import after_each_job
 
 _of_thread = threading.local()  # Python frees its values when their thread ends.
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from django.db import models
 
-from quorate.gateway.client.outbox.rows import ID_CHARACTERS, TABLE
+from quorate.client.outbox.rows import ID_CHARACTERS, TABLE
 
 
 class OutboxRow(models.Model):

@@ -10,16 +10,16 @@ from typing import TYPE_CHECKING, Any
 
 from django.db import connections, router, transaction
 
+from quorate.client.blocking import BlockingClient
+from quorate.client.outbox.mysql import ISOLATION_LEVEL_QUERY
+from quorate.client.outbox.relays import Relay, relay_of
+from quorate.client.outbox.rows import Row, groups_to_write, new_row
+from quorate.client.submissions import Submission
 from quorate.django.commits import on_commit
 from quorate.django.models import OutboxRow
-from quorate.gateway.client.blocking import BlockingClient
-from quorate.gateway.client.outbox.mysql import ISOLATION_LEVEL_QUERY
-from quorate.gateway.client.outbox.relays import Relay, relay_of
-from quorate.gateway.client.outbox.rows import Row, groups_to_write, new_row
-from quorate.gateway.client.submissions import Submission
 
 if TYPE_CHECKING:
-    from quorate.node.worker.resources import Resource
+    from quorate.worker.resources import Resource
 
 
 class Outbox:
@@ -52,7 +52,7 @@ class Outbox:
         return found
 
     def __quorate_resource__(self) -> Resource[None]:
-        from quorate.node.worker.resources import Resource  # noqa: PLC0415 - Only workers need it.
+        from quorate.worker.resources import Resource  # noqa: PLC0415 - Only workers need it.
 
         def sweeping() -> Iterator[None]:
             with self._relay().sweeping():

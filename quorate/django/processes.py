@@ -13,7 +13,7 @@ from django.utils.module_loading import import_string
 from quorate.django.backend import QuorateBackend
 from quorate.django.handlers import handler_of
 from quorate.django.interface import Task, task_backends
-from quorate.node.worker.handler import Handler
+from quorate.worker.handler import Handler
 
 django.setup()
 

@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from django.conf import settings
 from django.utils import timezone
 
+from quorate.client.submissions import Submission
 from quorate.django.encryption import of_arguments, of_result
 from quorate.django.interface import Task, TaskError, TaskResult, TaskResultStatus
 from quorate.django.task import PRIORITY_ENTRY
-from quorate.gateway.client.submissions import Submission
-from quorate.gateway.wire.ids import unix_ms_of
-from quorate.gateway.wire.timestamps import of_caller
+from quorate.protocol.wire.ids import unix_ms_of
+from quorate.protocol.wire.timestamps import of_caller
 
 if TYPE_CHECKING:
-    from quorate.node.worker.context import Context
+    from quorate.worker.context import Context
 
 Stored = Mapping[str, Any]  # A task, as `GET /tasks/{id}` returns it.
 

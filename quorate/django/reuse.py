@@ -22,9 +22,9 @@ from django.db import Error, connections
 
 from quorate.django.leftovers import close_cursors
 from quorate.django.tenants import forget_tenant_of_connection
-from quorate.node.worker.context import Context
-from quorate.node.worker.middleware import RunMiddleware, middleware
-from quorate.node.worker.runs.thread_state import emptied_locals
+from quorate.worker.context import Context
+from quorate.worker.middleware import RunMiddleware, middleware
+from quorate.worker.runs.thread_state import emptied_locals
 
 # Without `CONN_HEALTH_CHECKS`, connections are still checked this often. After a restart of the
 # database, each attempt of a task could otherwise get another broken one.

@@ -14,6 +14,8 @@ from typing import Any
 from asgiref.sync import sync_to_async
 from django.utils import timezone
 
+from quorate.client.blocking import BlockingClient
+from quorate.client.errors import Forbidden
 from quorate.cluster.errors import QuorateError
 from quorate.django import results
 from quorate.django.backend import QuorateBackend, check_arguments
@@ -28,12 +30,11 @@ from quorate.django.interface import (
     task_started,
 )
 from quorate.django.threads import DatabaseThread
-from quorate.gateway.client.blocking import BlockingClient
-from quorate.gateway.client.errors import Forbidden
-from quorate.node.worker.context import Context, GiveUp, NotStarted
-from quorate.node.worker.kept_values import kept
-from quorate.node.worker.retry import Retry
-from quorate.node.worker.steps import adapters
+from quorate.moved_modules import released_name
+from quorate.worker.context import Context, GiveUp, NotStarted
+from quorate.worker.kept_values import kept
+from quorate.worker.retry import Retry
+from quorate.worker.steps import adapters
 
 # The clients whose tokens may not read tasks. The role `work` does not include that.
 _without_reading: weakref.WeakSet[BlockingClient] = weakref.WeakSet()
@@ -173,7 +174,7 @@ class Run:
 
 
 def _path_of(kind: type[BaseException]) -> str:
-    return f"{kind.__module__}.{kind.__qualname__}"
+    return released_name(f"{kind.__module__}.{kind.__qualname__}")
 
 
 def _frames_of_task(error: BaseException) -> TracebackType | None:

@@ -10,11 +10,8 @@ from typing import Any, Literal, Self, cast, get_args
 
 from django.utils import timezone
 
-from quorate.cluster.state_machine.new_task import PRIORITY_NORMAL
-from quorate.django.encryption import of_arguments, of_result
-from quorate.django.interface import InvalidTask, Task, normalize_json
-from quorate.gateway.client.declarations import LimitUnits
-from quorate.gateway.client.submissions import (
+from quorate.client.declarations import LimitUnits
+from quorate.client.submissions import (
     ALL_ARGUMENTS,
     Backoff,
     HasId,
@@ -24,13 +21,16 @@ from quorate.gateway.client.submissions import (
     SubmitOptions,
     requested,
 )
-from quorate.gateway.conversion.encryption.envelopes import ARGUMENT
-from quorate.gateway.conversion.reports import UNDECLARED, Report, ReportTypes
-from quorate.gateway.conversion.values import from_text, to_text
-from quorate.gateway.mistakes import warn
-from quorate.gateway.validation.fields import Shape
-from quorate.gateway.validation.task_options import OF_TYPE, OF_USERS
-from quorate.gateway.wire.timestamps import Duration, PointInTime
+from quorate.cluster.state_machine.new_task import PRIORITY_NORMAL
+from quorate.conversion.encryption.envelopes import ARGUMENT
+from quorate.conversion.reports import UNDECLARED, Report, ReportTypes
+from quorate.conversion.values import from_text, to_text
+from quorate.django.encryption import of_arguments, of_result
+from quorate.django.interface import InvalidTask, Task, normalize_json
+from quorate.protocol.validation.fields import Shape
+from quorate.protocol.validation.task_options import OF_TYPE, OF_USERS
+from quorate.protocol.wire.timestamps import Duration, PointInTime
+from quorate.runtime.mistakes import warn
 
 # Django has its own fields for these, and its backends choose the id and the origin.
 _NOT_OFFERED = {"queue", "priority", "delay", "run_at", "id", "origin"}

@@ -23,7 +23,7 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.django.leftovers import close_broken, close_cursors
 from quorate.django.reuse import ConnectionSet, is_reusing
 from quorate.django.tenants import forget_tenant_of_connection
-from quorate.node.worker.context import Context
+from quorate.worker.context import Context
 
 
 def check_asgiref() -> None:

@@ -18,13 +18,13 @@ from pydantic import JsonValue, StrictBool
 from pydantic_ai import ToolCallPart, ToolDenied
 from pydantic_ai.durable_exec import ExternalEventError, ExternalEventWaiter
 
-from quorate.node.worker.context import SleepTime
-from quorate.node.worker.retry import SECONDS_MAX
-from quorate.node.worker.steps.adapters import encrypted, steps_of
-from quorate.node.worker.steps.errors import InvalidSignal, SignalTimeout
 from quorate.pydantic_ai.arguments import with_defaults
 from quorate.pydantic_ai.calls import APPROVE, Call
 from quorate.pydantic_ai.steps import Saved, legal, run_step, running_context
+from quorate.worker.context import SleepTime
+from quorate.worker.retry import SECONDS_MAX
+from quorate.worker.steps.adapters import encrypted, steps_of
+from quorate.worker.steps.errors import InvalidSignal, SignalTimeout
 
 _KEY_CHARACTERS = 12
 

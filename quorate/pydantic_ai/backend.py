@@ -15,13 +15,13 @@ from pydantic_ai import ModelResponse, ToolsetTool
 from pydantic_ai import durable_exec as durable
 from pydantic_ai.exceptions import ModelRequestTimeout
 
-from quorate.node.worker.steps.adapters import steps_of
-from quorate.node.worker.steps.step import StepOptions
 from quorate.pydantic_ai import text
 from quorate.pydantic_ai.readings import readings_of
 from quorate.pydantic_ai.runs import Run, run_of
 from quorate.pydantic_ai.steps import Saved, legal, run_step, running_context
 from quorate.pydantic_ai.tools import refuse_bare_handler
+from quorate.worker.steps.adapters import steps_of
+from quorate.worker.steps.step import StepOptions
 
 METADATA_KEY = "quorate"  # In a tool's metadata, for the options of its steps.
 RELAY_ID = "quorate relay"  # See `toolsets.Relay`.

@@ -13,10 +13,10 @@ from pydantic_ai import ModelResponse, ModelRetry, RunContext, ToolCallPart, Too
 from pydantic_ai.capabilities import RawToolArgs, ValidatedToolArgs, WrapToolValidateHandler
 from pydantic_ai.exceptions import ToolFailed
 
-from quorate.node.worker.steps.adapters import Objection, base_of
 from quorate.pydantic_ai.arguments import Arguments, added_fields
 from quorate.pydantic_ai.runs import Run, run_of
 from quorate.pydantic_ai.steps import legal
+from quorate.worker.steps.adapters import Objection, base_of
 
 APPROVE = "approve-"  # The start of the signal that answers a question.
 

@@ -41,10 +41,6 @@ from pydantic_ai.models import Model, ModelRequestContext
 from pydantic_ai.output import OutputContext
 from pydantic_ai.tool_manager import ToolManager
 
-from quorate.node.worker.context import Context, GiveUp, NotStarted, SleepTime
-from quorate.node.worker.steps import adapters
-from quorate.node.worker.steps.adapters import checked_options, sleep_fields, steps_of
-from quorate.node.worker.steps.step import StepOptions
 from quorate.pydantic_ai import approvals, clocks, errors, inner, model_settings, toolsets
 from quorate.pydantic_ai.backend import METADATA_KEY, Backend
 from quorate.pydantic_ai.calls import Call, call_of, executing
@@ -53,6 +49,10 @@ from quorate.pydantic_ai.runs import Run, run_of
 from quorate.pydantic_ai.steps import legal, running_context, workflow_context
 from quorate.pydantic_ai.text import emitting
 from quorate.pydantic_ai.tools import refuse_clear_task
+from quorate.worker.context import Context, GiveUp, NotStarted, SleepTime
+from quorate.worker.steps import adapters
+from quorate.worker.steps.adapters import checked_options, sleep_fields, steps_of
+from quorate.worker.steps.step import StepOptions
 
 Deps = TypeVar("Deps")
 

@@ -16,13 +16,13 @@ from pydantic_ai import exceptions
 from pydantic_ai.durable_exec import is_non_retryable, model_error_retry_after
 from pydantic_core import to_jsonable_python
 
-from quorate.gateway.conversion.encryption import envelopes
-from quorate.gateway.conversion.scrubbing import remember
-from quorate.node.worker.context import Context, GiveUp
-from quorate.node.worker.exceptions import ATTRIBUTE_CHARACTERS_MAX
-from quorate.node.worker.retry import SECONDS_MAX, Retry
-from quorate.node.worker.steps.errors import SavedError, StepFailed, related
+from quorate.conversion.encryption import envelopes
+from quorate.conversion.scrubbing import remember
 from quorate.pydantic_ai import own_errors
+from quorate.worker.context import Context, GiveUp
+from quorate.worker.exceptions import ATTRIBUTE_CHARACTERS_MAX
+from quorate.worker.retry import SECONDS_MAX, Retry
+from quorate.worker.steps.errors import SavedError, StepFailed, related
 
 _RESTORED = (exceptions.AgentRunError, exceptions.UserError)
 _ABOUT_THE_PROGRAM = (exceptions.UserError, exceptions.UsageLimitExceeded)  # They are not masked.

@@ -9,8 +9,8 @@ from functools import cache
 
 from pydantic_ai import UsageLimitExceeded, UserError
 
-from quorate.node.worker.context import Context
-from quorate.node.worker.steps import adapters
+from quorate.worker.context import Context
+from quorate.worker.steps import adapters
 
 _ADVICE = (
     "Run the agent outside the step. If a tool runs it, pass that tool as Tool(…, durable=False)"

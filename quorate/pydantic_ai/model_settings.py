@@ -10,9 +10,9 @@ from pydantic_ai.models import Model, ModelRequestContext
 from pydantic_ai.models.fallback import FallbackModel
 from pydantic_ai.models.wrapper import WrapperModel
 
-from quorate.node.worker.context import Context
-from quorate.node.worker.steps.adapters import has_own_loop
 from quorate.pydantic_ai.runs import Run
+from quorate.worker.context import Context
+from quorate.worker.steps.adapters import has_own_loop
 
 
 def move_timeout(request: ModelRequestContext, run: Run) -> None:

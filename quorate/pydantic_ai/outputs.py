@@ -13,8 +13,8 @@ from pydantic_ai.durable_exec import JSON_CODEC
 from pydantic_ai.exceptions import ToolRetryError
 from pydantic_ai.output import OutputContext
 
-from quorate.gateway.conversion.annotations import Annotation
-from quorate.gateway.conversion.dropped_fields import dropped_fields
+from quorate.conversion.annotations import Annotation
+from quorate.conversion.dropped_fields import dropped_fields
 from quorate.pydantic_ai.backend import Backend
 from quorate.pydantic_ai.readings import TEXT
 from quorate.pydantic_ai.runs import Run

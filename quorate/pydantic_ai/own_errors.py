@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import cache, reduce
 from typing import Any
 
-from quorate.node.worker.steps.errors import StepFailed
+from quorate.worker.steps.errors import StepFailed
 
 BYTES_MAX = 800  # It must fit into one attribute of a step's error, also if that is sealed.
 

@@ -17,14 +17,14 @@ from pydantic_ai import ModelRequest, ModelRequestPart, RunContext, ToolReturnPa
 from pydantic_ai.exceptions import RunTimedOut, UsageLimitExceeded, UserError
 from pydantic_ai.messages import RetryFeedbackPart
 
-from quorate.node.worker.context import GiveUp
-from quorate.node.worker.retry import Retry
-from quorate.node.worker.steps.adapters import Objection, Steps
-from quorate.node.worker.steps.errors import is_saved
 from quorate.pydantic_ai import errors
 from quorate.pydantic_ai.arguments import Arguments
 from quorate.pydantic_ai.readings import TEXT, Reading, change_between
 from quorate.pydantic_ai.steps import Facts, workflow_context
+from quorate.worker.context import GiveUp
+from quorate.worker.retry import Retry
+from quorate.worker.steps.adapters import Objection, Steps
+from quorate.worker.steps.errors import is_saved
 
 _ADVICE = (
     "Keep the former agent for workflows that have begun: choose it with context.patched at the"

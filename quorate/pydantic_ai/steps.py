@@ -13,14 +13,14 @@ from pydantic_ai import AgentRunError, RunUsage
 from pydantic_ai.durable_exec import durable_unit_scope, record_durable_unit
 from typing_extensions import TypedDict
 
-from quorate.gateway.conversion.encryption.annotation import Encrypted
-from quorate.node.worker.context import Context
-from quorate.node.worker.steps import adapters
-from quorate.node.worker.steps.adapters import is_in_step, on_nested_step, steps_of
-from quorate.node.worker.steps.errors import StepFailed
-from quorate.node.worker.steps.step import StepOptions
+from quorate.conversion.encryption.annotation import Encrypted
 from quorate.pydantic_ai import errors, inner
 from quorate.pydantic_ai.usage import Spending
+from quorate.worker.context import Context
+from quorate.worker.steps import adapters
+from quorate.worker.steps.adapters import is_in_step, on_nested_step, steps_of
+from quorate.worker.steps.errors import StepFailed
+from quorate.worker.steps.step import StepOptions
 
 _REMEDY = (
     "Keep the former order of the agent's runs for workflows that have begun: choose it with"

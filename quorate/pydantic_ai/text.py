@@ -24,7 +24,7 @@ from pydantic_ai import (
 from pydantic_ai.agent import EventStreamHandler
 from pydantic_ai.durable_exec import ModelRequestParams
 
-from quorate.node.worker.context import Context
+from quorate.worker.context import Context
 
 Deps = TypeVar("Deps")
 

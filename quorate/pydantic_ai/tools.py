@@ -9,12 +9,12 @@ from typing import Any
 
 from pydantic_ai import FunctionToolset, ModelRetry, Tool, ToolDefinition, UserError
 
-from quorate.gateway.conversion.annotations import shown
-from quorate.gateway.mistakes import warn
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.readings import doubt
-from quorate.node.worker.steps.errors import StepFailed
+from quorate.conversion.annotations import shown
 from quorate.pydantic_ai.steps import workflow_context
+from quorate.runtime.mistakes import warn
+from quorate.worker.handler import Handler
+from quorate.worker.readings import doubt
+from quorate.worker.steps.errors import StepFailed
 
 _MODEL_RETRY = f"{ModelRetry.__module__}.{ModelRetry.__name__}"
 _CLEAR = "quorate_clear"  # In a tool's metadata: what its task does not encrypt.

@@ -14,7 +14,7 @@ from typing import Any
 from pydantic import TypeAdapter
 from pydantic_ai import RequestUsage, RunUsage
 
-from quorate.node.worker.steps.adapters import Steps
+from quorate.worker.steps.adapters import Steps
 
 _USAGE = TypeAdapter(RunUsage)
 

@@ -19,7 +19,7 @@ from types import SimpleNamespace
 from typing import Any, TypeVar
 
 from quorate.cluster.system.clocks import monotonic_seconds
-from quorate.gateway import forks
+from quorate.runtime import forks
 
 T = TypeVar("T")
 

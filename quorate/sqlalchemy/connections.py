@@ -19,7 +19,7 @@ import sqlalchemy as sa
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.util import greenlet_spawn
 
-from quorate.gateway.client.outbox.courier import portal
+from quorate.client.outbox.courier import portal
 
 T = TypeVar("T")
 

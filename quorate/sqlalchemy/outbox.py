@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Self, overload
 import sqlalchemy as sa
 from sqlalchemy.orm import Session, scoped_session
 
-from quorate.gateway.client.blocking import BlockingClient
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.outbox.relays import FLUSH_SECONDS, Relay, relay_of
-from quorate.gateway.client.outbox.rows import TABLE, Row, new_row
-from quorate.gateway.client.submissions import Submission
-from quorate.gateway.wire.ids import normalized, unix_ms_of, wall_ms
-from quorate.gateway.wire.timestamps import Duration, seconds_to_wait
+from quorate.client.blocking import BlockingClient
+from quorate.client.client import Client
+from quorate.client.outbox.relays import FLUSH_SECONDS, Relay, relay_of
+from quorate.client.outbox.rows import TABLE, Row, new_row
+from quorate.client.submissions import Submission
+from quorate.protocol.wire.ids import normalized, unix_ms_of, wall_ms
+from quorate.protocol.wire.timestamps import Duration, seconds_to_wait
 from quorate.sqlalchemy.binds import connection_for
 from quorate.sqlalchemy.connections import has_connector
 from quorate.sqlalchemy.store import Executed, TableStore, table_in
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
         async_scoped_session,
     )
 
-    from quorate.node.worker.resources import Resource
+    from quorate.worker.resources import Resource
 
 log = logging.getLogger("quorate.outbox")
 
@@ -183,7 +183,7 @@ class Outbox:
             return store.discard((first, *others))
 
     def __quorate_resource__(self) -> Resource[Self]:
-        from quorate.node.worker.resources import Resource  # noqa: PLC0415 - Only workers need it.
+        from quorate.worker.resources import Resource  # noqa: PLC0415 - Only workers need it.
 
         def sweeping() -> Iterator[Self]:
             with self._relay(self._engine).sweeping():

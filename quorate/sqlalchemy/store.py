@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 import sqlalchemy as sa
 from sqlalchemy.dialects import mysql
 
-from quorate.gateway.client.outbox.mysql import ISOLATION_LEVEL_QUERY
-from quorate.gateway.client.outbox.rows import ID_CHARACTERS, Row, groups_to_write
+from quorate.client.outbox.mysql import ISOLATION_LEVEL_QUERY
+from quorate.client.outbox.rows import ID_CHARACTERS, Row, groups_to_write
 from quorate.sqlalchemy.connections import Connections
 
 

@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.records.limiters import _STEPS_PER_MS, Limite
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.scheduling import batches
 from quorate.cluster.state_machine.state import State
-from quorate.node.testing.memory_host import MemoryHost
+from quorate.testing.memory_host import MemoryHost
 
 
 class Clock:

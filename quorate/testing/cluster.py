@@ -17,6 +17,10 @@ from typing import Any, Self, TypeVar
 
 from aiohttp import web
 
+from quorate.client.declarations import Declaration
+from quorate.client.defaults import cluster_of_test
+from quorate.client.outbox.relays import flush_relays, stop_relays
+from quorate.client.portal import Portal
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.archive.records import ArchiveSettings
@@ -25,31 +29,27 @@ from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.system.support import IS_POSIX
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.app import create_app, open_app
-from quorate.gateway.client.declarations import Declaration
-from quorate.gateway.client.defaults import cluster_of_test
-from quorate.gateway.client.outbox.relays import flush_relays, stop_relays
-from quorate.gateway.client.portal import Portal
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.gateway.wire.timestamps import Duration, in_seconds, seconds_to_wait
-from quorate.node.testing.clock import Clock
-from quorate.node.testing.declared import create_queues, create_schedules, require_encryption
-from quorate.node.testing.history import History, SubmittedTask
-from quorate.node.testing.idleness import Idleness
-from quorate.node.testing.memory_host import MemoryHost
-from quorate.node.testing.raised import keep_exception, raised
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.declared import declarations_in, limits_in
-from quorate.node.worker.loading.handlers import (
+from quorate.protocol.wire.timestamps import Duration, in_seconds, seconds_to_wait
+from quorate.testing.clock import Clock
+from quorate.testing.declared import create_queues, create_schedules, require_encryption
+from quorate.testing.history import History, SubmittedTask
+from quorate.testing.idleness import Idleness
+from quorate.testing.memory_host import MemoryHost
+from quorate.testing.raised import keep_exception, raised
+from quorate.worker.handler import Handler
+from quorate.worker.loading.declared import declarations_in, limits_in
+from quorate.worker.loading.handlers import (
     by_type,
     handlers_in,
     objects_of,
     on_thread,
     surroundings_in,
 )
-from quorate.node.worker.middleware import RunMiddleware
-from quorate.node.worker.runs.open_resources import Resources
-from quorate.node.worker.worker import Worker, WorkerSettings
+from quorate.worker.middleware import RunMiddleware
+from quorate.worker.runs.open_resources import Resources
+from quorate.worker.worker import Worker, WorkerSettings
 
 R = TypeVar("R")
 

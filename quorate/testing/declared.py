@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.declarations import Declaration, Queue
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.encryption_rules import apply_encryption_rules
-from quorate.node.worker.loading.handlers import by_type
+from quorate.client.client import Client
+from quorate.client.declarations import Declaration, Queue
+from quorate.worker.handler import Handler
+from quorate.worker.loading.encryption_rules import apply_encryption_rules
+from quorate.worker.loading.handlers import by_type
 
 
 async def create_queues(url: str, declarations: Iterable[Declaration]) -> None:

@@ -12,6 +12,7 @@ from typing import Any, Generic, TypeVar, cast
 
 import msgpack
 
+from quorate.client.errors import TaskFailed
 from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
@@ -20,11 +21,10 @@ from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.searches.queries import task_view
 from quorate.cluster.state_machine.uploads.queries import whole
-from quorate.gateway.client.errors import TaskFailed
 from quorate.gateway.responses.tasks import shown_task
-from quorate.gateway.wire.encoding import Format, written
-from quorate.node.testing.raised import Raised
-from quorate.node.worker.handler import Handler
+from quorate.protocol.wire.encoding import Format, written
+from quorate.testing.raised import Raised
+from quorate.worker.handler import Handler
 
 R = TypeVar("R")
 

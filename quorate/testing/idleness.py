@@ -15,8 +15,8 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.model import PENDING, PROCESSING
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.schedules.records import Schedules
-from quorate.node.testing.clock import Clock
-from quorate.node.testing.history import History
+from quorate.testing.clock import Clock
+from quorate.testing.history import History
 
 RUNS_MAX = 1_000
 LONG_RUN_SECONDS = 5.0  # `advance` does not wait for a run that has already taken this long.

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
-    from quorate.node.testing.cluster import MemoryCluster
+    from quorate.testing.cluster import MemoryCluster
 
 
 @pytest.fixture
@@ -21,8 +21,8 @@ def quorate_cluster() -> Iterator[MemoryCluster]:
     `serve` starts workers, `run_until_idle` waits for them, and `advance` lets time pass.
     `submitted` lists the tasks of a handler. Without an encryption key, the test gets one.
     """
-    from quorate.gateway.conversion.encryption.keys import key_of_test  # noqa: PLC0415
-    from quorate.node.testing.cluster import MemoryCluster  # noqa: PLC0415 - Keeps other tests fast.
+    from quorate.conversion.encryption.keys import key_of_test  # noqa: PLC0415
+    from quorate.testing.cluster import MemoryCluster  # noqa: PLC0415 - Keeps other tests fast.
 
     with key_of_test(), MemoryCluster() as cluster:
         yield cluster

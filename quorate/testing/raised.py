@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextvars import ContextVar
 
-from quorate.node.worker.context import Context
-from quorate.node.worker.middleware import middleware
+from quorate.worker.context import Context
+from quorate.worker.middleware import middleware
 
 # For each task's id: the lease token of its last run that raised, and the exception.
 Raised = dict[str, tuple[int, Exception]]

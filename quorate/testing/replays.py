@@ -11,18 +11,18 @@ from contextlib import contextmanager
 from types import ModuleType
 from typing import Any, TypeVar
 
+from quorate.client.read_only import read_only
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.step_values import StepKind
-from quorate.gateway.client.read_only import read_only
-from quorate.gateway.conversion.encryption.envelopes import decrypt
+from quorate.conversion.encryption.envelopes import decrypt
 from quorate.node.checking.exports import read_export
 from quorate.node.checking.findings import LEVELS, is_accepted
 from quorate.node.checking.judging import can_start, judge_data, judge_steps
 from quorate.node.checking.local_run import LocalRun, Program
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.handlers import by_type, handlers_in
-from quorate.node.worker.outcomes import Completed, Failed
-from quorate.node.worker.resources import Resource
+from quorate.worker.handler import Handler
+from quorate.worker.loading.handlers import by_type, handlers_in
+from quorate.worker.outcomes import Completed, Failed
+from quorate.worker.resources import Resource
 
 T = TypeVar("T")
 

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 from quorate.cluster.errors import how_to_install
 
 if TYPE_CHECKING:
-    from quorate.gateway.tracing.spans import Spans
+    from quorate.tracing.spans import Spans
 
 log = logging.getLogger(__name__)
 
@@ -170,4 +170,4 @@ def _created(service: str | None, instance: str | None) -> Spans | None:
 
 
 def _load(name: str) -> Any:
-    return importlib.import_module(f"quorate.gateway.tracing.{name}")
+    return importlib.import_module(f"quorate.tracing.{name}")

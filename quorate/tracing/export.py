@@ -20,8 +20,8 @@ from opentelemetry import context
 from opentelemetry.sdk.trace import ReadableSpan, SpanProcessor
 from opentelemetry.sdk.trace.export import SpanExporter, SpanExportResult
 
-from quorate.gateway import forks
-from quorate.gateway.threads import start_thread
+from quorate.runtime import forks
+from quorate.runtime.threads import start_thread
 
 END_SECONDS = 2.0  # The longest time to spend sending the remaining spans at process exit.
 

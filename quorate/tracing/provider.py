@@ -11,8 +11,8 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SpanExporter
 
 from quorate.cluster.errors import how_to_install
-from quorate.gateway.tracing.export import Export
-from quorate.gateway.tracing.spans import Spans
+from quorate.tracing.export import Export
+from quorate.tracing.spans import Spans
 
 # Shorter than the default of 5 s, so that a killed process loses fewer spans. Each batch costs
 # about 2 ms of processor time, however small it is.

@@ -19,9 +19,9 @@ from opentelemetry.trace import (
 )
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-from quorate.gateway.tracing import conventions
-from quorate.gateway.tracing.sampling import Sampling
-from quorate.gateway.wire import trace_context
+from quorate.protocol.wire import trace_context
+from quorate.tracing import conventions
+from quorate.tracing.sampling import Sampling
 
 # Nodes store only the headers of the W3C standard, so `OTEL_PROPAGATORS` does not apply.
 _W3C = TraceContextTextMapPropagator()

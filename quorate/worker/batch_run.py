@@ -10,16 +10,16 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
+from quorate.client.submissions import ALL_ARGUMENTS
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
-from quorate.gateway.client.submissions import ALL_ARGUMENTS
-from quorate.node.worker.batches import Rows
-from quorate.node.worker.context import NotStarted, StopReason
-from quorate.node.worker.executor import HandlerRun, judge_start
-from quorate.node.worker.outcomes import CANCELLED, STOPPED, Completed, Failed, Outcome, failure
-from quorate.node.worker.runs.contexts import RunListener
-from quorate.node.worker.runs.large_values import LargeValues
-from quorate.node.worker.runs.traces import span_of_item
-from quorate.node.worker.session.actions import Object
+from quorate.worker.batches import Rows
+from quorate.worker.context import NotStarted, StopReason
+from quorate.worker.executor import HandlerRun, judge_start
+from quorate.worker.outcomes import CANCELLED, STOPPED, Completed, Failed, Outcome, failure
+from quorate.worker.runs.contexts import RunListener
+from quorate.worker.runs.large_values import LargeValues
+from quorate.worker.runs.traces import span_of_item
+from quorate.worker.session.actions import Object
 
 # The fields of a lease that make one of `Rows`.
 _ROW = ("data", "argument", "id", "attempt", "lease_token", "tenant", "key", "parent", "meta")

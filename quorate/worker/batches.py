@@ -27,18 +27,18 @@ from typing import (
     overload,
 )
 
+from quorate.client.submissions import SubmitOptions, TaskOptions
 from quorate.cluster.constants import BATCH_SIZE_MAX, BATCH_WAIT_SECONDS_MAX, LARGE_BYTES_MAX
-from quorate.gateway.client.submissions import SubmitOptions, TaskOptions
-from quorate.gateway.conversion.annotations import Annotation, annotations_of, signature_of
-from quorate.gateway.conversion.results import ResultType, of_annotation
-from quorate.gateway.wire.timestamps import Duration, in_seconds
-from quorate.node.worker.batch_item import BatchItem
-from quorate.node.worker.context import Context, GiveUp
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.kept_values import kept_result
-from quorate.node.worker.outcomes import UnreportableError, failure
-from quorate.node.worker.signatures import default_name, role_of_first
-from quorate.node.worker.tasks import check_options
+from quorate.conversion.annotations import Annotation, annotations_of, signature_of
+from quorate.conversion.results import ResultType, of_annotation
+from quorate.protocol.wire.timestamps import Duration, in_seconds
+from quorate.worker.batch_item import BatchItem
+from quorate.worker.context import Context, GiveUp
+from quorate.worker.handler import Handler
+from quorate.worker.kept_values import kept_result
+from quorate.worker.outcomes import UnreportableError, failure
+from quorate.worker.signatures import default_name, role_of_first
+from quorate.worker.tasks import check_options
 
 T = TypeVar("T")
 R = TypeVar("R")

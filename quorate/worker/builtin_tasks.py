@@ -10,8 +10,8 @@ import json
 from datetime import UTC, datetime
 from typing import Any
 
-from quorate.node.worker.context import Context, GiveUp
-from quorate.node.worker.tasks import task
+from quorate.worker.context import Context, GiveUp
+from quorate.worker.tasks import task
 
 SLEEP_SECONDS_MAX = 86_400
 

@@ -28,21 +28,21 @@ from typing import (
     overload,
 )
 
-from quorate.gateway.client.current_run import current_run, log_fields
-from quorate.gateway.client.signals import Signal, hint_of
-from quorate.gateway.conversion.annotations import Annotation
-from quorate.gateway.conversion.reports import UNDECLARED, Report, ReportTypes
-from quorate.gateway.conversion.scrubbing import RunSecrets
-from quorate.node.worker.batch_item import BatchItem
-from quorate.node.worker.resources import Resource
-from quorate.node.worker.steps.errors import is_saved
-from quorate.node.worker.steps.interpreter import compensation
-from quorate.node.worker.steps.step import Step
+from quorate.client.current_run import current_run, log_fields
+from quorate.client.signals import Signal, hint_of
+from quorate.conversion.annotations import Annotation
+from quorate.conversion.reports import UNDECLARED, Report, ReportTypes
+from quorate.conversion.scrubbing import RunSecrets
+from quorate.worker.batch_item import BatchItem
+from quorate.worker.resources import Resource
+from quorate.worker.steps.errors import is_saved
+from quorate.worker.steps.interpreter import compensation
+from quorate.worker.steps.step import Step
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.submissions import Submission, Submittable
-    from quorate.node.worker.steps.running.engine import Engine
-    from quorate.node.worker.steps.workflow import Workflow
+    from quorate.client.submissions import Submission, Submittable
+    from quorate.worker.steps.running.engine import Engine
+    from quorate.worker.steps.workflow import Workflow
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -638,6 +638,6 @@ _show_public_arguments()
 
 def _bare_workflow(context: Context, dependencies: Sequence[Any]) -> Workflow:
     # Only tests need this module, which builds on this one.
-    bare = importlib.import_module("quorate.node.worker.steps.shells.bare")
+    bare = importlib.import_module("quorate.worker.steps.shells.bare")
     workflow: Workflow = bare.BareShell(context, dependencies).workflow
     return workflow

@@ -16,8 +16,9 @@ from typing import Any
 
 import msgpack
 
-from quorate.gateway.conversion.scrubbing import run_secrets, scrubbed
-from quorate.gateway.wire.encoding import Format, decode
+from quorate.conversion.scrubbing import run_secrets, scrubbed
+from quorate.moved_modules import released_name
+from quorate.protocol.wire.encoding import Format, decode
 
 TRACEBACK_BYTES_MAX = 16_000
 ATTRIBUTES_BYTES_MAX = 8_000  # The limit for all attributes together.
@@ -30,7 +31,7 @@ _PART_CHARACTERS_MAX = 2_000  # The limit for one frame, or for one exception's 
 _LEVELS = 8  # In the message to the cluster, an attribute is nested at most this many levels deep.
 # The modules that call handlers.
 _CALLERS = frozenset(
-    f"quorate.node.worker.{name}"
+    f"quorate.worker.{name}"
     for name in (
         "executor", "handler", "middleware", "processes.handler_process", "processes.process_pool",
         "runs.calling", "runs.handler_threads", "runs.open_resources", "steps.running.functions",
@@ -38,7 +39,7 @@ _CALLERS = frozenset(
     )
 ) | {
     "contextlib", "quorate.django.handlers", "quorate.django.runs",
-    "quorate.gateway.client.middleware",
+    "quorate.client.middleware",
 }  # fmt: skip
 
 _repr = Repr()
@@ -95,7 +96,7 @@ def frames_of_handler(error: BaseException) -> TracebackType | None:
 
 def _type_name(kind: type[BaseException]) -> str:
     module = "" if kind.__module__ == "builtins" else f"{kind.__module__}."
-    return encodable(f"{module}{kind.__qualname__}"[:NAME_CHARACTERS_MAX])
+    return encodable(released_name(f"{module}{kind.__qualname__}")[:NAME_CHARACTERS_MAX])
 
 
 def _traceback(error: BaseException) -> str:

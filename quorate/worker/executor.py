@@ -16,18 +16,18 @@ from functools import partial
 from types import MappingProxyType
 from typing import Any, NoReturn
 
+from quorate.client.current_run import current_run
+from quorate.client.middleware import Middleware, entered
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
-from quorate.gateway.client.current_run import current_run
-from quorate.gateway.client.middleware import Middleware, entered
-from quorate.gateway.conversion.scrubbing import RunSecrets, run_secrets
-from quorate.node.worker.context import (
+from quorate.conversion.scrubbing import RunSecrets, run_secrets
+from quorate.worker.context import (
     Context,
     NotStarted,
     StopReason,
 )
-from quorate.node.worker.exceptions import RaisedInProcess, frames_of_handler
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.outcomes import (
+from quorate.worker.exceptions import RaisedInProcess, frames_of_handler
+from quorate.worker.handler import Handler
+from quorate.worker.outcomes import (
     CANCELLED,
     STOPPED,
     Completed,
@@ -38,26 +38,26 @@ from quorate.node.worker.outcomes import (
     UnreportableError,
     failure,
 )
-from quorate.node.worker.processes.process_pool import Processes
-from quorate.node.worker.resources import Resource
-from quorate.node.worker.retry import Retry
-from quorate.node.worker.runs.calling import Unfinished, on_loop, on_thread, with_steps
-from quorate.node.worker.runs.contexts import Reporter, RunListener, context_of
-from quorate.node.worker.runs.garbage import GARBAGE
-from quorate.node.worker.runs.handler_threads import HandlerThread, HandlerThreads, Job
-from quorate.node.worker.runs.kept_logs import keep_logs
-from quorate.node.worker.runs.large_values import LargeValues
-from quorate.node.worker.runs.run_logs import log_with_traceback
-from quorate.node.worker.runs.run_variables import restored
-from quorate.node.worker.session.output import RunOutput
-from quorate.node.worker.steps.core.journal import is_resumed
-from quorate.node.worker.steps.interpreter.activity import Activity
-from quorate.node.worker.steps.running.engine import Engine
-from quorate.node.worker.steps.running.link import RunLink, WorkerSteps
-from quorate.node.worker.steps.shells.event_loop import AsyncioShell
-from quorate.node.worker.steps.shells.threads import ThreadShell
-from quorate.node.worker.steps.versions import rules_of
-from quorate.node.worker.steps.workflow import Shell, Workflow
+from quorate.worker.processes.process_pool import Processes
+from quorate.worker.resources import Resource
+from quorate.worker.retry import Retry
+from quorate.worker.runs.calling import Unfinished, on_loop, on_thread, with_steps
+from quorate.worker.runs.contexts import Reporter, RunListener, context_of
+from quorate.worker.runs.garbage import GARBAGE
+from quorate.worker.runs.handler_threads import HandlerThread, HandlerThreads, Job
+from quorate.worker.runs.kept_logs import keep_logs
+from quorate.worker.runs.large_values import LargeValues
+from quorate.worker.runs.run_logs import log_with_traceback
+from quorate.worker.runs.run_variables import restored
+from quorate.worker.session.output import RunOutput
+from quorate.worker.steps.core.journal import is_resumed
+from quorate.worker.steps.interpreter.activity import Activity
+from quorate.worker.steps.running.engine import Engine
+from quorate.worker.steps.running.link import RunLink, WorkerSteps
+from quorate.worker.steps.shells.event_loop import AsyncioShell
+from quorate.worker.steps.shells.threads import ThreadShell
+from quorate.worker.steps.versions import rules_of
+from quorate.worker.steps.workflow import Shell, Workflow
 
 END_SECONDS = 3.0  # How long an async handler may clean up when its worker stops.
 KILL_SECONDS = 3.0  # How long a cancelled workflow in a process may take to react.

@@ -24,34 +24,34 @@ from typing import (
     overload,
 )
 
-from quorate.cluster.errors import EncryptionError
-from quorate.gateway.client.other_options import our_options
-from quorate.gateway.client.submissions import (
+from quorate.client.other_options import our_options
+from quorate.client.submissions import (
     ALL_ARGUMENTS,
     Submission,
     SubmitOptions,
     warn_of_unknown,
     without_none,
 )
-from quorate.gateway.conversion.annotations import Annotation, Misfit, signature_of
-from quorate.gateway.conversion.encryption.envelopes import (
+from quorate.cluster.errors import EncryptionError
+from quorate.conversion.annotations import Annotation, Misfit, signature_of
+from quorate.conversion.encryption.envelopes import (
     ARGUMENT,
     has_envelope,
     is_marked,
     unmarked,
 )
-from quorate.gateway.conversion.encryption.keys import first_key
-from quorate.gateway.conversion.reports import UNDECLARED, Report, ReportTypes
-from quorate.gateway.conversion.results import ResultType, of_function
-from quorate.gateway.conversion.scrubbing import remember
-from quorate.gateway.conversion.sorted_sets import with_sorted_sets
-from quorate.gateway.mistakes import suggestion
-from quorate.node.worker.context import Context, GiveUp, NotStarted, as_current
-from quorate.node.worker.inbox import Inbox
-from quorate.node.worker.other_verbs import explain_missing
-from quorate.node.worker.readings import Mismatch, Reading, TwoReadings
-from quorate.node.worker.renames import checked_steps, checked_types
-from quorate.node.worker.signatures import (
+from quorate.conversion.encryption.keys import first_key
+from quorate.conversion.reports import UNDECLARED, Report, ReportTypes
+from quorate.conversion.results import ResultType, of_function
+from quorate.conversion.scrubbing import remember
+from quorate.conversion.sorted_sets import with_sorted_sets
+from quorate.runtime.mistakes import suggestion
+from quorate.worker.context import Context, GiveUp, NotStarted, as_current
+from quorate.worker.inbox import Inbox
+from quorate.worker.other_verbs import explain_missing
+from quorate.worker.readings import Mismatch, Reading, TwoReadings
+from quorate.worker.renames import checked_steps, checked_types
+from quorate.worker.signatures import (
     First,
     advice_for_decorated,
     annotations_for,
@@ -59,9 +59,9 @@ from quorate.node.worker.signatures import (
 )
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.blocking import BlockingHandle
-    from quorate.gateway.client.handles import Handle
-    from quorate.node.worker.schedules import HandlerSchedule
+    from quorate.client.blocking import BlockingHandle
+    from quorate.client.handles import Handle
+    from quorate.worker.schedules import HandlerSchedule
 
 
 P = ParamSpec("P")
@@ -217,7 +217,7 @@ class Handler(Generic[P, R]):
             print(handle.result(timeout=60))
             ```
         """
-        from quorate.gateway.client import default_client  # noqa: PLC0415 - It loads aiohttp.
+        from quorate.client import default_client  # noqa: PLC0415 - It loads aiohttp.
 
         return default_client.blocking_client.submit(self, *args, **kwargs)
 
@@ -228,7 +228,7 @@ class Handler(Generic[P, R]):
             *args: the handler's arguments, without the context.
             **kwargs: its arguments by name. Set the task's options with `using`.
         """
-        from quorate.gateway.client import default_client  # noqa: PLC0415 - It loads aiohttp.
+        from quorate.client import default_client  # noqa: PLC0415 - It loads aiohttp.
 
         return await default_client.client.submit(self, *args, **kwargs)
 

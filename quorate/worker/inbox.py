@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.blocking import BlockingHandle
-    from quorate.gateway.client.handles import Handle
-    from quorate.gateway.client.sendable import Sendable
-    from quorate.gateway.client.signals import Signal
-    from quorate.gateway.client.submissions import Submission
+    from quorate.client.blocking import BlockingHandle
+    from quorate.client.handles import Handle
+    from quorate.client.sendable import Sendable
+    from quorate.client.signals import Signal
+    from quorate.client.submissions import Submission
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -51,7 +51,7 @@ class Inbox(Generic[R]):
             data: what the workflow's `context.signal` returns.
             id: a message with the same id for an equal task is not stored again.
         """
-        from quorate.gateway.client import default_client  # noqa: PLC0415 - It loads aiohttp.
+        from quorate.client import default_client  # noqa: PLC0415 - It loads aiohttp.
 
         return default_client.blocking_client.send(self._task, name, data, id=id)
 
@@ -77,6 +77,6 @@ class Inbox(Generic[R]):
             data: what the workflow's `context.signal` returns.
             id: a message with the same id for an equal task is not stored again.
         """
-        from quorate.gateway.client import default_client  # noqa: PLC0415 - It loads aiohttp.
+        from quorate.client import default_client  # noqa: PLC0415 - It loads aiohttp.
 
         return await default_client.client.send(self._task, name, data, id=id)

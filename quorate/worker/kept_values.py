@@ -7,10 +7,10 @@ from typing import Any
 import msgpack
 
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
-from quorate.gateway.conversion.annotations import Annotation
-from quorate.gateway.conversion.refusals import UNSENDABLE, explained
-from quorate.gateway.conversion.values import plain, simplified
-from quorate.gateway.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, Undecodable, decode
+from quorate.conversion.annotations import Annotation
+from quorate.conversion.refusals import UNSENDABLE, explained
+from quorate.conversion.values import plain, simplified
+from quorate.protocol.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, Undecodable, decode
 
 
 def kept(value: Any) -> Any:

@@ -1,6 +1,6 @@
 """The decorators `@middleware` and `@scrubber`, for code that applies to each run of a handler.
 
-It gives a generator the form of all middleware (`gateway/client/middleware.py`), and does no I/O.
+It gives a generator the form of all middleware (`quorate/client/middleware.py`), and does no I/O.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from functools import update_wrapper
 from typing import Any
 
 from quorate.cluster.errors import ConfigurationError
-from quorate.node.worker.context import Context
-from quorate.node.worker.resources import name_of
+from quorate.worker.context import Context
+from quorate.worker.resources import name_of
 
 _numbers = itertools.count()
 

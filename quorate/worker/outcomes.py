@@ -11,8 +11,8 @@ from signal import SIGINT, SIGTERM
 from subprocess import CalledProcessError
 from typing import Any, Literal
 
-from quorate.node.worker.context import GiveUp, NotStarted
-from quorate.node.worker.exceptions import (
+from quorate.worker.context import GiveUp, NotStarted
+from quorate.worker.exceptions import (
     Description,
     RaisedInProcess,
     describe,
@@ -20,8 +20,8 @@ from quorate.node.worker.exceptions import (
     message_of,
     repr_of,
 )
-from quorate.node.worker.retry import Retry
-from quorate.node.worker.steps.errors import REJECTED, advice_for, is_saved
+from quorate.worker.retry import Retry
+from quorate.worker.steps.errors import REJECTED, advice_for, is_saved
 
 ERROR_CHARACTERS_MAX = 10_000
 # The exit statuses of a process that SIGTERM or SIGINT ended, both in the form of `subprocess`

@@ -15,13 +15,13 @@ from itertools import takewhile
 from types import NoneType, UnionType
 from typing import Any, Union, get_args, get_origin
 
-from quorate.gateway.client.submissions import ALL_ARGUMENTS
-from quorate.gateway.conversion.annotations import Annotation, Misfit
-from quorate.gateway.conversion.dropped_fields import declares_key, drops_key
-from quorate.gateway.conversion.encryption.envelopes import is_envelope
-from quorate.gateway.mistakes import warn
-from quorate.node.worker.kept_values import kept
-from quorate.node.worker.signatures import all_have_names
+from quorate.client.submissions import ALL_ARGUMENTS
+from quorate.conversion.annotations import Annotation, Misfit
+from quorate.conversion.dropped_fields import declares_key, drops_key
+from quorate.conversion.encryption.envelopes import is_envelope
+from quorate.runtime.mistakes import warn
+from quorate.worker.kept_values import kept
+from quorate.worker.signatures import all_have_names
 
 # Values by the name of their parameter. That of `*args` is a list, and that of `**kwargs` a dict.
 Arguments = dict[str, Any]

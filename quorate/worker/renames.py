@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from quorate.gateway.conversion.annotations import shown
+from quorate.conversion.annotations import shown
 
 STEP_NAME_CHARACTERS_MAX = 200
 

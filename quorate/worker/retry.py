@@ -8,8 +8,8 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 from typing import Any, Protocol
 
-from quorate.gateway.validation import field_types
-from quorate.gateway.wire import timestamps
+from quorate.protocol.validation import field_types
+from quorate.protocol.wire import timestamps
 
 SECONDS_MAX = 315_360_000  # Ten years, as for all durations of a task.
 

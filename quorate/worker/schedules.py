@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar, Unpack
 
+from quorate.client.schedules import ScheduleOptions
+from quorate.client.submissions import Submission, without_none
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.schedule_times import check_cron, zone_of
-from quorate.gateway.client.schedules import ScheduleOptions
-from quorate.gateway.client.submissions import Submission, without_none
-from quorate.gateway.mistakes import suggestion
-from quorate.node.worker.context import NotStarted
-from quorate.node.worker.handler import Handler
+from quorate.runtime.mistakes import suggestion
+from quorate.worker.context import NotStarted
+from quorate.worker.handler import Handler
 
 H = TypeVar("H", bound=Handler[..., Any])
 

@@ -28,10 +28,10 @@ from typing import (
     get_type_hints,
 )
 
-from quorate.gateway.conversion.annotations import Annotation, annotations_of, signature_of
-from quorate.gateway.conversion.hints import module_of
-from quorate.gateway.mistakes import warn
-from quorate.node.worker.context import Context
+from quorate.conversion.annotations import Annotation, annotations_of, signature_of
+from quorate.conversion.hints import module_of
+from quorate.runtime.mistakes import warn
+from quorate.worker.context import Context
 
 # What a function's first parameter gets. If it is "open", each call decides. "data now" is data
 # too, but got the context up to 0.5.0.

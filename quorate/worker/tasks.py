@@ -19,24 +19,24 @@ from typing import (
     overload,
 )
 
+from quorate.client.declarations import name_of
+from quorate.client.other_options import our_options
+from quorate.client.submissions import SubmitOptions, TaskOptions, requested
 from quorate.cluster.constants import DEFAULT_QUEUE
-from quorate.gateway.client.declarations import name_of
-from quorate.gateway.client.other_options import our_options
-from quorate.gateway.client.submissions import SubmitOptions, TaskOptions, requested
-from quorate.gateway.conversion.annotations import shown, signature_of
-from quorate.gateway.conversion.reports import Report
-from quorate.gateway.mistakes import suggestion
-from quorate.node.worker.context import Context
-from quorate.node.worker.handler import AsyncHandler as AsyncHandler
-from quorate.node.worker.handler import AsyncHandlerWithoutContext as AsyncHandlerWithoutContext
-from quorate.node.worker.handler import Handler as Handler
-from quorate.node.worker.handler import MatchSteps as MatchSteps
-from quorate.node.worker.handler import PlainHandler as PlainHandler
-from quorate.node.worker.handler import PlainHandlerWithoutContext as PlainHandlerWithoutContext
-from quorate.node.worker.kept_values import kept as kept
-from quorate.node.worker.kept_values import kept_with_size as kept_with_size
-from quorate.node.worker.readings import may_be_object as may_be_object
-from quorate.node.worker.signatures import (
+from quorate.conversion.annotations import shown, signature_of
+from quorate.conversion.reports import Report
+from quorate.runtime.mistakes import suggestion
+from quorate.worker.context import Context
+from quorate.worker.handler import AsyncHandler as AsyncHandler
+from quorate.worker.handler import AsyncHandlerWithoutContext as AsyncHandlerWithoutContext
+from quorate.worker.handler import Handler as Handler
+from quorate.worker.handler import MatchSteps as MatchSteps
+from quorate.worker.handler import PlainHandler as PlainHandler
+from quorate.worker.handler import PlainHandlerWithoutContext as PlainHandlerWithoutContext
+from quorate.worker.kept_values import kept as kept
+from quorate.worker.kept_values import kept_with_size as kept_with_size
+from quorate.worker.readings import may_be_object as may_be_object
+from quorate.worker.signatures import (
     First,
     check_definition,
     check_wrapping_object,
@@ -45,8 +45,8 @@ from quorate.node.worker.signatures import (
 )
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.sendable import Sendable
-    from quorate.node.worker.handler import OpenHandler
+    from quorate.client.sendable import Sendable
+    from quorate.worker.handler import OpenHandler
 
 
 P = ParamSpec("P")

@@ -21,15 +21,15 @@ from urllib.parse import urlsplit
 import aiohttp
 from aiohttp.helpers import netrc_from_env
 
-from quorate.gateway.client.send_once import SentOnce
-from quorate.gateway.client.submissions import TaskOptions, without_none
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.encoding import Format, encode
-from quorate.gateway.wire.ids import new_id, normalized, unix_ms_of, wall_ms
-from quorate.node.worker.context import Context, GiveUp
-from quorate.node.worker.handler import AsyncHandler, Handler
-from quorate.node.worker.retry import Retry
-from quorate.node.worker.tasks import task
+from quorate.client.send_once import SentOnce
+from quorate.client.submissions import TaskOptions, without_none
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.encoding import Format, encode
+from quorate.protocol.wire.ids import new_id, normalized, unix_ms_of, wall_ms
+from quorate.worker.context import Context, GiveUp
+from quorate.worker.handler import AsyncHandler, Handler
+from quorate.worker.retry import Retry
+from quorate.worker.tasks import task
 
 ANSWER_SECONDS = 15
 RETRY_AFTER_SECONDS_MAX = 86_400

@@ -18,47 +18,47 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from quorate.client.credentials import Credentials
+from quorate.client.declarations import Limit
+from quorate.client.defaults import cluster_of_worker
+from quorate.client.middleware import Middleware
+from quorate.client.urls import parse_urls
 from quorate.cluster.system.support import require_posix
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.declarations import Limit
-from quorate.gateway.client.defaults import cluster_of_worker
-from quorate.gateway.client.middleware import Middleware
-from quorate.gateway.client.urls import parse_urls
-from quorate.gateway.conversion.encryption import places
-from quorate.node.logs import is_on_terminal
-from quorate.node.runtime import unless_set
-from quorate.node.signals import stop_signal
-from quorate.node.worker.batch_run import BatchRun
-from quorate.node.worker.context import Context
-from quorate.node.worker.executor import HandlerRun
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.declared import limits_in
-from quorate.node.worker.loading.handlers import by_type, on_thread
-from quorate.node.worker.loading.missing_limits import create_missing
-from quorate.node.worker.middleware import RunMiddleware, checked
-from quorate.node.worker.outcomes import Completed, Failed, Outcome
-from quorate.node.worker.processes.process_exit import note_abandoned_run
-from quorate.node.worker.processes.process_pool import Processes, ProcessSetup
-from quorate.node.worker.processes.process_resources import open_where_needed
-from quorate.node.worker.runs.blocked_runs import BlockedRuns
-from quorate.node.worker.runs.contexts import RunListener
-from quorate.node.worker.runs.handler_threads import HandlerThreads
-from quorate.node.worker.runs.large_values import LargeValues, has_large_results, without_steps
-from quorate.node.worker.runs.open_resources import Resources, WorkerResources
-from quorate.node.worker.runs.run_logs import LOGGER_HANDLE, log_end
-from quorate.node.worker.runs.run_variables import has_decimal_context, own_decimal_context
-from quorate.node.worker.runs.sentry_scopes import in_own_scopes, modules_that_set_up
-from quorate.node.worker.runs.thread_pools import POOL_SUBMIT
-from quorate.node.worker.runs.traces import traced
-from quorate.node.worker.runs.waits import Waiting
-from quorate.node.worker.session import watch_board
-from quorate.node.worker.session.description import Description
-from quorate.node.worker.session.output import OutputSender, RunOutput
-from quorate.node.worker.session.session_driver import SessionDriver
-from quorate.node.worker.steps.interpreter import compensation, self_check
-from quorate.node.worker.steps.running.link import WorkerSteps
-from quorate.node.worker.steps.running.saving import Shared
-from quorate.node.worker.tasks import options_of, queues_of
+from quorate.conversion.encryption import places
+from quorate.logs import is_on_terminal
+from quorate.runtime.event_loop import unless_set
+from quorate.runtime.signals import stop_signal
+from quorate.worker.batch_run import BatchRun
+from quorate.worker.context import Context
+from quorate.worker.executor import HandlerRun
+from quorate.worker.handler import Handler
+from quorate.worker.loading.declared import limits_in
+from quorate.worker.loading.handlers import by_type, on_thread
+from quorate.worker.loading.missing_limits import create_missing
+from quorate.worker.middleware import RunMiddleware, checked
+from quorate.worker.outcomes import Completed, Failed, Outcome
+from quorate.worker.processes.process_exit import note_abandoned_run
+from quorate.worker.processes.process_pool import Processes, ProcessSetup
+from quorate.worker.processes.process_resources import open_where_needed
+from quorate.worker.runs.blocked_runs import BlockedRuns
+from quorate.worker.runs.contexts import RunListener
+from quorate.worker.runs.handler_threads import HandlerThreads
+from quorate.worker.runs.large_values import LargeValues, has_large_results, without_steps
+from quorate.worker.runs.open_resources import Resources, WorkerResources
+from quorate.worker.runs.run_logs import LOGGER_HANDLE, log_end
+from quorate.worker.runs.run_variables import has_decimal_context, own_decimal_context
+from quorate.worker.runs.sentry_scopes import in_own_scopes, modules_that_set_up
+from quorate.worker.runs.thread_pools import POOL_SUBMIT
+from quorate.worker.runs.traces import traced
+from quorate.worker.runs.waits import Waiting
+from quorate.worker.session import watch_board
+from quorate.worker.session.description import Description
+from quorate.worker.session.output import OutputSender, RunOutput
+from quorate.worker.session.session_driver import SessionDriver
+from quorate.worker.steps.interpreter import compensation, self_check
+from quorate.worker.steps.running.link import WorkerSteps
+from quorate.worker.steps.running.saving import Shared
+from quorate.worker.tasks import options_of, queues_of
 
 # If a signal ends a handler's process, the worker waits this long before it reports the task as
 # failed. If the worker itself gets a stop signal in that time, it returns the task to its queue

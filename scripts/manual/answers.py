@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator
 from typing import Annotated, Any, NotRequired, get_args, get_origin, get_type_hints, is_typeddict
 
-from quorate.gateway import types
+from quorate.protocol import types
 
 
 def pages() -> dict[str, str]:

@@ -14,7 +14,7 @@ import re
 from typing import Any, NamedTuple, is_typeddict
 
 from quorate.exports import HOMES
-from scripts.manual import DOCS
+from scripts.manual import DOCS, ROOT
 
 PAGE = DOCS / "reference/python-api.md"
 ENTRY = re.compile(
@@ -32,6 +32,7 @@ class Entry(NamedTuple):
     def of(cls, line: re.Match[str]) -> "Entry":
         """Read a line that matches `ENTRY`."""
         linked = line["link"].removeprefix("../../").removesuffix(".py").replace("/", ".")
+        linked = linked.removeprefix("quorate.")
         return cls(f"quorate.{HOMES.get(line['name'].partition('.')[0], linked)}", line["name"])
 
     @property
@@ -89,7 +90,7 @@ def _line(entry: Entry) -> str:
         shown = shown.replace("<factory>", "…")
     if inspect.iscoroutinefunction(value):
         shown = f"await {shown}"
-    file = value.__module__.removeprefix("quorate.").replace(".", "/")
+    file = (ROOT / value.__module__.replace(".", "/")).resolve().relative_to(ROOT.resolve())
     summary = entry.docstring.partition("\n")[0]
     if entry.fields and not entry.is_called:
         summary += f" It has {', '.join(f'`{name}`' for name in entry.fields)}."

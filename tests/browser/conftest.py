@@ -11,7 +11,7 @@ import pytest
 from playwright.sync_api import Browser, Page, sync_playwright
 
 from quorate import BlockingClient
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.browser.patience import PATIENCE_MS
 from tests.browser.visits import OpenTab, Visit
 

@@ -3,7 +3,7 @@
 import re
 from contextlib import suppress
 
-from quorate.gateway.client.errors import WorkerLost
+from quorate.client.errors import WorkerLost
 from tests.intervals import DECADE
 
 QUEUES = ("billing.eu", "mail")

@@ -17,12 +17,12 @@ from playwright.sync_api import expect
 
 from quorate import Retry
 from quorate.chaos.report import page as page_of
+from quorate.client.blocking import Portal
+from quorate.client.submissions import Submission
 from quorate.gateway import BlockingClient
-from quorate.gateway.client.blocking import Portal
-from quorate.gateway.client.submissions import Submission
 from quorate.node import Context, task
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.browser.visits import HOSTILE, OpenTab, take_picture
 from tests.chaos.sample_records import hostile_record
 from tests.intervals import DECADE

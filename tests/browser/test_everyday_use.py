@@ -10,7 +10,7 @@ from playwright.sync_api import expect
 from quorate import Context, GiveUp, StepFailed, task
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.browser.visits import HOSTILE, take_picture
 
 pytestmark = pytest.mark.skipif(

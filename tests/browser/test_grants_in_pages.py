@@ -14,7 +14,7 @@ from playwright.sync_api import expect
 
 from quorate import BlockingClient
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.browser.teams import Teams, secrets_in
 from tests.browser.test_login import log_in
 from tests.browser.visits import take_picture

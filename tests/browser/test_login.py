@@ -11,7 +11,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from quorate.gateway import BlockingClient
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.browser.patience import PATIENCE_MS
 from tests.browser.visits import HOSTILE, take_picture
 

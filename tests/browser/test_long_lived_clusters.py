@@ -9,10 +9,10 @@ import pytest
 from playwright.sync_api import expect
 
 from quorate import BlockingClient
+from quorate.client.portal import Portal
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.gateway.client.portal import Portal
 from tests.browser.test_dashboard import PAGES
 from tests.browser.visits import take_picture
 from tests.gateway.conftest import serve_replica

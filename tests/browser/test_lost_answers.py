@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import expect
 
 from quorate.chaos.lab.tcp_proxy import Direction, Relay
-from quorate.gateway.client.blocking import Portal
+from quorate.client.blocking import Portal
 from tests.browser.teams import Teams
 from tests.browser.visits import take_picture
 from tests.waiting import until

@@ -12,7 +12,7 @@ from playwright.sync_api import expect
 
 from quorate import BlockingClient, Client
 from quorate.cluster.errors import ConfigurationError
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.gateway.access.issuer import Issuer
 from tests.node.commands.test_login import log_in
 from tests.node.test_behind_nginx import NGINX

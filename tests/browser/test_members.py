@@ -7,7 +7,7 @@ import pytest
 from playwright.sync_api import expect
 
 from quorate import BlockingClient
-from quorate.gateway.client.blocking import Portal
+from quorate.client.blocking import Portal
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from tests.browser.test_login import log_in
 from tests.browser.visits import take_picture

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from playwright.sync_api import expect
 
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.browser.patience import PATIENCE_MS
 from tests.browser.test_login import log_in
 from tests.marked_cluster import Marked

@@ -14,7 +14,7 @@ import pytest
 from playwright.sync_api import expect
 
 from quorate import BlockingClient
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.browser.visits import HOSTILE, Visit, take_picture
 from tests.gateway.access.issuer import RULES, Issuer
 from tests.ports import HOST, next_port

@@ -11,8 +11,8 @@ from playwright.sync_api import expect
 from quorate import BlockingClient, task
 from tests.browser.test_login import guarded, log_in
 from tests.browser.visits import HOSTILE, take_picture
-from tests.node.worker.steps.test_mending import Billing
 from tests.runs_by_hand import child, refunding_order, run_next
+from tests.worker.steps.test_mending import Billing
 
 __all__ = ["guarded"]
 

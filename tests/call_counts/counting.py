@@ -31,8 +31,8 @@ import msgpack
 os.environ["QUORATE_INTERPRETED"] = "1"  # Calls of compiled functions cannot be seen.
 
 from quorate import BlockingClient, Worker, WorkerSettings, task
-from quorate.gateway.wire.ids import uuid7
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.protocol.wire.ids import uuid7
+from quorate.testing.cluster import MemoryCluster
 from tests.call_counts.virtual_cluster import VirtualCluster
 
 RECORDED = Path(__file__).with_name("recorded.txt")

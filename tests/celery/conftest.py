@@ -12,9 +12,9 @@ import pytest
 from celery import VERSION, Celery
 
 from quorate import BlockingClient
-from quorate.gateway.client.portal import Portal
-from quorate.gateway.wire.ids import new_id
+from quorate.client.portal import Portal
 from quorate.node.local.cluster import LocalCluster, LocalSettings
+from quorate.protocol.wire.ids import new_id
 from tests.ports import next_base
 from tests.waiting import until
 

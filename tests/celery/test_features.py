@@ -6,7 +6,7 @@ import pytest
 from celery import chord, exceptions, group
 
 from quorate import Submission
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.celery.conftest import WAIT, Site
 from tests.intervals import DECADE
 from tests.waiting import until

@@ -5,7 +5,7 @@ from kombu import Connection, Exchange, Queue
 from kombu.exceptions import OperationalError
 
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.celery.conftest import WAIT
 
 pytestmark = pytest.mark.integration

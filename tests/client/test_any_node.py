@@ -11,10 +11,10 @@ import aiohttp
 import pytest
 import pytest_asyncio
 
+from quorate.client.client import Client
+from quorate.client.events import EventSource
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.events import EventSource
 from tests.gateway.conftest import serve_replica
 from tests.ports import next_port
 

@@ -25,8 +25,8 @@ from quorate.gateway import (
     TaskCancelled,
     TaskUnknown,
 )
-from quorate.gateway.wire.ids import new_id
 from quorate.node import Context, task
+from quorate.protocol.wire.ids import new_id
 
 
 @task("add")
@@ -226,7 +226,7 @@ from gevent import monkey
 monkey.patch_all()
 import asyncio, sys
 import gevent
-from quorate.gateway.client.portal import Portal
+from quorate.client.portal import Portal
 
 async def make_hub():  # As each socket does that is made on the portal's thread.
     gevent.get_hub()

@@ -15,16 +15,16 @@ from aiohttp import web
 
 from quorate import BlockingClient, InvalidRequest, OutcomeUnknown
 from quorate.chaos.lab.tcp_proxy import Direction, Relay
+from quorate.client import blocking_submissions, failover
+from quorate.client.portal import Portal
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.tls import ServerTls, TlsFiles
 from quorate.gateway.app import create_app, open_app
-from quorate.gateway.client import blocking_submissions, failover
-from quorate.gateway.client.portal import Portal
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
+from tests.client.test_blocking import status_in_fork
 from tests.gateway.access.test_tls import write
-from tests.gateway.client.test_blocking import status_in_fork
 from tests.tokens import write_tokens
 from tests.waiting import until
 

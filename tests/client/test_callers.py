@@ -79,7 +79,7 @@ NEVER_CLOSES = """
 import asyncio, atexit, os, sys, threading
 atexit.register(lambda: print(blocking_client.submit("echo").status()))
 from quorate import Client
-from quorate.gateway.client.default_client import blocking_client, client
+from quorate.client.default_client import blocking_client, client
 
 async def forgets():
     await Client().health()

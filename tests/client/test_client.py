@@ -11,10 +11,9 @@ from contextlib import aclosing
 import pytest
 import pytest_asyncio
 
-from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded
-from quorate.gateway.client import failover
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import (
+from quorate.client import failover
+from quorate.client.client import Client
+from quorate.client.errors import (
     ClusterFull,
     InvalidRequest,
     LeaseLost,
@@ -23,8 +22,9 @@ from quorate.gateway.client.errors import (
     TaskUnknown,
     WorkerUnknown,
 )
+from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.strangers import stranger
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 import pytest_asyncio
 
+from quorate.client import events
+from quorate.client.events import EventSource
 from quorate.cluster.errors import NoQuorum
-from quorate.gateway.client import events
-from quorate.gateway.client.events import EventSource
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

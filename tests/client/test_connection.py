@@ -3,7 +3,7 @@
 import aiohttp
 import pytest
 
-from quorate.gateway.client.connection import Connection
+from quorate.client.connection import Connection
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.usefixtures("http")]
 

@@ -15,9 +15,9 @@ from quorate import (
     batch_task,
     task,
 )
-from quorate.gateway.client.outbox.rows import new_row
-from quorate.gateway.wire.debounce import ordering_key
-from quorate.gateway.wire.ids import Sequence
+from quorate.client.outbox.rows import new_row
+from quorate.protocol.wire.debounce import ordering_key
+from quorate.protocol.wire.ids import Sequence
 
 
 @task("reindex")

@@ -11,7 +11,7 @@ import pytest
 
 from quorate import Limit, Queue, Submission, task
 from quorate.gateway.resources import limits, queues
-from quorate.node.worker.tasks import options_of, queues_of
+from quorate.worker.tasks import options_of, queues_of
 
 CRM = Limit("crm", rate="10/minute", per="tenant")
 IMAGES = Queue("images", max_concurrency=5)
@@ -130,7 +130,7 @@ def test_a_worker_registers_the_names():
 def test_declaring_imports_neither_the_client_nor_the_worker():
     program = (
         "import sys; from quorate import Limit, Queue; Limit('a', rate='1/s');"
-        "sys.exit(any(name.startswith(('aiohttp', 'quorate.node')) for name in sys.modules))"
+        "sys.exit(any(name.startswith(('aiohttp', 'quorate.worker')) for name in sys.modules))"
     )
 
     assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0

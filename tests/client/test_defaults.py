@@ -6,14 +6,14 @@ from contextvars import ContextVar
 import pytest
 
 from quorate import BlockingClient, Client, Context, Submission, configure, task
+from quorate.client.before_submit import prepared
+from quorate.client.credentials import Credentials
+from quorate.client.defaults import cluster_of_test, cluster_of_worker, default_settings
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
-from quorate.gateway.client.before_submit import prepared
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.defaults import cluster_of_test, cluster_of_worker, default_settings
-from quorate.node.testing import MemoryCluster
-from tests.node.testing import shop
+from quorate.testing import MemoryCluster
 from tests.node.working import working
+from tests.testing import shop
 
 request_id = ContextVar("request_id")
 

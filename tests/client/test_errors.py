@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from quorate import gateway, node
+from quorate.client import errors as client_errors
+from quorate.client.errors import NoResult, RequestRefused
 from quorate.cluster import errors
-from quorate.gateway.client import errors as client_errors
-from quorate.gateway.client.errors import NoResult, RequestRefused
 
 PROBLEM = {
     "code": "any",

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 import pytest_asyncio
 
+from quorate.client import calls, failover, handles
 from quorate.gateway import (
     Client,
     Handle,
@@ -22,10 +23,9 @@ from quorate.gateway import (
     TaskFailed,
     TaskUnknown,
 )
-from quorate.gateway.client import calls, failover, handles
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.wire.ids import new_id
 from quorate.node import Context, task
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.strangers import stranger
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

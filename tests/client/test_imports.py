@@ -1,9 +1,9 @@
-"""A program that submits tasks loads nothing of the nodes."""
+"""Clients and workers load nothing of the nodes, and nodes load nothing of the workers."""
 
 import subprocess
 import sys
 
-from tests.test_architecture import GATEWAY_LAYERS
+import pytest
 
 PROGRAM = """
 import asyncio, sys
@@ -26,7 +26,6 @@ with BlockingClient() as client:
 print(*sys.modules)
 """
 OF_CLUSTER = {"compiled", "constants", "errors", "lineage", "results", "system"}
-OF_CLIENT = GATEWAY_LAYERS[: GATEWAY_LAYERS.index("client") + 1]
 
 
 def test_declaring_and_submitting_tasks_loads_no_module_of_a_node(quorate_cluster):
@@ -41,6 +40,21 @@ def test_declaring_and_submitting_tasks_loads_no_module_of_a_node(quorate_cluste
         return {name.split(".")[2] for name in loaded if name.startswith(f"quorate.{package}.")}
 
     assert parts_of("cluster") <= OF_CLUSTER
-    assert {"client"} <= parts_of("gateway") <= {*OF_CLIENT}
-    assert parts_of("node") == {"worker"}
-    assert not loaded & {"pysyncobj", "aiohttp.web", "quorate.node.worker.worker"}
+    assert "quorate.client" in loaded
+    assert not loaded & {"quorate.gateway", "quorate.node"}
+    assert not loaded & {"pysyncobj", "aiohttp.web", "quorate.worker.worker"}
+
+
+@pytest.mark.parametrize(
+    ("command", "unwanted"),
+    [
+        ("worker", {"quorate.gateway", "quorate.cluster.raft", "pysyncobj", "aiohttp.web"}),
+        ("node", {"quorate.worker"}),
+    ],
+)
+def test_a_command_does_not_load_the_other_side(command, unwanted):
+    program = f"import sys, quorate.node.commands.{command}; print(*sys.modules)"
+
+    loaded = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=60)
+
+    assert not unwanted.intersection(loaded.split())

@@ -13,19 +13,19 @@ import pytest_asyncio
 
 from quorate import Client
 from quorate.chaos.lab.tcp_proxy import Relay
+from quorate.client import connection, handles, leader_route, silence
+from quorate.client.leader_route import WRITES_MIN
+from quorate.client.leader_search import LeaderSearch
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.gateway.app import create_app, open_app
-from quorate.gateway.client import connection, handles, leader_route, silence
-from quorate.gateway.client.leader_route import WRITES_MIN
-from quorate.gateway.client.leader_search import LeaderSearch
 from quorate.gateway.server.admission import ConnectionLimit
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.node.local.cluster import wait_until
-from quorate.node.worker.session import connection as worker_connection
-from tests.node.worker.session.test_connection import linked
+from quorate.worker.session import connection as worker_connection
 from tests.ports import next_port
+from tests.worker.session.test_connection import linked
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.slow]
 

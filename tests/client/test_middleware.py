@@ -4,7 +4,7 @@ from contextlib import contextmanager, suppress
 
 import pytest
 
-from quorate.gateway.client.middleware import entered
+from quorate.client.middleware import entered
 
 
 def named(name):

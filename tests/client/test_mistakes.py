@@ -7,7 +7,7 @@ import re
 import pytest
 
 from quorate import BlockingClient, Client, Context, Queue, Submission, configure, schedule, task
-from quorate.gateway.client.submissions import submission_of
+from quorate.client.submissions import submission_of
 
 
 @task("resize")

@@ -14,9 +14,9 @@ from quorate import (
     task,
     webhook,
 )
-from quorate.gateway.client.declarations import QueueSettings
-from quorate.gateway.client.schedules import ScheduleOptions
-from quorate.gateway.client.submissions import Backoff, SubmitOptions, TaskOptions
+from quorate.client.declarations import QueueSettings
+from quorate.client.schedules import ScheduleOptions
+from quorate.client.submissions import Backoff, SubmitOptions, TaskOptions
 
 OF_TYPE = dict.fromkeys(TaskOptions.__annotations__)
 OF_TASK = dict.fromkeys(SubmitOptions.__annotations__)

@@ -8,7 +8,7 @@ from concurrent.futures import CancelledError, ThreadPoolExecutor
 
 import pytest
 
-from quorate.gateway.client.portal import Portal
+from quorate.client.portal import Portal
 
 
 async def nothing() -> None: ...

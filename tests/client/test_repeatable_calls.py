@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.gateway.client.repeatable_calls import READS, retry_safety_of
+from quorate.client.repeatable_calls import READS, retry_safety_of
 from quorate.gateway.resources.catalogue import CALLS, ROUTES
 
 

@@ -7,7 +7,7 @@ import asyncio
 import aiohttp
 import pytest
 
-from quorate.gateway.client.send_once import AnswerNotReceived, SentOnce
+from quorate.client.send_once import AnswerNotReceived, SentOnce
 
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
 

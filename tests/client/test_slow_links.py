@@ -10,17 +10,17 @@ import pytest
 import pytest_asyncio
 
 from quorate.chaos.lab.tcp_proxy import Direction, Relay
+from quorate.client import connection, failover
+from quorate.client.blocking import BlockingClient
+from quorate.client.client import Client
+from quorate.client.connection import AnswerLost, Connection
 from quorate.gateway import websocket
-from quorate.gateway.client import connection, failover
-from quorate.gateway.client.blocking import BlockingClient
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.connection import AnswerLost, Connection
 from quorate.gateway.proxy import tunnel
 from quorate.gateway.proxy.proxy import create_proxy
 from quorate.gateway.server import bodies
 from quorate.gateway.server.listener import serve
-from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import wait_until
+from quorate.protocol.wire.ids import new_id
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.slow]
 

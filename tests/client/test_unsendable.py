@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from quorate import BlockingClient, Client, Submission, task
-from quorate.gateway.client.outbox.rows import new_row
+from quorate.client.outbox.rows import new_row
 
 
 class Order:

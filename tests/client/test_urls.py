@@ -6,9 +6,9 @@ import re
 
 import pytest
 
+from quorate.client.client import Client
+from quorate.client.urls import parse_urls, without_password
 from quorate.cluster.errors import ConfigurationError, NoQuorum
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.urls import parse_urls, without_password
 
 
 def test_a_url_without_a_scheme_is_http() -> None:

@@ -6,10 +6,10 @@ from decimal import Decimal
 import pytest
 import pytest_asyncio
 
+from quorate.client.connection import Connection
 from quorate.gateway import BlockingClient, Client, InvalidRequest, StepsFull, Submission, TaskEnded
-from quorate.gateway.client.connection import Connection
-from quorate.gateway.wire.ids import new_id
-from quorate.node.worker.tasks import task
+from quorate.protocol.wire.ids import new_id
+from quorate.worker.tasks import task
 from tests.gateway.runs import Run
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

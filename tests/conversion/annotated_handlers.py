@@ -7,7 +7,7 @@ from datetime import date
 from typing import TYPE_CHECKING
 
 from quorate import task
-from tests.gateway.conversion.decorators import logged
+from tests.conversion.decorators import logged
 
 if TYPE_CHECKING:
     import uuid

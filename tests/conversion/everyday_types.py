@@ -15,7 +15,7 @@ from pydantic import AfterValidator, ConfigDict, Field, Json, PlainSerializer
 from pydantic.alias_generators import to_camel
 from typing_extensions import TypedDict
 
-from tests.gateway.conversion.generated_types import KEYS, SIMPLE, Colour, Level, Size, Type, Types
+from tests.conversion.generated_types import KEYS, SIMPLE, Colour, Level, Size, Type, Types
 
 EAST = timezone(timedelta(hours=5, minutes=30))
 USUAL = {

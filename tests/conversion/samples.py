@@ -32,7 +32,7 @@ from pydantic.alias_generators import to_camel
 from pydantic_core import core_schema
 from typing_extensions import TypeAliasType, TypedDict
 
-from tests.gateway.conversion.tables import Customer, Invoice, InvoiceFields
+from tests.conversion.tables import Customer, Invoice, InvoiceFields
 
 T = TypeVar("T")
 DAY, MOMENT = "2030-01-31", "2030-01-31T12:30:00.000005+02:00"

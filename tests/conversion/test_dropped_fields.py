@@ -16,8 +16,8 @@ from pydantic import (
     model_validator,
 )
 
-from quorate.gateway.conversion.annotations import Annotation
-from quorate.gateway.conversion.dropped_fields import dropped_fields
+from quorate.conversion.annotations import Annotation
+from quorate.conversion.dropped_fields import dropped_fields
 
 
 @dataclass

@@ -13,10 +13,10 @@ from uuid import UUID
 import pytest
 
 from quorate import Context, task
-from quorate.gateway.conversion.hints import syntax_of
-from quorate.node.worker.tasks import kept
-from tests.gateway.conversion import annotated_handlers
-from tests.gateway.conversion.annotated_handlers import Price, pay, remind, unknown
+from quorate.conversion.hints import syntax_of
+from quorate.worker.tasks import kept
+from tests.conversion import annotated_handlers
+from tests.conversion.annotated_handlers import Price, pay, remind, unknown
 
 
 def result_of(handler, *args):

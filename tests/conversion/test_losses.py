@@ -19,10 +19,10 @@ from django.utils.safestring import SafeString
 from multidict import CIMultiDict, MultiDict
 
 from quorate import Context, Encrypted, Signal, batch_task, task
-from quorate.gateway.client.signals import as_sent
-from quorate.gateway.conversion.annotations import READ_BACK_MAX, Annotation
-from quorate.gateway.conversion.values import plain
-from quorate.node.worker.kept_values import kept_result
+from quorate.client.signals import as_sent
+from quorate.conversion.annotations import READ_BACK_MAX, Annotation
+from quorate.conversion.values import plain
+from quorate.worker.kept_values import kept_result
 from tests.encryption.judge import KEY, VARIABLE
 
 PRICE = Decimal("9.90")
@@ -230,7 +230,7 @@ def test_the_worker_logs_once_that_a_result_changes(quorate_cluster, caplog):
 def test_a_row_whose_fields_a_commit_has_expired_is_not_sent_empty_in_silence():
     import sqlmodel  # noqa: PLC0415 - It is slow.
 
-    from tests.gateway.conversion.tables import Customer  # noqa: PLC0415
+    from tests.conversion.tables import Customer  # noqa: PLC0415
 
     engine, customer = sqlmodel.create_engine("sqlite://"), Customer(name="acme")
     Customer.metadata.create_all(engine)
@@ -245,7 +245,7 @@ def test_a_row_whose_fields_a_commit_has_expired_is_not_sent_empty_in_silence():
 
 @pytest.mark.slow
 def test_a_row_causes_a_warning_only_if_it_has_related_rows():
-    from tests.gateway.conversion.tables import Customer, Invoice  # noqa: PLC0415 - It is slow.
+    from tests.conversion.tables import Customer, Invoice  # noqa: PLC0415 - It is slow.
 
     annotation = Annotation(Customer, owner="it")
 

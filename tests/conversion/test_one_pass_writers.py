@@ -14,12 +14,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from benchmarks.comparison.typed_values import ORDER, Order, OrderModel
-from quorate.gateway.conversion.annotations import Annotation, Misfit
-from quorate.gateway.conversion.shapes.conversion import Conversion
-from quorate.gateway.conversion.shapes.making import shape_of
-from quorate.gateway.conversion.shapes.one_pass_writers import writer_of
-from quorate.gateway.conversion.values import plain
-from tests.gateway.conversion.everyday_types import EverydayTypes
+from quorate.conversion.annotations import Annotation, Misfit
+from quorate.conversion.shapes.conversion import Conversion
+from quorate.conversion.shapes.making import shape_of
+from quorate.conversion.shapes.one_pass_writers import writer_of
+from quorate.conversion.values import plain
+from tests.conversion.everyday_types import EverydayTypes
 
 # Pydantic warns of values that do not have their annotated types.
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")

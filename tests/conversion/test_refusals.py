@@ -14,8 +14,8 @@ import pytest
 from django.utils.functional import SimpleLazyObject, lazystr
 
 from quorate import BlockingClient, Client, Context, RequestRefused, TaskFailed, task
-from quorate.gateway.client.outbox.rows import new_row
-from quorate.gateway.conversion.values import advice_for, plain
+from quorate.client.outbox.rows import new_row
+from quorate.conversion.values import advice_for, plain
 
 pytestmark = pytest.mark.timeout(60)
 

@@ -15,8 +15,8 @@ import sqlmodel
 from pydantic._internal._generate_schema import GenerateSchema
 
 from quorate import BlockingClient, Context, RequestRefused, Signal, TaskFailed, task
-from quorate.node.testing.cluster import MemoryCluster
-from tests.gateway.conversion.samples import BY_LIBRARY, EXTRA_MODULES, SAMPLES, STANDARD, cases_of
+from quorate.testing.cluster import MemoryCluster
+from tests.conversion.samples import BY_LIBRARY, EXTRA_MODULES, SAMPLES, STANDARD, cases_of
 
 pytestmark = pytest.mark.slow
 

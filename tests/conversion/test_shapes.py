@@ -20,11 +20,11 @@ from hypothesis import strategies as st
 from pydantic import AfterValidator, BaseModel, Field, RootModel
 
 from quorate import task
-from quorate.gateway.conversion.annotations import Misfit
-from quorate.gateway.conversion.values import plain
-from quorate.node.worker.context import NotStarted
-from quorate.node.worker.tasks import kept
-from tests.gateway.conversion.generated_types import Colour, Level, Rank, Stage, Types
+from quorate.conversion.annotations import Misfit
+from quorate.conversion.values import plain
+from quorate.worker.context import NotStarted
+from quorate.worker.tasks import kept
+from tests.conversion.generated_types import Colour, Level, Rank, Stage, Types
 
 T = TypeVar("T")
 

@@ -11,8 +11,8 @@ from typing import NamedTuple
 import pydantic
 import pytest
 
-from quorate.gateway.conversion.annotations import Annotation
-from quorate.gateway.conversion.sorted_sets import with_sorted_sets
+from quorate.conversion.annotations import Annotation
+from quorate.conversion.sorted_sets import with_sorted_sets
 
 LETTERS = list("abcdefghij")
 

@@ -6,8 +6,8 @@ from typing import Literal, TypedDict
 import pytest
 from pydantic import BaseModel, Field
 
-from quorate.gateway.conversion.annotations import Annotation, Misfit
-from quorate.gateway.conversion.results import of_hint
+from quorate.conversion.annotations import Annotation, Misfit
+from quorate.conversion.results import of_hint
 
 
 @dataclass

@@ -21,8 +21,8 @@ from typing import Any, TypeVar
 from quorate.cluster import codec
 from quorate.cluster.compiled import INTERPRETED
 from quorate.cluster.state_machine.commands import Command
-from quorate.node.local.child_process import PARENT_VARIABLE
 from quorate.node.local.cluster import wait_until
+from quorate.runtime.child_process import PARENT_VARIABLE
 from tests.crash.runner import LINE_BYTES_MAX
 from tests.ports import HOST, next_port
 

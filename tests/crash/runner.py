@@ -27,9 +27,9 @@ from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.archive.records import ArchiveSettings
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.queries import GetCounts
-from quorate.node.local.child_process import hold_on_to_parent
-from quorate.node.logs import configure_logging
-from quorate.node.runtime import run
+from quorate.logs import configure_logging
+from quorate.runtime.child_process import hold_on_to_parent
+from quorate.runtime.event_loop import run
 
 logger = logging.getLogger(__name__)
 

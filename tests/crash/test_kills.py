@@ -12,7 +12,7 @@ from collections import Counter
 
 import pytest
 
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from quorate.node.local.cluster import LocalCluster, wait_until
 from tests.conftest import StartCluster
 from tests.crash.conftest import SMALL_BLOCKS, SMALL_PACKS, SNAPSHOTS_OFTEN, MakeNodes, Report

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused
+from quorate.client.client import Client
+from quorate.client.errors import RequestRefused
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
 from tests.crash import wrong_clock_node
 from tests.suites import others_in_search

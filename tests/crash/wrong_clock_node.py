@@ -10,7 +10,7 @@ import os
 import sys
 from pathlib import Path
 
-from quorate.node.local.child_process import QUORATE
+from quorate.runtime.child_process import QUORATE
 
 LIBRARIES = sorted(Path("/usr/lib").glob("*/faketime/libfaketime.so.1"))
 

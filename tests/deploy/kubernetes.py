@@ -26,8 +26,8 @@ import aiohttp
 import pytest
 import trustme
 
-from quorate.node.local.child_process import PROGRAM
 from quorate.node.local.cluster import wait_until
+from quorate.runtime.child_process import PROGRAM
 from tests.ports import HOST, next_port
 
 PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "helm", "kubectl")

@@ -30,8 +30,8 @@ from quorate.node.backups import BackupSettings
 from quorate.node.doctor.checks import examine
 from quorate.node.doctor.findings import Level
 from quorate.node.doctor.survey import survey
-from quorate.node.testing.clock import Clock
-from quorate.node.testing.memory_host import MemoryHost
+from quorate.testing.clock import Clock
+from quorate.testing.memory_host import MemoryHost
 from tests.cluster.agreement.test_watchdog import forgets, odd, plant, raises
 from tests.cluster.conftest import SlowDisk, a_task
 from tests.cluster.test_lost_entries import copy_node2

@@ -8,7 +8,7 @@ import asyncio
 
 import pytest
 
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from tests.deploy import keda
 from tests.deploy.kubernetes import ControlPlane
 from tests.deploy.test_rollout import CHART, ROOT, WAIT, namespace, until

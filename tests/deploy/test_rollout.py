@@ -11,7 +11,7 @@ from secrets import token_hex
 import pytest
 import pytest_asyncio
 
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from quorate.node.local.cluster import wait_until
 from tests.deploy.kubernetes import BROKEN_IMAGE, WAIT_SECONDS, ControlPlane, Kubelet
 from tests.upgrade.released import RELEASES

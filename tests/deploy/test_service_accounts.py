@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from quorate import Client
-from quorate.gateway.client.errors import Unauthorized
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.client.errors import Unauthorized
+from quorate.testing.cluster import MemoryCluster
 from tests.deploy.kubernetes import ACCOUNT, ControlPlane
 from tests.manual.pages import blocks
 

@@ -16,10 +16,10 @@ from django.db import connections
 from django.test import override_settings
 
 from quorate import BlockingClient
+from quorate.client.outbox.relays import stop_relays
 from quorate.django import QuorateBackend
 from quorate.django.handlers import project_handlers
-from quorate.gateway.client.outbox.relays import stop_relays
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.tokens import write_tokens
 
 PROJECT = Path(__file__).parent

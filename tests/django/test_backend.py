@@ -21,6 +21,7 @@ from django.utils import timezone
 from shop import tasks
 
 from quorate import BlockingClient, NotCommitted
+from quorate.client.submissions import SubmitOptions
 from quorate.cluster.errors import ConfigurationError
 from quorate.django import interface, options, schedule, threads
 from quorate.django.handlers import project_handlers
@@ -33,8 +34,7 @@ from quorate.django.interface import (
     task_enqueued,
 )
 from quorate.django.task import OPTIONS, QuorateTask, as_quorate_priority, as_stored
-from quorate.gateway.client.submissions import SubmitOptions
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.waiting import until
 
 

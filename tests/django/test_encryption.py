@@ -7,11 +7,11 @@ from django.test import override_settings
 from shop import tasks
 
 from quorate import BlockingClient, RequestRefused
+from quorate.client.outbox.relays import flush_relays
 from quorate.django import QuorateBackend, options, schedule
 from quorate.django.handlers import handler_of
 from quorate.django.models import OutboxRow
-from quorate.gateway.client.outbox.relays import flush_relays
-from quorate.node.worker.schedules import schedules_of
+from quorate.worker.schedules import schedules_of
 from tests.encryption.judge import KEY, MARKER, VARIABLE, opened, shows
 from tests.tokens import with_least_rights
 

@@ -20,10 +20,10 @@ from shop import tasks
 
 from benchmarks.postgres import postgres, programs
 from quorate import BlockingClient
+from quorate.client.outbox.relays import flush_relays, stop_relays
 from quorate.django import QuorateBackend
 from quorate.django.interface import InvalidTask, task_enqueued
 from quorate.django.models import OutboxRow
-from quorate.gateway.client.outbox.relays import flush_relays, stop_relays
 from tests.fixtures.outboxes import load_outbox
 from tests.mariadb import LOGGING_STATEMENTS, mariadb
 from tests.ports import next_port

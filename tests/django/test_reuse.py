@@ -15,7 +15,7 @@ import pytest
 
 from benchmarks.postgres import new_data, programs, serving
 from quorate import BlockingClient
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.mariadb import mariadb
 from tests.ports import next_port
 from tests.waiting import until

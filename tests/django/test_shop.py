@@ -17,7 +17,7 @@ from shop.models import Order
 import quorate
 from quorate import BlockingClient, TaskFailed
 from quorate.django.interface import TaskResultStatus, task_backends
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.tokens import with_least_rights
 
 pytestmark = [pytest.mark.integration, with_least_rights]

@@ -22,7 +22,7 @@ from shop.models import Order
 
 from quorate import BlockingClient
 from quorate.django.models import OutboxRow
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.tokens import with_least_rights
 from tests.waiting import until
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.node.worker.hosts import END_SECONDS, running_host, until_ended
 from tests.processes import children_of
 from tests.waiting import until
+from tests.worker.hosts import END_SECONDS, running_host, until_ended
 
 pytestmark = pytest.mark.integration
 

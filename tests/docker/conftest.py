@@ -23,9 +23,9 @@ from quorate.chaos.lab.observer import Observer, Views
 from quorate.chaos.lab.recording_client import Process, RecordingClient
 from quorate.chaos.lab.setting import Setting
 from quorate.chaos.targets.docker import DockerTarget
-from quorate.gateway.client.client import Client
-from quorate.gateway.wire.ids import new_id
+from quorate.client.client import Client
 from quorate.node.local.cluster import wait_until
+from quorate.protocol.wire.ids import new_id
 
 IN_CI = os.environ.get("CI", "").lower() in {"1", "true"}
 IS_WANTED = IN_CI or os.environ.get("QUORATE_TEST_DOCKER") == "1"

@@ -11,7 +11,7 @@ import pytest
 
 from quorate.chaos.lab.history import Type
 from quorate.chaos.targets.target import Unsupported, alone, deaf
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from quorate.node.local.cluster import wait_until
 from tests.docker.conftest import Cluster
 from tests.manual.pages import code

@@ -15,9 +15,9 @@ import pytest_asyncio
 import trustme
 
 from quorate.chaos.targets.engine import Engine
-from quorate.gateway.client.client import Client
-from quorate.node.local.child_process import PROGRAM
+from quorate.client.client import Client
 from quorate.node.local.cluster import wait_until
+from quorate.runtime.child_process import PROGRAM
 from tests.docker.pods import SECRETS, Pods, Secrets
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -4,7 +4,7 @@ import pytest
 import sqlalchemy as sa
 
 from quorate import Context, configure, task
-from quorate.gateway.client.outbox.relays import stop_relays
+from quorate.client.outbox.relays import stop_relays
 from quorate.sqlalchemy import Outbox
 from tests.encryption import bank
 from tests.encryption.judge import MARKER

@@ -9,7 +9,7 @@ from sqlalchemy import MetaData, create_engine
 from sqlalchemy.orm import Session
 
 from quorate import BlockingClient, Client, RequestRefused
-from quorate.gateway.client.outbox.relays import stop_relays
+from quorate.client.outbox.relays import stop_relays
 from quorate.sqlalchemy import Outbox
 from tests.encryption import bank
 from tests.encryption.judge import MARKER, VARIABLE, shows

@@ -8,7 +8,7 @@ from urllib.parse import quote_plus
 import pytest
 
 from quorate import Encrypted, Retry, middleware, scrubber, task
-from quorate.gateway.conversion.scrubbing import REPORTED_BYTES_MIN, RunSecrets, scrubbed
+from quorate.conversion.scrubbing import REPORTED_BYTES_MIN, RunSecrets, scrubbed
 from tests.encryption import bank
 from tests.encryption.judge import MARKER, shows
 

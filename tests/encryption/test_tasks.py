@@ -3,7 +3,7 @@
 import pytest
 
 from quorate import Context, Encrypted, EncryptionError, RequestRefused, task
-from quorate.node.worker.steps.matching import inputs
+from quorate.worker.steps.matching import inputs
 from tests.encryption import bank
 from tests.encryption.judge import KEY, MARKER, NEW_KEY, WRONG_KEY, sealed, shows
 from tests.waiting import until

@@ -15,10 +15,10 @@ from pydantic import AfterValidator, AliasPath, BaseModel, Field, RootModel, mod
 from typing_extensions import TypeAliasType
 
 from quorate import Encrypted, EncryptionError, Signal, Submission, decrypt, task
-from quorate.gateway.client.signals import as_sent
-from quorate.gateway.conversion.annotations import Annotation
-from quorate.node.worker.context import Context, GiveUp, NotStarted
-from quorate.node.worker.tasks import kept
+from quorate.client.signals import as_sent
+from quorate.conversion.annotations import Annotation
+from quorate.worker.context import Context, GiveUp, NotStarted
+from quorate.worker.tasks import kept
 from tests.encryption.bank import Customer, mirror
 from tests.encryption.judge import KEY, MARKER, NEW_KEY, opened, sealed, shows
 

@@ -18,8 +18,8 @@ from quorate.cluster.settings import ReplicaSettings
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import wait_until
+from quorate.protocol.wire.ids import new_id
 from tests.ports import next_port
 
 

@@ -7,7 +7,7 @@ import asyncio
 from aiohttp import web
 
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.wire import frames
+from quorate.protocol.wire import frames
 
 
 class stranger:  # noqa: N801 - A context manager that is called like a function.

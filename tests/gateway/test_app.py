@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -17,8 +17,8 @@ from quorate.cluster.state_machine.scheduling.queries import HeldLeases
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from quorate.gateway.delivery.long_poll import PollRequest, Polls
 from quorate.gateway.delivery.notifier import Notifier
-from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import wait_until
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.access.conftest import bearer, guarded  # noqa: F401 - A fixture.
 from tests.gateway.calls import call
 from tests.gateway.delivery.test_worker_push import Receiver

@@ -8,17 +8,17 @@ import aiohttp
 import msgpack
 import pytest
 
+from quorate.client.client import Client
+from quorate.client.errors import RequestRefused
+from quorate.client.submissions import Submission
 from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.cluster.state_machine.uploads.records import Uploads
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.client.submissions import Submission
 from quorate.gateway.proxy.proxy import create_proxy
 from quorate.gateway.server import transfers, uploads
 from quorate.gateway.server.listener import serve
-from quorate.gateway.wire.encoding import Format, decode, encode
-from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import wait_until
+from quorate.protocol.wire.encoding import Format, decode, encode
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.conftest import serve_replica
 from tests.gateway.server.test_bodies import begun
 

@@ -13,15 +13,15 @@ import msgpack
 import pytest
 import pytest_asyncio
 
+from quorate.client.connection import AnswerLost, Connection, Unreachable
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
-from quorate.gateway.client.connection import AnswerLost, Connection, Unreachable
 from quorate.gateway.resources.catalogue import ROUTES
 from quorate.gateway.schema.problems import PROBLEM_TYPES
 from quorate.gateway.websocket import LEAVE_SECONDS
 from quorate.gateway.websocket_calls import CALLS_MAX
-from quorate.gateway.wire.frames import PROTOCOL
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.frames import PROTOCOL
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.conftest import serve_replica
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

@@ -15,12 +15,12 @@ import pytest_asyncio
 from aiohttp import WSMsgType
 from yarl import URL
 
+from quorate.client.connection import Connection
 from quorate.gateway import websocket, websocket_calls
-from quorate.gateway.client.connection import Connection
 from quorate.gateway.server import bodies
-from quorate.gateway.wire.frames import MESSAGE_BYTES_MAX, PROTOCOL
-from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import wait_until
+from quorate.protocol.wire.frames import MESSAGE_BYTES_MAX, PROTOCOL
+from quorate.protocol.wire.ids import new_id
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -7,10 +7,10 @@ import re
 from functools import cache
 
 import quorate
-from quorate.gateway.client.submissions import SubmitOptions, TaskOptions
-from quorate.gateway.conversion.hints import syntax_of
-from quorate.node.testing import MemoryCluster
+from quorate.client.submissions import SubmitOptions, TaskOptions
+from quorate.conversion.hints import syntax_of
 from quorate.sqlalchemy import Outbox
+from quorate.testing import MemoryCluster
 from tests.manual.pages import ROOT
 
 # The manual gives these names only to instances of these classes.

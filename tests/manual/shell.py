@@ -13,8 +13,8 @@ import click
 from quorate.gateway.pages.catalogue import STREAMS
 from quorate.gateway.resources.catalogue import route_of
 from quorate.gateway.schema import problems
-from quorate.gateway.validation.fields import Shape
 from quorate.node.commands import quorate
+from quorate.protocol.validation.fields import Shape
 from tests.manual.containers import check_docker, check_helm, check_kubectl
 from tests.manual.pages import ROOT
 
@@ -113,7 +113,7 @@ def variables():
     context = click.Context(quorate)
     names = "node", "worker", "gateway", "up", "backup", "restore"
     running = (quorate.get_command(context, name) for name in names)
-    files = ("docker-compose.yml", "hatch_build.py", "gateway/client/credentials.py")
+    files = ("docker-compose.yml", "hatch_build.py", "quorate/client/credentials.py")
     files += ("chaos/targets/network_namespaces.py",)
     named = re.findall(r"QUORATE_\w+", "".join((ROOT / file).read_text() for file in files))
     return {*named, *(option.envvar for command in running for option in command.params)}

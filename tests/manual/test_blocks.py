@@ -12,8 +12,8 @@ import yaml
 
 import quorate
 from quorate import task
+from quorate.conversion.reports import UNDECLARED
 from quorate.gateway.access import claims, tokens
-from quorate.gateway.conversion.reports import UNDECLARED
 from quorate.gateway.resources.catalogue import CALLS
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.problems import Problem

@@ -35,7 +35,7 @@ def test_the_index_leads_to_every_page():
 
 
 def test_the_pages_that_messages_and_comments_name_exist():
-    folders = ("cluster", "gateway", "node", "chaos", "benchmarks")
+    folders = ("quorate", "cluster", "gateway", "node", "chaos", "benchmarks")
     files = [file for folder in folders for file in ROOT.glob(f"{folder}/**/*.py")]
     files += [file for file in ROOT.glob("deploy/**/*.*") if file.suffix != ".pyc"]
 

@@ -21,11 +21,11 @@ from sqlalchemy import orm
 
 import quorate
 from quorate import BatchItem, BlockingClient, Context, Handler, task
+from quorate.client.outbox.relays import stop_relays
 from quorate.cluster.state_machine.memory.quota import unended_bytes_max
 from quorate.cluster.state_machine.records.disk_use import room_of
-from quorate.gateway.client.outbox.relays import stop_relays
-from quorate.gateway.conversion.hints import syntax_of
-from quorate.node.testing import MemoryCluster
+from quorate.conversion.hints import syntax_of
+from quorate.testing import MemoryCluster
 from tests.manual.pages import code, prose, session
 from tests.ports import next_base
 

@@ -45,7 +45,7 @@ def test_the_version_and_the_help_load_no_command(option: str, line: str) -> Non
     assert "click" in loaded
     assert not loaded & {
         "quorate.chaos.lab.cluster",
-        "quorate.gateway.client.client",
+        "quorate.client.client",
         "rich",
         "aiohttp",
     }

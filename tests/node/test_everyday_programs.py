@@ -24,7 +24,7 @@ from quorate import (
     WorkerSettings,
     task,
 )
-from quorate.node.testing import MemoryCluster
+from quorate.testing import MemoryCluster
 from tests.conftest import CommandLine
 
 END_SECONDS = 30.0

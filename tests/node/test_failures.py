@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
+from quorate.client.errors import TaskFailed
 from quorate.gateway import Client
-from quorate.gateway.client.errors import TaskFailed
-from quorate.node.testing.cluster import MemoryCluster
-from quorate.node.worker.context import Context, GiveUp
-from quorate.node.worker.tasks import Handler, task
-from tests.node.worker import process_handlers
-from tests.node.worker.process_handlers import OutOfStock, order
+from quorate.testing.cluster import MemoryCluster
+from quorate.worker.context import Context, GiveUp
+from quorate.worker.tasks import Handler, task
 from tests.node.working import working
+from tests.worker import process_handlers
+from tests.worker.process_handlers import OutOfStock, order
 
 
 @task("order.thread", max_attempts=1)
@@ -71,11 +71,11 @@ async def test_a_failed_task_has_the_traceback_and_what_the_exception_knows(
 
     error = failed.value
     assert error.error == "OutOfStock: no shoes left"
-    assert error.exception_type == "tests.node.worker.process_handlers.OutOfStock"
+    assert error.exception_type == "tests.worker.process_handlers.OutOfStock"
     assert error.attributes == {"article": "shoes", "left": 0}
     assert error.traceback is not None
     assert "KeyError: 'shoes'" in error.traceback, "the cause is there too"
-    assert "quorate/node/worker" not in error.traceback, "the worker's own frames are not"
+    assert "quorate/worker" not in error.traceback, "the worker's own frames are not"
     assert error.traceback in "\n".join(error.__notes__) + "\n", "an uncaught error shows it"
     (line,) = (each for each in caplog.records if "failed in attempt 1" in each.getMessage())
     assert line.levelno == logging.ERROR

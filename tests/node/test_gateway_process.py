@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from quorate.node.local.cluster import LocalCluster
 from tests.conftest import CommandLine
 

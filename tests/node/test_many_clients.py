@@ -12,7 +12,7 @@ from collections.abc import Iterator
 import aiohttp
 import pytest
 
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from tests.conftest import CommandLine
 from tests.ports import next_port
 

@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
+from quorate.client.client import Client
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.system.limits import memory_bytes
-from quorate.gateway.client.client import Client
 from quorate.node.local.cluster import wait_until
 from quorate.node.memory import memory_bytes_default, needed_bytes, quota_within, with_buffers
 from quorate.node.sizes import parse_size

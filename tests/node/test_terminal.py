@@ -9,8 +9,8 @@ import uuid
 import pytest
 
 from quorate import BlockingClient
+from quorate.logs import JsonFormatter, LineFormatter
 from quorate.node.local.narration import HumanNarrator, JsonNarrator
-from quorate.node.logs import JsonFormatter, LineFormatter
 from tests.conftest import CommandLine
 
 # Sets the window's title, clears the screen with a one-character sequence, returns to the start of
@@ -117,12 +117,12 @@ def test_a_line_feed_in_a_name_starts_no_line(command_line, quorate_cluster) -> 
         task_id = client.submit(name, name, tenant=name, key=name).id
         client.call("register", {"name": name, "queues": ["other"]})
     commands = [
-        ("check", "quorate.node.worker.builtin_tasks"),
+        ("check", "quorate.worker.builtin_tasks"),
         ("task", task_id),
         ("tasks",),
         ("workers",),
         ("maintenance", "refuse", name, "--reason", name),
-        ("replay", task_id, "quorate.node.worker.builtin_tasks", "--dry-run"),
+        ("replay", task_id, "quorate.worker.builtin_tasks", "--dry-run"),
     ]
 
     for command in commands:

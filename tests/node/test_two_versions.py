@@ -16,11 +16,11 @@ from typing import Any
 import aiohttp
 import pytest
 
+from quorate.client.errors import TaskFailed
 from quorate.gateway import Client
-from quorate.gateway.client.errors import TaskFailed
 from quorate.node.local.cluster import wait_until
-from quorate.node.testing.cluster import MemoryCluster
-from quorate.node.worker import executor
+from quorate.testing.cluster import MemoryCluster
+from quorate.worker import executor
 from tests.node.working import working
 
 OLD = """

@@ -8,8 +8,8 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
-from quorate.node.worker.tasks import Handler
-from quorate.node.worker.worker import Worker, WorkerSettings
+from quorate.worker.tasks import Handler
+from quorate.worker.worker import Worker, WorkerSettings
 
 
 @contextlib.asynccontextmanager

@@ -8,7 +8,7 @@ from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 from quorate import Context, task
 from quorate.pydantic_ai import QuorateDurability
-from tests.node.worker.steps.trail import note
+from tests.worker.steps.trail import note
 
 TOOLS, CALLS = (2, 1), 6  # The tools of each turn, and all calls of an agent.
 LIMITED = {"limits": ("customer", "provider")}

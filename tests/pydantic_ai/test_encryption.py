@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from quorate import Client, Encrypted, TaskFailed, decrypt, task
-from quorate.gateway.conversion.encryption.keys import new_key
+from quorate.conversion.encryption.keys import new_key
 from quorate.pydantic_ai import Approval, task_tool
 from tests.marked_cluster import marker, places_in
 from tests.pydantic_ai import secret_agents

@@ -11,9 +11,9 @@ from bisect import bisect_left
 import pytest
 
 from quorate import Client
-from tests.node.worker.steps.trail import noted
 from tests.pydantic_ai import limited_agents as agents
 from tests.waiting import until
+from tests.worker.steps.trail import noted
 
 pytestmark = pytest.mark.faults
 

@@ -10,7 +10,7 @@ import re
 
 from aiohttp import web
 
-from quorate.node.local.child_process import QUORATE, Child
+from quorate.runtime.child_process import QUORATE, Child
 from tests.crash.disks import SmallDisk
 from tests.ports import HOST, next_port
 from tests.runbooks.installation import Installation, Node

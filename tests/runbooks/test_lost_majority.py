@@ -6,7 +6,7 @@ import shutil
 import aiohttp
 import pytest
 
-from quorate.gateway.client import known_cluster
+from quorate.client import known_cluster
 from quorate.node.local.cluster import wait_until
 from tests.runbooks.installation import SECONDS
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.node.local.child_process import Child
+from quorate.runtime.child_process import Child
 
 LEAVES_ONE_BEHIND = """
 import subprocess

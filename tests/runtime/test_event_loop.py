@@ -8,8 +8,8 @@ import weakref
 
 import pytest
 
-from quorate.node import runtime
-from quorate.node.runtime import OLD_MAX, YOUNG_MIN, Tidier, tidied
+from quorate.runtime import event_loop
+from quorate.runtime.event_loop import OLD_MAX, YOUNG_MIN, Tidier, tidied
 
 PATIENCE_SECONDS = 20.0
 
@@ -97,12 +97,14 @@ def test_the_values_of_a_huge_body_are_collected_only_if_they_stay() -> None:
     assert later < YOUNG_MIN < len(body) // 2 < at_first
 
 
-@pytest.mark.parametrize(("before", "after"), [(700, runtime.WORKER_THRESHOLD), (50, 50), (0, 0)])
+@pytest.mark.parametrize(
+    ("before", "after"), [(700, event_loop.WORKER_THRESHOLD), (50, 50), (0, 0)]
+)
 def test_a_worker_raises_only_the_default_threshold_of_the_collector(before, after):
     thresholds = gc.get_threshold()
     gc.set_threshold(before)
     try:
-        runtime.collect_less_often()
+        event_loop.collect_less_often()
 
         assert gc.get_threshold()[0] == after
     finally:

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from quorate import BlockingClient
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.manual.pages import ROOT
 from tests.waiting import until
 
@@ -24,7 +24,7 @@ WAIT = 60
 
 IDS = """
 import ctypes, os, time
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 
 time.time_ns = lambda: 10**18
 new_id(), new_id()

@@ -7,7 +7,7 @@ import sqlalchemy as sa
 
 from benchmarks.postgres import postgres, programs
 from quorate import BlockingClient
-from quorate.gateway.client.outbox.relays import stop_relays
+from quorate.client.outbox.relays import stop_relays
 from tests.mariadb import mariadb
 from tests.ports import next_port
 from tests.sqlalchemy.ordering import created

@@ -3,7 +3,7 @@
 import sqlalchemy as sa
 
 from quorate import Client, task
-from quorate.gateway.client.outbox.rows import new_row
+from quorate.client.outbox.rows import new_row
 from quorate.sqlalchemy import Outbox
 
 

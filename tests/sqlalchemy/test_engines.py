@@ -11,7 +11,7 @@ from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.orm import Session, declarative_base
 
 from quorate import task
-from quorate.gateway.client.outbox.relays import stop_relays
+from quorate.client.outbox.relays import stop_relays
 from quorate.sqlalchemy import Outbox
 from tests.mariadb import LOGGING_STATEMENTS
 from tests.sqlalchemy.ordering import commit, confirm, created, leave_behind, orders, rows_in

@@ -17,11 +17,11 @@ from sqlalchemy.orm import Session, scoped_session, sessionmaker
 from sqlalchemy.schema import CreateTable
 
 from quorate import BlockingClient, Client, Context, QueueFull, Submission, configure, task
-from quorate.gateway.client.defaults import cluster_of_test
-from quorate.gateway.client.outbox.relays import stop_relays
-from quorate.gateway.wire.ids import new_id, uuid7, wall_ms
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.client.defaults import cluster_of_test
+from quorate.client.outbox.relays import stop_relays
+from quorate.protocol.wire.ids import new_id, uuid7, wall_ms
 from quorate.sqlalchemy import Outbox
+from quorate.testing.cluster import MemoryCluster
 from tests.fixtures.outboxes import load_outbox
 from tests.sqlalchemy.ordering import (
     commit,

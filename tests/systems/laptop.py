@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.node.local.child_process import PARENT_VARIABLE
+from quorate.runtime.child_process import PARENT_VARIABLE
 
 # A web server that gives one answer to everything, or hangs up for the status 0.
 LISTENER = """

@@ -9,7 +9,7 @@ NOT_FOUND = "do not reach this cluster"
 
 
 def chosen(laptop):
-    program = "from quorate.gateway.client.defaults import *; print(*default_settings().urls)"
+    program = "from quorate.client.defaults import *; print(*default_settings().urls)"
     return laptop.run("python", "-c", program).stdout.strip()
 
 

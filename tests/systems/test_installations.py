@@ -24,16 +24,16 @@ uvloop==0.21.0 watchfiles==1.0.5
 """
 # The tests that depend most on libraries.
 WITH_LOWEST = (
-    "gateway/wire", "gateway/conversion", "gateway/client", "gateway/test_app.py",
+    "protocol/wire", "conversion", "client", "gateway/test_app.py",
     "gateway/test_websocket.py", "cluster/test_codec.py", "fixtures/test_recordings.py",
-    "node/testing", "node/local", "node/commands/test_tasks.py", "node/worker/test_webhooks.py",
+    "testing", "node/local", "node/commands/test_tasks.py", "worker/test_webhooks.py",
 )  # fmt: skip
 NEEDS_NEW_NODE = "test_a_large_batch_arrives_over_a_slow_uplink"  # A node warns about this.
 NEEDS_NEW_PYDANTIC = (
-    "--ignore=tests/gateway/conversion/test_samples.py",  # It has each of today's types.
+    "--ignore=tests/conversion/test_samples.py",  # It has each of today's types.
     # The oldest pydantic itself refuses this alias in a named tuple.
     (
-        "--deselect=tests/gateway/conversion/test_dropped_fields.py::"
+        "--deselect=tests/conversion/test_dropped_fields.py::"
         "test_a_renamed_field_counts_as_dropped_exactly_if_its_value_is_lost[RenamedTuple-old]"
     ),
 )

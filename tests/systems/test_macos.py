@@ -68,10 +68,10 @@ def test_a_node_runs_without_the_calls_of_linux(command_line, free_port):
     "tests",
     [
         "node/local/test_cluster.py::test_children_die_with_a_parent_that_is_killed",
-        "node/worker/processes/test_process_pool.py",
+        "worker/processes/test_process_pool.py",
         "chaos/lab/test_undo_journal.py",
         "cluster/snapshots/test_fork.py",
-        "node/testing/test_application.py",
+        "testing/test_application.py",
     ],
 )
 def test_the_tests_that_depend_on_the_system_pass(tests, tmp_path):

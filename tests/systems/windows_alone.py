@@ -14,15 +14,15 @@ import sys
 import tempfile
 from pathlib import Path
 
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 
 ROOT = Path(__file__).resolve().parents[2]
-OF_FIXTURE = [f"tests/node/testing/test_{name}.py" for name in ("driving", "limits_and_retries")]
+OF_FIXTURE = [f"tests/testing/test_{name}.py" for name in ("driving", "limits_and_retries")]
 
 
 def copy_tests(folder):
     shutil.copy(ROOT / "tests/systems/on_windows.py", folder)
-    shutil.copytree(ROOT / "tests/node/testing", folder / "tests/node/testing")
+    shutil.copytree(ROOT / "tests/testing", folder / "tests/testing")
     example = re.search(r"# my_tasks\.py\n[^`]*", (ROOT / "README.md").read_text("utf-8"))
     (folder / "my_tasks.py").write_text(example[0], "utf-8")
 

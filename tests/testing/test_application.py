@@ -3,7 +3,7 @@
 import pytest
 
 from quorate import BlockingClient, Client, TaskFailed, middleware
-from tests.node.testing import shop
+from tests.testing import shop
 
 
 @pytest.fixture(autouse=True)

@@ -11,7 +11,7 @@ from freezegun import freeze_time
 
 from quorate.gateway import BlockingClient, Client, InvalidRequest, TaskFailed
 from quorate.node import Context, GiveUp, task
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 
 
 @task("greet", queue="greetings")

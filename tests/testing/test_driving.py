@@ -7,7 +7,7 @@ from datetime import UTC, date, datetime, timedelta
 import pytest
 
 from quorate import BlockingClient, GiveUp, TaskFailed, schedule, task
-from quorate.node.testing import idleness
+from quorate.testing import idleness
 
 HOUR = 3600
 

@@ -5,7 +5,7 @@ from types import ModuleType
 import pytest
 
 from quorate import BlockingClient, Limit, Queue, Retry, task
-from quorate.node.testing import idleness
+from quorate.testing import idleness
 
 HOUR = 3600
 

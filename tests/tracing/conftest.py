@@ -10,8 +10,8 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.sdk.trace.sampling import DEFAULT_ON
 
-from quorate.gateway.tracing import active
-from quorate.gateway.tracing.spans import Spans
+from quorate.tracing import active
+from quorate.tracing.spans import Spans
 
 
 @pytest.fixture

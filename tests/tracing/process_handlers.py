@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from quorate.gateway.tracing.active import current_ids
 from quorate.node import Context, task
+from quorate.tracing.active import current_ids
 
 
 @task("where_in_process", process=True)

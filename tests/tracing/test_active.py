@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from quorate.gateway.tracing.active import is_configured
+from quorate.tracing.active import is_configured
 
 ENDPOINT = {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318"}
 PROTOCOL = "OTEL_EXPORTER_OTLP_PROTOCOL"
@@ -15,7 +15,7 @@ PROTOCOL = "OTEL_EXPORTER_OTLP_PROTOCOL"
 SUBMITTING = """
 import sys
 from quorate import BlockingClient, Context, task
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 
 @task("noop")
 def noop(context: Context) -> None: pass
@@ -28,7 +28,7 @@ assert not [name for name in sys.modules if name.startswith("opentelemetry")]
 
 OWN_PROVIDER = """
 from opentelemetry import trace
-from quorate.gateway.tracing import active
+from quorate.tracing import active
 active.start("quorate-worker", "worker1")
 ours = trace.get_tracer_provider()
 assert active.active().provider is ours
@@ -39,7 +39,7 @@ assert ours.resource.attributes["service.instance.id"] == "worker1"
 PROGRAMS_PROVIDER = """
 from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider
-from quorate.gateway.tracing import active
+from quorate.tracing import active
 assert active.active() is not None
 theirs = TracerProvider()
 trace.set_tracer_provider(theirs)
@@ -111,7 +111,7 @@ def test_names_of_exporters_and_protocols_may_have_any_case():
     ],
 )
 def test_a_missing_exporter_is_only_logged(variable, value, message):
-    program = "from quorate.gateway.tracing.active import active; assert active() is None"
+    program = "from quorate.tracing.active import active; assert active() is None"
 
     said = run(program, **ENDPOINT, **{variable: value})
 

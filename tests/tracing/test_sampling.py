@@ -7,9 +7,9 @@ from opentelemetry.sdk.trace import TracerProvider, sampling
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-from quorate.gateway.tracing.export import Export
-from quorate.gateway.tracing.sampling import Sampling
-from quorate.gateway.tracing.spans import Spans
+from quorate.tracing.export import Export
+from quorate.tracing.sampling import Sampling
+from quorate.tracing.spans import Spans
 
 QUARTER = sampling.TraceIdRatioBased(0.25)
 

@@ -17,12 +17,12 @@ from opentelemetry.trace import StatusCode
 
 from quorate import Worker, WorkerSettings, batch_task
 from quorate.gateway import BlockingClient, Client, InvalidRequest, Submission
-from quorate.gateway.tracing.active import attached, current_ids
+from quorate.logs import JsonFormatter, LineFormatter
 from quorate.node import Context, task
-from quorate.node.logs import JsonFormatter, LineFormatter
-from quorate.node.testing.cluster import MemoryCluster
-from tests.gateway.tracing.process_handlers import where_in_process
+from quorate.testing.cluster import MemoryCluster
+from quorate.tracing.active import attached, current_ids
 from tests.tokens import write_tokens
+from tests.tracing.process_handlers import where_in_process
 
 TRACE = "0af7651916cd43dd8448eb211c80319c"
 BODY = {"type": "where", "data": None}

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from quorate.gateway import Client
-from quorate.gateway.tracing import active
+from quorate.tracing import active
 from tests.conftest import StartCluster
-from tests.gateway.tracing.collector import Received, collecting
+from tests.tracing.collector import Received, collecting
 
 CALLERS = 32
 TASKS = 1_000

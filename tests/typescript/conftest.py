@@ -6,7 +6,7 @@ import os
 import pytest
 
 from quorate import BlockingClient
-from quorate.node.local.child_process import PARENT_VARIABLE
+from quorate.runtime.child_process import PARENT_VARIABLE
 from tests.conftest import CommandLine
 from tests.ports import next_base
 from tests.typescript.faulty_proxy import faulty_proxy

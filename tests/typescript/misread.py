@@ -9,7 +9,7 @@ from typing import Annotated, Literal
 import pydantic as p
 from pydantic.json_schema import SkipJsonSchema
 
-from tests.gateway.conversion.samples import Aliased, Case, model
+from tests.conversion.samples import Aliased, Case, model
 from tests.typescript.models import Declined, Paid, Wide
 
 

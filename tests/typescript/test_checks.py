@@ -14,7 +14,7 @@ import pytest
 from quorate import Encrypted
 from quorate.node.codegen.catalogue import catalogue_of
 from quorate.node.codegen.typescript import typescript_of
-from tests.gateway.conversion.test_union_members import MISTAKEN, PLAIN, Full, Partial, Whole
+from tests.conversion.test_union_members import MISTAKEN, PLAIN, Full, Partial, Whole
 from tests.typescript.test_samples import handler_of
 
 pytestmark = pytest.mark.slow

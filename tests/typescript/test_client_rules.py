@@ -8,8 +8,8 @@ from uuid import uuid4
 import pytest
 
 from quorate import BlockingClient, QuorateError, Submission
-from quorate.gateway.client.known_cluster import KnownCluster, OtherCluster
-from quorate.node.testing import MemoryCluster
+from quorate.client.known_cluster import KnownCluster, OtherCluster
+from quorate.testing import MemoryCluster
 from tests.typescript import handlers
 from tests.typescript.faulty_proxy import INTERNAL, PASSING, Fault
 from tests.typescript.project import COMMANDS, Runtime

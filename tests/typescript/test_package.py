@@ -18,7 +18,7 @@ import pytest
 
 from examples.typescript import rendering
 from quorate import TaskCancelled, TaskFailed, decrypt
-from quorate.node.testing import MemoryCluster
+from quorate.testing import MemoryCluster
 from tests.tokens import write_tokens
 from tests.typescript import handlers, node_handlers
 from tests.typescript.project import RUNTIMES, Project, Runtime

@@ -4,7 +4,7 @@ from uuid import uuid4
 
 import pytest
 
-from quorate.node.testing import MemoryCluster
+from quorate.testing import MemoryCluster
 from tests.tokens import write_tokens
 from tests.typescript import handlers
 from tests.typescript.project import RUNTIMES, Runtime

@@ -11,11 +11,11 @@ import pytest
 from jsonschema_rs import Draft202012Validator
 
 from quorate import task
-from quorate.gateway.conversion.values import plain, to_text
+from quorate.conversion.values import plain, to_text
 from quorate.node.codegen.catalogue import catalogue_of
 from quorate.node.codegen.typescript import typescript_of
-from quorate.node.worker.kept_values import kept_result
-from tests.gateway.conversion.samples import SAMPLES, cases_of
+from quorate.worker.kept_values import kept_result
+from tests.conversion.samples import SAMPLES, cases_of
 from tests.typescript import misread
 from tests.typescript.project import RUNTIMES, Runtime
 

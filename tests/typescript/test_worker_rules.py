@@ -9,7 +9,7 @@ from uuid import uuid4
 import pytest
 
 from quorate import BlockingClient
-from quorate.node.testing import MemoryCluster
+from quorate.testing import MemoryCluster
 from tests.typescript import rule_handlers as rules
 from tests.typescript.faulty_proxy import INTERNAL, PASSING, Fault
 from tests.typescript.project import COMMANDS, ROOT, Runtime

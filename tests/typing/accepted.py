@@ -8,9 +8,10 @@ from typing import Any, assert_type
 from uuid import UUID
 
 from quorate import Signal, Step, types
+from quorate.client.flow_control import Rate
 from quorate.gateway import BlockingClient, BlockingHandle, Client, Handle, Submission
-from quorate.gateway.client.flow_control import Rate
 from quorate.node import Context
+from quorate.node.testing import MemoryCluster
 from tests.typing.work import (
     Order,
     add,
@@ -203,3 +204,7 @@ async def plain_functions(client: Client) -> None:
     plus.using(delay=1).submit(x=1, y=2)
     await client.submit(plus, 1, 2)
     assert_type(total.submit(1, 2, 3, unit="m"), BlockingHandle[int])
+
+
+def the_fixture_by_its_released_name(cluster: MemoryCluster) -> None:
+    assert_type(cluster.url, str)

@@ -17,8 +17,8 @@ from typing import NamedTuple
 from quorate.chaos.lab.history import Row, Type
 from quorate.chaos.lab.lab import Lab
 from quorate.chaos.targets.local import LocalTarget
-from quorate.node.local.child_process import QUORATE, Child
 from quorate.node.local.cluster import LocalSettings
+from quorate.runtime.child_process import QUORATE, Child
 from tests.upgrade import load_client, released
 
 BACK_SECONDS = 60.0

@@ -8,9 +8,10 @@ from datetime import date
 from functools import cache
 from typing import Any, TypedDict
 
-from quorate import Context, task
 from quorate.node.worker.context import NotStarted
 from quorate.node.worker.kept_values import kept
+
+from quorate import Context, task
 
 
 class Filter(TypedDict, total=False):

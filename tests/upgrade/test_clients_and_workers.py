@@ -15,21 +15,21 @@ import aiohttp
 import pytest
 from opentelemetry.sdk.trace import TracerProvider
 
+from quorate.client.declarations import Limit
+from quorate.client.errors import RequestRefused, TaskFailed
 from quorate.gateway import Client
-from quorate.gateway.client.declarations import Limit
-from quorate.gateway.client.errors import RequestRefused, TaskFailed
-from quorate.gateway.tracing import active
-from quorate.gateway.tracing.spans import Spans
 from quorate.node.applying import ApplyOptions, applied
-from quorate.node.local.child_process import QUORATE, Child
 from quorate.node.local.cluster import wait_until
-from quorate.node.worker.context import Context
-from quorate.node.worker.tasks import task
+from quorate.runtime.child_process import QUORATE, Child
+from quorate.tracing import active
+from quorate.tracing.spans import Spans
+from quorate.worker.context import Context
+from quorate.worker.tasks import task
 from tests.conftest import StartCluster
-from tests.node.worker.emitting_handlers import tell_async
 from tests.node.working import working
 from tests.upgrade.conftest import releases
 from tests.upgrade.released import REPOSITORY, program
+from tests.worker.emitting_handlers import tell_async
 
 
 @task("pay", queue="money", max_attempts=1)

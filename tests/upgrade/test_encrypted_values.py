@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from quorate import Client, Encrypted, task
-from quorate.node.local.child_process import Child
+from quorate.runtime.child_process import Child
 from tests.encryption.judge import KEY, MARKER, VARIABLE
 from tests.node.working import working
 from tests.upgrade.released import program

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from tests.upgrade.released import REPOSITORY, program
 
 

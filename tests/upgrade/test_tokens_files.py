@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from quorate import BlockingClient
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.upgrade.released import program
 
 ROOT = Path(__file__).parents[2]

@@ -7,12 +7,12 @@ import sys
 import pytest
 
 from quorate.gateway import Client, RequestRefused
-from quorate.node.local.child_process import QUORATE
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
-from tests.node.worker.steps import exposed_flows
-from tests.node.worker.steps.trail import noted
+from quorate.runtime.child_process import QUORATE
 from tests.suites import others_in_search
 from tests.upgrade.released import REPOSITORY, program
+from tests.worker.steps import exposed_flows
+from tests.worker.steps.trail import noted
 
 SAVED = {"name": "a#1", "result": 1}
 RELEASES_WITHOUT_STEPS = pytest.mark.parametrize(

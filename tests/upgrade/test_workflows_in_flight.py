@@ -6,7 +6,7 @@ import pytest
 
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.gateway import Client
-from quorate.node.local.child_process import QUORATE
+from quorate.runtime.child_process import QUORATE
 from tests.upgrade import workflow_trees
 from tests.upgrade import workflows_of_0_3_0 as workflows
 from tests.upgrade.pauses import ENDS, LOOPS, advance, advance_tree, end_of, finish, reach, submit

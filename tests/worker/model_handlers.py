@@ -3,7 +3,7 @@
 import os
 
 from quorate import resource, task
-from tests.node.worker.surrounded_handlers import note
+from tests.worker.surrounded_handlers import note
 
 
 @resource

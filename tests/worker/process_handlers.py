@@ -11,8 +11,8 @@ import time
 from pathlib import Path
 from typing import Any
 
-from quorate.node.worker.context import Context, GiveUp
-from quorate.node.worker.tasks import task
+from quorate.worker.context import Context, GiveUp
+from quorate.worker.tasks import task
 
 
 @task("processes.where", process=True)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import ctypes
 
-from quorate.node.worker.context import Context
-from quorate.node.worker.tasks import task
+from quorate.worker.context import Context
+from quorate.worker.tasks import task
 
 
 @task("hold")

@@ -10,7 +10,7 @@ from contextvars import ContextVar
 from pathlib import Path
 
 from quorate import GiveUp, middleware, resource, task
-from quorate.gateway.client.current_run import current_run
+from quorate.client.current_run import current_run
 
 NOTES_VARIABLE = "SURROUNDED_NOTES"
 

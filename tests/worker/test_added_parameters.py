@@ -11,7 +11,7 @@ from quorate.node.checking.judging import judge_data
 from quorate.node.checking.local_run import Program
 from quorate.node.commands.cells import Notation
 from quorate.node.commands.rows import Rows
-from quorate.node.worker.context import NotStarted
+from quorate.worker.context import NotStarted
 
 
 @dataclass

@@ -22,7 +22,7 @@ from quorate import (
     resource,
     task,
 )
-from tests.node.worker.batch_handlers import in_process, on_loop, on_thread
+from tests.worker.batch_handlers import in_process, on_loop, on_thread
 
 KINDS = pytest.mark.parametrize(
     "handler", [on_loop, on_thread, pytest.param(in_process, marks=pytest.mark.slow)]

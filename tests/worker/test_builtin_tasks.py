@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from quorate.node.worker import builtin_tasks
-from quorate.node.worker.context import Context, GiveUp
+from quorate.worker import builtin_tasks
+from quorate.worker.context import Context, GiveUp
 
 
 def test_process_measures_and_raises_the_text() -> None:

@@ -16,11 +16,11 @@ from typing import Any
 import pytest
 
 from quorate import BlockingClient, BlockingHandle
-from quorate.node.testing import MemoryCluster
-from tests.node.worker import forking_handlers
+from quorate.testing import MemoryCluster
+from tests.worker import forking_handlers
 
 END_SECONDS = 30.0
-ROOT = Path(__file__).resolve().parents[3]
+ROOT = Path(__file__).resolve().parents[2]
 
 
 @contextmanager

@@ -23,8 +23,8 @@ from pydantic import BaseModel, BeforeValidator, Field, SecretStr
 
 from quorate import BlockingClient, Client, Context, Handler, TaskFailed, task
 from quorate.node.local.cluster import wait_until
-from quorate.node.testing.cluster import MemoryCluster
-from tests.node.worker.everyday_handlers import (
+from quorate.testing.cluster import MemoryCluster
+from tests.worker.everyday_handlers import (
     Everything,
     Invoice,
     Item,
@@ -313,7 +313,7 @@ def test_plain_values_do_not_load_pydantic() -> None:
     program = """
 import sys
 from quorate import Context, task
-from quorate.node.worker.tasks import kept
+from quorate.worker.tasks import kept
 
 @task("greet")
 def greet(context: Context, name: str, times: int = 1, more: dict = None) -> str: ...

@@ -11,8 +11,8 @@ import msgpack
 import pytest
 
 from quorate.gateway.resources.attempts import EXCEPTION, EXCEPTION_BYTES_MAX
-from quorate.node.worker import exceptions
-from quorate.node.worker.exceptions import describe
+from quorate.worker import exceptions
+from quorate.worker.exceptions import describe
 
 
 class CardDeclined(Exception):

@@ -17,10 +17,10 @@ import msgpack
 import pytest
 
 from quorate.cluster.constants import LARGE_BYTES_MAX
-from quorate.node.worker import executor
-from quorate.node.worker.context import Context, GiveUp, NotStarted
-from quorate.node.worker.executor import HandlerRun
-from quorate.node.worker.outcomes import (
+from quorate.worker import executor
+from quorate.worker.context import Context, GiveUp, NotStarted
+from quorate.worker.executor import HandlerRun
+from quorate.worker.outcomes import (
     STOPPED,
     Completed,
     Failed,
@@ -28,9 +28,9 @@ from quorate.node.worker.outcomes import (
     Outcome,
     UnreportableError,
 )
-from quorate.node.worker.processes.process_pool import Processes
-from quorate.node.worker.tasks import Handler, task
-from tests.node.worker import process_handlers
+from quorate.worker.processes.process_pool import Processes
+from quorate.worker.tasks import Handler, task
+from tests.worker import process_handlers
 
 
 @task("double")

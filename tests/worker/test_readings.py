@@ -16,10 +16,10 @@ from asgiref.sync import async_to_sync
 
 from quorate import Context, batch_task, schedule, task
 from quorate.node.codegen.catalogue import catalogue_of
-from quorate.node.worker.context import NotStarted
-from quorate.node.worker.kept_values import kept
-from quorate.node.worker.schedules import schedules_of
-from tests.node.worker.plain_handlers import add, chat, lengths, multiply, years
+from quorate.worker.context import NotStarted
+from quorate.worker.kept_values import kept
+from quorate.worker.schedules import schedules_of
+from tests.worker.plain_handlers import add, chat, lengths, multiply, years
 
 CONTEXT = Context()
 DAY, TEXT = date(2030, 1, 31), "2030-01-31"

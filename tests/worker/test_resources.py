@@ -11,11 +11,12 @@ import pytest
 
 from quorate import Client, Context, TaskFailed, Worker, WorkerSettings, middleware, resource, task
 from quorate.cluster.errors import ConfigurationError, ResourceFailed
-from quorate.node.worker.loading.handlers import load_handlers, surroundings_in
-from quorate.node.worker.outcomes import Completed
-from quorate.node.worker.runs import open_resources
-from tests.node.worker import surrounded_handlers
-from tests.node.worker.surrounded_handlers import (
+from quorate.worker.loading.handlers import load_handlers, surroundings_in
+from quorate.worker.outcomes import Completed
+from quorate.worker.runs import open_resources
+from tests.node.working import working
+from tests.worker import surrounded_handlers
+from tests.worker.surrounded_handlers import (
     database,
     in_process,
     on_loop,
@@ -23,8 +24,7 @@ from tests.node.worker.surrounded_handlers import (
     pool,
     translate,
 )
-from tests.node.worker.test_executor import Begun, broken, double
-from tests.node.working import working
+from tests.worker.test_executor import Begun, broken, double
 
 SEEN = {
     "pool is local": True,

@@ -12,14 +12,14 @@ import pytest_asyncio
 from quorate import BlockingClient, Client, Context, Retry, TaskFailed
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
-from quorate.gateway.validation import task_options
 from quorate.node.local.cluster import wait_until
-from quorate.node.worker import retry
-from quorate.node.worker.outcomes import failure
-from quorate.node.worker.progress import Progress
+from quorate.protocol.validation import task_options
+from quorate.worker import retry
+from quorate.worker.outcomes import failure
+from quorate.worker.progress import Progress
 from tests.gateway.conftest import serve_replica
-from tests.node.worker.retrying_handlers import crm, in_process, on_loop, on_thread
 from tests.node.working import working
+from tests.worker.retrying_handlers import crm, in_process, on_loop, on_thread
 
 HANDLERS = (on_loop, on_thread, in_process)
 each_kind = pytest.mark.parametrize("handler", HANDLERS, ids=lambda each: each.function.__name__)

@@ -12,8 +12,8 @@ import pytest
 
 from quorate import BlockingClient, Context, Submission, schedule, task
 from quorate.cluster.errors import ConfigurationError
-from quorate.node.testing.cluster import MemoryCluster
-from quorate.node.worker.loading.declared import load_schedules
+from quorate.testing.cluster import MemoryCluster
+from quorate.worker.loading.declared import load_schedules
 
 
 @task("tell.moment")

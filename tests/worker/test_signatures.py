@@ -10,7 +10,7 @@ from typing import Annotated, Any
 import pytest
 
 from quorate import BlockingClient, Context, Handler, TaskFailed, task
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 
 
 @task

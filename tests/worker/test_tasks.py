@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from quorate.cluster.errors import ConfigurationError
-from quorate.node.worker.context import Context, GiveUp
-from quorate.node.worker.loading.handlers import handlers_in, load_handlers
-from quorate.node.worker.tasks import queues_of, task
+from quorate.worker.context import Context, GiveUp
+from quorate.worker.loading.handlers import handlers_in, load_handlers
+from quorate.worker.tasks import queues_of, task
 
 
 @task("greet")
@@ -167,7 +167,7 @@ def test_a_module_without_a_handler_is_refused_and_its_place_told(name: str, fou
 
 
 def test_the_built_in_types_are_a_module_like_any_other() -> None:
-    assert set(load_handlers(["quorate.node.worker.builtin_tasks"])) == {
+    assert set(load_handlers(["quorate.worker.builtin_tasks"])) == {
         "process",
         "calculate",
         "echo",

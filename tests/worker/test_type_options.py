@@ -9,10 +9,10 @@ import aiohttp
 import pytest
 
 from quorate.gateway import Client
-from quorate.gateway.wire.ids import new_id
-from quorate.node.testing.cluster import MemoryCluster
-from quorate.node.worker.context import Context
-from quorate.node.worker.tasks import task
+from quorate.protocol.wire.ids import new_id
+from quorate.testing.cluster import MemoryCluster
+from quorate.worker.context import Context
+from quorate.worker.tasks import task
 from tests.node.working import working
 
 

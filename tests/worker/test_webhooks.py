@@ -13,9 +13,9 @@ import trustme
 from standardwebhooks import Webhook, WebhookVerificationError
 
 from quorate import Context, webhook
-from quorate.node.worker import webhooks
-from quorate.node.worker.webhooks import DeliveryFailed
-from tests.node.worker.webhook_receiver import receiving
+from quorate.worker import webhooks
+from quorate.worker.webhooks import DeliveryFailed
+from tests.worker.webhook_receiver import receiving
 
 OLD, NEW = (f"whsec_{base64.b64encode(key).decode()}" for key in (b"\xfe" * 24, b"n" * 64))
 
@@ -63,7 +63,7 @@ def test_each_secret_verifies_a_delivery(deliver, receiver):
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:Module globals is missing a __spec__.loader")
 def test_the_examples_of_the_manual_run(quorate_cluster, receiver, monkeypatch, tmp_path):
-    page = (Path(__file__).parents[3] / "docs/guide/webhooks.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/guide/webhooks.md").read_text()
     (tmp_path / "shop.py").write_text("".join(re.findall(r"```python\n(.*?)```", page, re.DOTALL)))
     monkeypatch.setenv("BILLING_URL", receiver.url)
     monkeypatch.setenv("BILLING_SECRET", OLD)

@@ -12,19 +12,19 @@ from typing import Any
 
 import pytest
 
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import InvalidRequest
-from quorate.gateway.client.submissions import Backoff
+from quorate.client.client import Client
+from quorate.client.errors import InvalidRequest
+from quorate.client.submissions import Backoff
 from quorate.node.local.cluster import wait_until
-from quorate.node.testing.cluster import MemoryCluster
-from quorate.node.worker.context import Context
-from quorate.node.worker.runs.handler_threads import HandlerThread
-from quorate.node.worker.tasks import Handler, task
-from quorate.node.worker.worker import Worker, WorkerSettings
-from tests.node.worker import process_handlers
+from quorate.testing.cluster import MemoryCluster
+from quorate.worker.context import Context
+from quorate.worker.runs.handler_threads import HandlerThread
+from quorate.worker.tasks import Handler, task
+from quorate.worker.worker import Worker, WorkerSettings
 from tests.node.working import working
+from tests.worker import process_handlers
 
-DOCS = Path(__file__).resolve().parents[3] / "docs/operating/running-workers.md"
+DOCS = Path(__file__).resolve().parents[2] / "docs/operating/running-workers.md"
 END_SECONDS = 15.0
 HEARTBEAT_SECONDS = 5.0  # The heartbeat interval for leases of the default length.
 

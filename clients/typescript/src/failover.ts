@@ -1,6 +1,6 @@
 // Sends a request to one node after another, until one answers or the time is up.
 // After a lost response, it repeats a request only if a second execution does no harm. The rules and
-// the times are those of gateway/client/failover.py.
+// the times are those of quorate/client/failover.py.
 
 import { NoQuorum, OutcomeUnknown, type Problem, RequestRefused } from "./errors.js";
 import { type Greeting, greet, overHttp } from "./http.js";

@@ -1,5 +1,5 @@
 // Fields that an object's class does not declare. In a union, they may show that the object is a
-// faulty one of another class. gateway/conversion/union_members.py has that rule for Python.
+// faulty one of another class. quorate/conversion/union_members.py has that rule for Python.
 
 import type { Schema } from "./values.js";
 

@@ -13,14 +13,14 @@ import logging
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from quorate.client.errors import RequestRefused
+from quorate.client.outbox.rows import Row, Store, key_of
+from quorate.client.portal import Portal
+from quorate.client.submissions import Submission
 from quorate.cluster.errors import QuorateError
-from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.client.outbox.rows import Row, Store, key_of
-from quorate.gateway.client.portal import Portal
-from quorate.gateway.client.submissions import Submission
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.client import Client
+    from quorate.client.client import Client
 
 ROWS_MAX = 250  # In one statement of the database.
 REQUEST_CHARACTERS = 1 << 20  # A request ends with the row that reaches this size.

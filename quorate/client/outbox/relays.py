@@ -13,14 +13,14 @@ import threading
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from quorate.client.outbox.courier import Courier, batches
+from quorate.client.outbox.rows import Store
 from quorate.cluster.errors import QuorateError
-from quorate.gateway import forks
-from quorate.gateway.client.outbox.courier import Courier, batches
-from quorate.gateway.client.outbox.rows import Store
-from quorate.gateway.wire.ids import random_bits
+from quorate.protocol.wire.ids import random_bits
+from quorate.runtime import forks
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.client import Client
+    from quorate.client.client import Client
 
 POLL_SECONDS = 0.005  # How often a relay looks whether open transactions have ended.
 ROUND_SECONDS = 0.025  # The pause after a submission. The commits within it are submitted together.

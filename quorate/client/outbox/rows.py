@@ -9,15 +9,15 @@ import json
 from collections.abc import Sequence
 from typing import Any, NamedTuple, Protocol
 
+from quorate.client.client import Client, many_tasks
+from quorate.client.read_only import check_call
+from quorate.client.submissions import Submission, check_data
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
-from quorate.gateway.client.client import Client, many_tasks
-from quorate.gateway.client.read_only import check_call
-from quorate.gateway.client.submissions import Submission, check_data
-from quorate.gateway.conversion.values import plain, to_text
-from quorate.gateway.validation.task_options import SUBMISSION
-from quorate.gateway.wire.debounce import ordering_key
-from quorate.gateway.wire.encoding import pack
-from quorate.gateway.wire.ids import new_alias, new_id
+from quorate.conversion.values import plain, to_text
+from quorate.protocol.validation.task_options import SUBMISSION
+from quorate.protocol.wire.debounce import ordering_key
+from quorate.protocol.wire.encoding import pack
+from quorate.protocol.wire.ids import new_alias, new_id
 
 TABLE = "quorate_outbox"
 ID_CHARACTERS = 36

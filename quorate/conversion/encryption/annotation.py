@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Annotated, TypeAlias, TypeVar
 
-from quorate.gateway.conversion.encryption.places import Mark
+from quorate.conversion.encryption.places import Mark
 
 T = TypeVar("T")
 

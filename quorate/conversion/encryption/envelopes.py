@@ -11,8 +11,8 @@ from typing import Any
 import msgpack
 
 from quorate.cluster.errors import EncryptionError
-from quorate.gateway.conversion.encryption.keys import first_key, key_of
-from quorate.gateway.conversion.scrubbing import remember
+from quorate.conversion.encryption.keys import first_key, key_of
+from quorate.conversion.scrubbing import remember
 
 TAG = "$encrypted"
 # This member stands beside the arguments of a task with envelopes. No function has such a

@@ -16,8 +16,8 @@ from functools import cached_property, lru_cache, reduce
 from types import GenericAlias, NoneType, UnionType
 from typing import Annotated, Any, ForwardRef, Literal, TypeVar, Union, get_args, get_origin
 
-from quorate.gateway.conversion.hints import Namespace, hints_of, meanings, modules_of
-from quorate.gateway.conversion.shapes.members import (
+from quorate.conversion.hints import Namespace, hints_of, meanings, modules_of
+from quorate.conversion.shapes.members import (
     has_members,
     has_pydantic_fields,
     is_model,
@@ -164,7 +164,7 @@ def encrypted_fields(kind: type) -> tuple[str, ...]:
 
 def is_in_use() -> bool:
     """Whether the program has imported `Encrypted`."""
-    return "quorate.gateway.conversion.encryption.annotation" in sys.modules
+    return "quorate.conversion.encryption.annotation" in sys.modules
 
 
 def without_mark(hint: Any) -> Any:

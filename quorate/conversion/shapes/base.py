@@ -10,7 +10,7 @@ from re import Pattern
 from types import NoneType
 from typing import Any, Protocol, get_args, get_origin
 
-from quorate.gateway.conversion.values import plain
+from quorate.conversion.values import plain
 
 SCALARS = (NoneType, bool, int, float, str, bytes)
 

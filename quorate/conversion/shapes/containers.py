@@ -9,9 +9,9 @@ from functools import cached_property
 from itertools import repeat
 from typing import Any, get_args
 
-from quorate.gateway.conversion.shapes.base import Changed, Composite, Shape, check_each, passes
-from quorate.gateway.conversion.shapes.members import members_of
-from quorate.gateway.conversion.values import plain
+from quorate.conversion.shapes.base import Changed, Composite, Shape, check_each, passes
+from quorate.conversion.shapes.members import members_of
+from quorate.conversion.values import plain
 
 COLLECTIONS = (list, tuple, Set, deque)
 

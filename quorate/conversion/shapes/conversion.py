@@ -14,23 +14,23 @@ from typing import Any
 
 import msgspec
 
-from quorate.gateway.conversion.pydantic_types import (
+from quorate.conversion.pydantic_types import (
     adapter_of,
     converter,
     has_serializers,
     json_form,
 )
-from quorate.gateway.conversion.shapes.base import (
+from quorate.conversion.shapes.base import (
     Changed,
     Shape,
     Simple,
 )
-from quorate.gateway.conversion.shapes.containers import Entries, Items
-from quorate.gateway.conversion.shapes.making import classes_in, shape_of
-from quorate.gateway.conversion.shapes.one_pass_writers import Writer, equality_suffices, writer_of
-from quorate.gateway.conversion.shapes.records import Record
-from quorate.gateway.conversion.union_members import doubts, has_rivals
-from quorate.gateway.conversion.values import Ambiguous, are_equal, plain, unless_encrypted
+from quorate.conversion.shapes.containers import Entries, Items
+from quorate.conversion.shapes.making import classes_in, shape_of
+from quorate.conversion.shapes.one_pass_writers import Writer, equality_suffices, writer_of
+from quorate.conversion.shapes.records import Record
+from quorate.conversion.union_members import doubts, has_rivals
+from quorate.conversion.values import Ambiguous, are_equal, plain, unless_encrypted
 
 # Text that pydantic reads as another value than its writer probably meant. As a time, these numbers
 # would count seconds or milliseconds since 1970.

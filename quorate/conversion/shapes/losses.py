@@ -15,13 +15,13 @@ from pathlib import Path
 from types import NoneType
 from typing import Any
 
-from quorate.gateway.conversion.refusals import UNSENDABLE, place_of
-from quorate.gateway.conversion.shapes.base import SCALARS, Shape, Simple
-from quorate.gateway.conversion.shapes.containers import COLLECTIONS, Entries, Items
-from quorate.gateway.conversion.shapes.members import config_of, has_members
-from quorate.gateway.conversion.shapes.records import Record
-from quorate.gateway.conversion.shapes.unions import Choice
-from quorate.gateway.conversion.values import plain, simplified
+from quorate.conversion.refusals import UNSENDABLE, place_of
+from quorate.conversion.shapes.base import SCALARS, Shape, Simple
+from quorate.conversion.shapes.containers import COLLECTIONS, Entries, Items
+from quorate.conversion.shapes.members import config_of, has_members
+from quorate.conversion.shapes.records import Record
+from quorate.conversion.shapes.unions import Choice
+from quorate.conversion.values import plain, simplified
 
 _SCALARS = frozenset(SCALARS)
 _TEXT = frozenset({str})

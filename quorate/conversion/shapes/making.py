@@ -8,11 +8,11 @@ from inspect import Parameter
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
-from quorate.gateway.conversion.shapes.base import Composite, Constants, Shape, Simple, Validated
-from quorate.gateway.conversion.shapes.containers import COLLECTIONS, Entries, Items
-from quorate.gateway.conversion.shapes.members import config_of, has_members
-from quorate.gateway.conversion.shapes.records import Record
-from quorate.gateway.conversion.shapes.unions import Choice
+from quorate.conversion.shapes.base import Composite, Constants, Shape, Simple, Validated
+from quorate.conversion.shapes.containers import COLLECTIONS, Entries, Items
+from quorate.conversion.shapes.members import config_of, has_members
+from quorate.conversion.shapes.records import Record
+from quorate.conversion.shapes.unions import Choice
 
 
 def shape_of(hint: Any, *, is_result: bool = False) -> Shape:
@@ -33,7 +33,7 @@ class _Shapes:
     def __call__(self, hint: Any) -> Shape:
         origin = get_origin(hint)
         if origin is Annotated:
-            from quorate.gateway.conversion.pydantic_types import changes_values  # noqa: PLC0415
+            from quorate.conversion.pydantic_types import changes_values  # noqa: PLC0415
 
             inner, *notes = get_args(hint)
             return Validated(hint, self(inner)) if any(map(changes_values, notes)) else self(inner)
@@ -59,7 +59,7 @@ class _Shapes:
 
     def converter(self, shape: Shape) -> Callable[[object], Any]:
         if shape not in self._converters:
-            from quorate.gateway.conversion.pydantic_types import adapter_of, converter  # noqa: PLC0415
+            from quorate.conversion.pydantic_types import adapter_of, converter  # noqa: PLC0415
 
             self._converters[shape] = converter(adapter_of(shape.hint, classes_in(shape)))
         return self._converters[shape]

@@ -9,7 +9,7 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Annotated, Any, NamedTuple, NotRequired, Required, TypeVar, get_args, get_origin
 
-from quorate.gateway.conversion.hints import hints_of
+from quorate.conversion.hints import hints_of
 
 Path = tuple[Any, ...]  # The keys that lead to a value in nested objects.
 

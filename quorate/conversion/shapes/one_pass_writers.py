@@ -14,18 +14,18 @@ from functools import lru_cache
 from typing import Any, get_args
 from uuid import UUID
 
-from quorate.gateway.conversion.encryption.places import encrypted_fields
-from quorate.gateway.conversion.pydantic_types import (
+from quorate.conversion.encryption.places import encrypted_fields
+from quorate.conversion.pydantic_types import (
     dump_simple,
     has_pydantics_equality,
     has_serializers,
 )
-from quorate.gateway.conversion.shapes.base import SCALARS, Constants, Shape, Simple, Validated
-from quorate.gateway.conversion.shapes.containers import Entries, Items
-from quorate.gateway.conversion.shapes.members import config_of
-from quorate.gateway.conversion.shapes.records import Record, is_default
-from quorate.gateway.conversion.shapes.unions import Choice
-from quorate.gateway.conversion.values import plain, with_text_keys
+from quorate.conversion.shapes.base import SCALARS, Constants, Shape, Simple, Validated
+from quorate.conversion.shapes.containers import Entries, Items
+from quorate.conversion.shapes.members import config_of
+from quorate.conversion.shapes.records import Record, is_default
+from quorate.conversion.shapes.unions import Choice
+from quorate.conversion.values import plain, with_text_keys
 
 # Gives the plain form of a value. Loops skip it for scalars, which are plain already.
 Writer = Callable[[Any], Any]

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from functools import cached_property
 from typing import Any, cast
 
-from quorate.gateway.conversion.shapes.base import (
+from quorate.conversion.shapes.base import (
     SCALARS,
     Changed,
     Composite,
@@ -18,7 +18,7 @@ from quorate.gateway.conversion.shapes.base import (
     check_each,
     is_equal,
 )
-from quorate.gateway.conversion.shapes.members import (
+from quorate.conversion.shapes.members import (
     Member,
     Path,
     config_of,

@@ -9,12 +9,12 @@ from functools import cached_property
 from types import NoneType, UnionType
 from typing import Any, Union, get_args
 
-from quorate.gateway.conversion.hints import value_of_alias
-from quorate.gateway.conversion.shapes.base import SCALARS, Changed, Composite, Shape, passes
-from quorate.gateway.conversion.shapes.containers import Entries, Items
-from quorate.gateway.conversion.shapes.members import substituted
-from quorate.gateway.conversion.shapes.records import Record
-from quorate.gateway.conversion.values import plain
+from quorate.conversion.hints import value_of_alias
+from quorate.conversion.shapes.base import SCALARS, Changed, Composite, Shape, passes
+from quorate.conversion.shapes.containers import Entries, Items
+from quorate.conversion.shapes.members import substituted
+from quorate.conversion.shapes.records import Record
+from quorate.conversion.values import plain
 
 
 class Choice(Composite):

@@ -11,8 +11,8 @@ are seconds, and fractions are plain numbers. A field that does not apply is Non
 These modules must not postpone their annotations: `__optional_keys__` would then be empty.
 """
 
-from quorate.gateway.types.audit import AuditPage, AuditRecord
-from quorate.gateway.types.cluster import (
+from quorate.protocol.types.audit import AuditPage, AuditRecord
+from quorate.protocol.types.cluster import (
     Access,
     Cluster,
     Grant,
@@ -44,9 +44,9 @@ from quorate.gateway.types.cluster import (
     TroubleKind,
     UsedSpace,
 )
-from quorate.gateway.types.events import Event, EventKind, TaskEvent, TaskPath, Timeline
-from quorate.gateway.types.output import Appended, LogLine, Logs, Output, OutputItem, TaskChange
-from quorate.gateway.types.searches import (
+from quorate.protocol.types.events import Event, EventKind, TaskEvent, TaskPath, Timeline
+from quorate.protocol.types.output import Appended, LogLine, Logs, Output, OutputItem, TaskChange
+from quorate.protocol.types.searches import (
     DeadLetterPage,
     Deleted,
     ErasedNode,
@@ -64,7 +64,7 @@ from quorate.gateway.types.searches import (
     WaitGroup,
     Waits,
 )
-from quorate.gateway.types.settings import (
+from quorate.protocol.types.settings import (
     CatchUp,
     ChangedSchedule,
     Disowned,
@@ -84,7 +84,7 @@ from quorate.gateway.types.settings import (
     ScheduleWithChange,
     UnknownLimit,
 )
-from quorate.gateway.types.statistics import (
+from quorate.protocol.types.statistics import (
     Breakdown,
     Figures,
     FigureSeries,
@@ -108,8 +108,8 @@ from quorate.gateway.types.statistics import (
     VersionFigures,
     Window,
 )
-from quorate.gateway.types.steps import Sent, Signalled, Step, StepKind, StepPage, StepStatus
-from quorate.gateway.types.store import (
+from quorate.protocol.types.steps import Sent, Signalled, Step, StepKind, StepPage, StepStatus
+from quorate.protocol.types.store import (
     Bucket,
     BucketCleared,
     BucketPage,
@@ -123,7 +123,7 @@ from quorate.gateway.types.store import (
     StoreEntry,
     Version,
 )
-from quorate.gateway.types.tasks import (
+from quorate.protocol.types.tasks import (
     AttemptException,
     Backoff,
     BriefTask,
@@ -153,7 +153,7 @@ from quorate.gateway.types.tasks import (
     Upload,
     WaitingFor,
 )
-from quorate.gateway.types.values import (
+from quorate.protocol.types.values import (
     ClusterTime,
     Count,
     Cursor,
@@ -165,7 +165,7 @@ from quorate.gateway.types.values import (
     TaskStatus,
     Time,
 )
-from quorate.gateway.types.workers import (
+from quorate.protocol.types.workers import (
     Completions,
     Draining,
     EncryptionRule,

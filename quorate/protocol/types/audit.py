@@ -2,7 +2,7 @@
 
 from typing import Annotated, Any, Literal, TypedDict
 
-from quorate.gateway.types.values import Count, Cursor, Time
+from quorate.protocol.types.values import Count, Cursor, Time
 
 
 class AuditRecord(TypedDict):

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Literal, NotRequired, TypedDict
 
-from quorate.gateway.types.values import ClusterTime, Count, Seconds, Time
+from quorate.protocol.types.values import ClusterTime, Count, Seconds, Time
 
 NodeRole = Literal["leader", "follower", "candidate"]
 TokenRole = Literal["monitor", "read", "submit", "work", "store", "topics", "operate", "admin"]

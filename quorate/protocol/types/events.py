@@ -3,7 +3,7 @@
 from typing import Annotated, TypedDict
 
 from quorate.cluster.constants import EVENT_KINDS
-from quorate.gateway.types.values import (
+from quorate.protocol.types.values import (
     ClusterTime,
     Count,
     Id,

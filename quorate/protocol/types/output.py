@@ -2,8 +2,8 @@
 
 from typing import Annotated, Any, Literal, TypedDict
 
-from quorate.gateway.types.tasks import Task
-from quorate.gateway.types.values import Count, TaskStatus, Time
+from quorate.protocol.types.tasks import Task
+from quorate.protocol.types.values import Count, TaskStatus, Time
 
 
 class Appended(TypedDict):

@@ -2,8 +2,8 @@
 
 from typing import Annotated, Literal, NotRequired, TypedDict
 
-from quorate.gateway.types.tasks import Task
-from quorate.gateway.types.values import Count, Cursor, Id, Keywords, Named, Time
+from quorate.protocol.types.tasks import Task
+from quorate.protocol.types.values import Count, Cursor, Id, Keywords, Named, Time
 
 OperationKind = Literal[
     "purge", "retry_dead", "retry", "cancel", "delete", "wake", "erase", "retry_children"

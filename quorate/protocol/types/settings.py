@@ -3,8 +3,8 @@
 from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 from quorate.cluster.constants import PAUSED_TENANTS_MAX
-from quorate.gateway.types.tasks import StatusOrGone
-from quorate.gateway.types.values import Count, Cursor, Id, Keywords, Named, Seconds, Time
+from quorate.protocol.types.tasks import StatusOrGone
+from quorate.protocol.types.values import Count, Cursor, Id, Keywords, Named, Seconds, Time
 
 Overlap = Literal["skip", "allow", "queue", "replace"]
 CatchUp = Literal["latest", "all", "none"]

@@ -2,7 +2,7 @@
 
 from typing import Annotated, Literal, TypedDict
 
-from quorate.gateway.types.values import Count, Seconds, Time
+from quorate.protocol.types.values import Count, Seconds, Time
 
 Range = Literal["10m", "1h", "6h", "24h", "7d"]
 

@@ -2,8 +2,8 @@
 
 from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
-from quorate.gateway.types.tasks import DescribedException
-from quorate.gateway.types.values import Count, Id, LargeSize, TaskStatus, Time
+from quorate.protocol.types.tasks import DescribedException
+from quorate.protocol.types.values import Count, Id, LargeSize, TaskStatus, Time
 
 StepKind = Literal["function", "task", "sleep", "signal", "cancel"]
 StepStatus = Literal["open", "completed", "failed", "cancelled"]

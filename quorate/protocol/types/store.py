@@ -2,7 +2,7 @@
 
 from typing import Annotated, Any, NotRequired, TypedDict
 
-from quorate.gateway.types.values import Count, Cursor, Time
+from quorate.protocol.types.values import Count, Cursor, Time
 
 Version = Annotated[Count, "It is higher for each later put. 0 if the key does not exist."]
 KeyCount = Annotated[Count, "How many keys the bucket has."]

@@ -3,7 +3,7 @@
 from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 from quorate.cluster.constants import PRIORITY_MAX
-from quorate.gateway.types.values import (
+from quorate.protocol.types.values import (
     Count,
     Id,
     Keywords,

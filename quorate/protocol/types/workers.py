@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
-from quorate.gateway.types.steps import StepPage
-from quorate.gateway.types.values import (
+from quorate.protocol.types.steps import StepPage
+from quorate.protocol.types.values import (
     Count,
     Cursor,
     Id,

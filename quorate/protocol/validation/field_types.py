@@ -14,8 +14,8 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Generic, TypeVar, overload
 
-from quorate.gateway.wire import timestamps
-from quorate.gateway.wire.ids import normalized
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.ids import normalized
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)

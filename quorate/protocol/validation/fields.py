@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any, Generic, TypeVar
 
-from quorate.gateway.validation.field_types import Check, Invalid, Schema
+from quorate.protocol.validation.field_types import Check, Invalid, Schema
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)

@@ -36,8 +36,8 @@ from quorate.cluster.state_machine.rule_versions import (
     STEPS_FROM,
 )
 from quorate.cluster.state_machine.step_values import DEPENDENCIES_MAX
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import (
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import (
     Check,
     Invalid,
     integer,
@@ -45,8 +45,8 @@ from quorate.gateway.validation.field_types import (
     text,
     thousandths,
 )
-from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.validation.tickets import UPLOAD, replacing
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.tickets import UPLOAD, replacing
 
 T = TypeVar("T")
 

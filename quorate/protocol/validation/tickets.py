@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 
 from quorate.cluster.state_machine import payloads
-from quorate.gateway.validation import field_types
-from quorate.gateway.validation.fields import Field
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.fields import Field
 
 _PATTERN = rf"([0-9a-f-]{{36}})\.([0-9a-f]{{{2 * payloads.DIGEST_BYTES}}})"
 

@@ -18,7 +18,7 @@ from typing import Annotated, Any, NewType
 import msgpack
 import msgspec
 
-from quorate.gateway.wire import pieces
+from quorate.protocol.wire import pieces
 
 VALUES_MAX = 120_000  # One call handles so many in 5 to 35 ms, and keeps the GIL meanwhile.
 ITEMS_MAX = 1_000

@@ -18,8 +18,8 @@ from typing import NamedTuple
 
 import msgpack
 
-from quorate.gateway.wire.c_encoding import BYTES_MEMBER
-from quorate.gateway.wire.encoding import DEPTH_MAX, Format, Undecodable, decode, encode
+from quorate.protocol.wire.c_encoding import BYTES_MEMBER
+from quorate.protocol.wire.encoding import DEPTH_MAX, Format, Undecodable, decode, encode
 
 WINDOW_BYTES = 12 << 10  # A multiple of 3, for base64. Checking it takes about a millisecond.
 STEP_BYTES_MIN = 128  # The work of the smallest step, as a number of bytes.

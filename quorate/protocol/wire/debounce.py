@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from hashlib import blake2b
 from typing import Any
 
-from quorate.gateway.wire.encoding import canonical, plain
+from quorate.protocol.wire.encoding import canonical, plain
 
 KEY_PREFIX = "debounce:"
 

@@ -23,9 +23,9 @@ from typing import Any
 import msgpack
 import msgspec
 
-from quorate.gateway.wire import c_encoding, pieces
-from quorate.gateway.wire.c_encoding import BYTES_MEMBER, Encoded, Unusual
-from quorate.gateway.wire.offload import INLINE_BYTES_MAX, run_on_thread
+from quorate.protocol.wire import c_encoding, pieces
+from quorate.protocol.wire.c_encoding import BYTES_MEMBER, Encoded, Unusual
+from quorate.protocol.wire.offload import INLINE_BYTES_MAX, run_on_thread
 
 DEPTH_MAX = 64
 INTEGER_MIN = -(1 << 63)

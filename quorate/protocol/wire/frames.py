@@ -20,7 +20,7 @@ import msgpack
 import msgspec
 from msgspec import Raw, Struct
 
-from quorate.gateway.wire.encoding import Format, Undecodable, decode, pack
+from quorate.protocol.wire.encoding import Format, Undecodable, decode, pack
 
 EXPIRING = "the connection's token is about to expire: connect again"  # A reason for leaving.
 PATH = "/connect"

@@ -15,7 +15,7 @@ import time
 from array import array
 
 from quorate.cluster.constants import DEBOUNCE_AHEAD_US, DEBOUNCE_TAIL
-from quorate.gateway import forks
+from quorate.runtime import forks
 
 _RANDOM_BITS = 74  # The RFC's fields rand_a (12 bits) and rand_b (62 bits).
 _TAIL_BITS = 48  # The tail is the last of a UUID's five groups of hexadecimal digits.

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
-from quorate.gateway.wire.frames import MESSAGE_FRAMES_MAX, message_of
+from quorate.protocol.wire.frames import MESSAGE_FRAMES_MAX, message_of
 
 QUEUED_BYTES_MAX = 8 << 20  # Above this size, `wait_writable` blocks.
 MESSAGE_BYTES_AIMED = 256 << 10  # Target size of a message; a longer frame is sent alone.

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from quorate.gateway.wire.headers import listed
+from quorate.protocol.wire.headers import listed
 
 # The first state machine version in which all nodes can split a stored trace context into
 # `traceparent` and `tracestate`.

@@ -7,12 +7,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
 from typing import Any, Literal, NamedTuple
 
+from quorate.client.declarations import Declaration, Limit
 from quorate.cluster.errors import ConfigurationError
-from quorate.gateway.client.declarations import Declaration, Limit
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.handlers import by_type, handlers_among, load_handlers, objects_of
-from quorate.node.worker.schedules import Stated, schedules_of
-from quorate.node.worker.tasks import options_of
+from quorate.worker.handler import Handler
+from quorate.worker.loading.handlers import by_type, handlers_among, load_handlers, objects_of
+from quorate.worker.schedules import Stated, schedules_of
+from quorate.worker.tasks import options_of
 
 Kind = Literal["limit", "queue", "schedule"]
 

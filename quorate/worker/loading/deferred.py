@@ -9,11 +9,11 @@ from collections.abc import Collection, Iterable
 from types import FunctionType
 from typing import Any, NamedTuple
 
-from quorate.gateway.client.declarations import name_of
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.imports import referred_to_by, values_in, with_imported
-from quorate.node.worker.middleware import RunMiddleware
-from quorate.node.worker.resources import Resource
+from quorate.client.declarations import name_of
+from quorate.worker.handler import Handler
+from quorate.worker.loading.imports import referred_to_by, values_in, with_imported
+from quorate.worker.middleware import RunMiddleware
+from quorate.worker.resources import Resource
 
 
 class Home(NamedTuple):

@@ -6,11 +6,11 @@ from collections.abc import Mapping
 from itertools import islice
 from typing import Any
 
+from quorate.client.client import Client
+from quorate.client.errors import RequestRefused
 from quorate.cluster.constants import CLEAR_PLACES_MAX
 from quorate.cluster.errors import ConfigurationError
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused
-from quorate.node.worker.handler import Handler
+from quorate.worker.handler import Handler
 
 # The token cannot manage rules, or the cluster is too old to have any.
 _WITHOUT_RULES = frozenset({"forbidden", "not_found", "upgrade_pending"})

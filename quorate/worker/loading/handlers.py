@@ -10,15 +10,15 @@ from operator import attrgetter
 from types import ModuleType
 from typing import Any, NamedTuple
 
+from quorate.client.declarations import Declaration, Limit, Queue, name_of
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.errors import ConfigurationError
-from quorate.gateway.client.declarations import Declaration, Limit, Queue, name_of
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.deferred import Home, deferred_resources
-from quorate.node.worker.loading.imports import values_in, with_imported
-from quorate.node.worker.loading.modules import expanded, is_pattern, load_modules
-from quorate.node.worker.middleware import RunMiddleware
-from quorate.node.worker.resources import Deferred, Resource, offers_resource
+from quorate.worker.handler import Handler
+from quorate.worker.loading.deferred import Home, deferred_resources
+from quorate.worker.loading.imports import values_in, with_imported
+from quorate.worker.loading.modules import expanded, is_pattern, load_modules
+from quorate.worker.middleware import RunMiddleware
+from quorate.worker.resources import Deferred, Resource, offers_resource
 
 
 class Surroundings(NamedTuple):

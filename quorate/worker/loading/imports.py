@@ -19,7 +19,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, TypeGuard
 
-from quorate.gateway.conversion.hints import syntax_of
+from quorate.conversion.hints import syntax_of
 
 _INSTALLED = frozenset({"site-packages", "dist-packages"})
 _TEST = re.compile(r"test_.*|.*_test|conftest")

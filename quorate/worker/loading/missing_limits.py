@@ -10,12 +10,12 @@ import logging
 from collections.abc import Sequence
 from dataclasses import asdict
 
+from quorate.client.client import Client
+from quorate.client.credentials import Credentials
+from quorate.client.declarations import Limit
+from quorate.client.errors import Forbidden, LimitUnknown, RequestRefused, is_too_new
 from quorate.cluster.errors import QuorateError
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.declarations import Limit
-from quorate.gateway.client.errors import Forbidden, LimitUnknown, RequestRefused, is_too_new
-from quorate.node.logs import Rarely
+from quorate.logs import Rarely
 
 PATIENCE_SECONDS = 5.0  # After this time without an answer, the worker logs why it waits.
 PAUSE_SECONDS = 0.5

@@ -14,7 +14,7 @@ from pathlib import Path
 from types import ModuleType
 
 from quorate.cluster.errors import ConfigurationError
-from quorate.node.logs import enable_loggers
+from quorate.logs import enable_loggers
 
 _ALL = ".*"
 # Importing these would start a program, or need what production does not have.

@@ -11,17 +11,17 @@ from enum import Enum, auto
 from functools import partial
 from typing import Any
 
+from quorate.client.client import Client
+from quorate.client.declarations import Declaration, Limit, Queue
+from quorate.client.errors import LimitUnknown, RequestRefused
+from quorate.client.schedules import times_of
+from quorate.client.submissions import requested
 from quorate.cluster.errors import QuorateError
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.declarations import Declaration, Limit, Queue
-from quorate.gateway.client.errors import LimitUnknown, RequestRefused
-from quorate.gateway.client.schedules import times_of
-from quorate.gateway.client.submissions import requested
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.declared import declarations_in
-from quorate.node.worker.loading.handlers import queue_of
-from quorate.node.worker.loading.unserved import listed
-from quorate.node.worker.schedules import HandlerSchedule
+from quorate.worker.handler import Handler
+from quorate.worker.loading.declared import declarations_in
+from quorate.worker.loading.handlers import queue_of
+from quorate.worker.loading.unserved import listed
+from quorate.worker.schedules import HandlerSchedule
 
 log = logging.getLogger(__name__)
 

@@ -11,11 +11,11 @@ import sys
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
-from quorate.node.worker.handler import Handler, new_handlers
-from quorate.node.worker.loading.handlers import handlers_among, objects_of, queue_of
-from quorate.node.worker.loading.imports import of_application, values_in
-from quorate.node.worker.loading.modules import covers
-from quorate.node.worker.tasks import queues_of
+from quorate.worker.handler import Handler, new_handlers
+from quorate.worker.loading.handlers import handlers_among, objects_of, queue_of
+from quorate.worker.loading.imports import of_application, values_in
+from quorate.worker.loading.modules import covers
+from quorate.worker.tasks import queues_of
 
 NAMED_MAX = 10
 

@@ -21,20 +21,20 @@ from typing import Any, cast
 
 import msgpack
 
-from quorate.gateway.client.current_run import current_run
-from quorate.gateway.client.defaults import adopt_parent_cluster
-from quorate.gateway.client.middleware import Middleware, entered
-from quorate.gateway.conversion.scrubbing import RunSecrets, run_secrets
-from quorate.gateway.conversion.values import simplified
-from quorate.gateway.wire import timestamps
-from quorate.node.local.child_process import hold_on_to_parent
-from quorate.node.logs import configure_logging
-from quorate.node.signals import ignore_sigterm
-from quorate.node.worker.context import Context, NotStarted
-from quorate.node.worker.exceptions import message_of
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.modules import import_module
-from quorate.node.worker.outcomes import (
+from quorate.client.current_run import current_run
+from quorate.client.defaults import adopt_parent_cluster
+from quorate.client.middleware import Middleware, entered
+from quorate.conversion.scrubbing import RunSecrets, run_secrets
+from quorate.conversion.values import simplified
+from quorate.logs import configure_logging
+from quorate.protocol.wire import timestamps
+from quorate.runtime.child_process import hold_on_to_parent
+from quorate.runtime.signals import ignore_sigterm
+from quorate.worker.context import Context, NotStarted
+from quorate.worker.exceptions import message_of
+from quorate.worker.handler import Handler
+from quorate.worker.loading.modules import import_module
+from quorate.worker.outcomes import (
     CANCELLED,
     Completed,
     Outcome,
@@ -42,20 +42,20 @@ from quorate.node.worker.outcomes import (
     exited,
     failure,
 )
-from quorate.node.worker.processes.process_pool import Place, ProcessSetup
-from quorate.node.worker.processes.process_resources import named_by
-from quorate.node.worker.resources import Resource
-from quorate.node.worker.runs.calling import Returned, completed, with_steps
-from quorate.node.worker.runs.garbage import GARBAGE
-from quorate.node.worker.runs.kept_logs import keep_logs
-from quorate.node.worker.runs.open_resources import ProcessResources
-from quorate.node.worker.runs.run_logs import mark_all_records
-from quorate.node.worker.runs.run_variables import portable
-from quorate.node.worker.runs.sentry_scopes import in_own_scopes
-from quorate.node.worker.runs.thread_pools import POOL_SUBMIT
-from quorate.node.worker.runs.traces import continued
-from quorate.node.worker.session.output import emitted, step_and_value
-from quorate.node.worker.steps.shells.process_link import Answers, ProcessLink
+from quorate.worker.processes.process_pool import Place, ProcessSetup
+from quorate.worker.processes.process_resources import named_by
+from quorate.worker.resources import Resource
+from quorate.worker.runs.calling import Returned, completed, with_steps
+from quorate.worker.runs.garbage import GARBAGE
+from quorate.worker.runs.kept_logs import keep_logs
+from quorate.worker.runs.open_resources import ProcessResources
+from quorate.worker.runs.run_logs import mark_all_records
+from quorate.worker.runs.run_variables import portable
+from quorate.worker.runs.sentry_scopes import in_own_scopes
+from quorate.worker.runs.thread_pools import POOL_SUBMIT
+from quorate.worker.runs.traces import continued
+from quorate.worker.session.output import emitted, step_and_value
+from quorate.worker.steps.shells.process_link import Answers, ProcessLink
 
 MESSAGE_BYTES_MAX = 256 << 20  # The largest JSON grows to 144 MiB as msgpack.
 _CHUNK_BYTES = 256 * 1024

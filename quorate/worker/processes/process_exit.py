@@ -24,7 +24,7 @@ import threading
 from collections.abc import Callable
 
 from quorate.cluster.system.descendants import descendants_of, kill, suspend_descendants
-from quorate.node.worker.session import watch_board
+from quorate.worker.session import watch_board
 
 THREADS_SECONDS = 3.0  # How long a worker that has ended waits for its handlers' threads.
 _SHORT_TURN_SECONDS = 0.000_1

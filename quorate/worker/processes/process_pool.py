@@ -20,21 +20,21 @@ from typing import Any, Self, TypedDict
 
 import msgpack
 
+from quorate.client.defaults import variables_for_child
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.system.process_status import resident_bytes
-from quorate.gateway.client.defaults import variables_for_child
-from quorate.gateway.tracing.active import carried
-from quorate.node.local.child_process import PARENT_VARIABLE
-from quorate.node.worker.context import Context, GiveUp, NotStarted
-from quorate.node.worker.exceptions import RaisedInProcess
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.outcomes import ProcessFailedError, ProcessNotReady, Suspended, is_stopped
-from quorate.node.worker.retry import Retry
-from quorate.node.worker.runs.run_variables import adopt
-from quorate.node.worker.session import watch_board
-from quorate.node.worker.session.output import OfStep, RunOutput
-from quorate.node.worker.steps.running.link import RunLink
-from quorate.node.worker.steps.shells.process_link import Relay
+from quorate.runtime.child_process import PARENT_VARIABLE
+from quorate.tracing.active import carried
+from quorate.worker.context import Context, GiveUp, NotStarted
+from quorate.worker.exceptions import RaisedInProcess
+from quorate.worker.handler import Handler
+from quorate.worker.outcomes import ProcessFailedError, ProcessNotReady, Suspended, is_stopped
+from quorate.worker.retry import Retry
+from quorate.worker.runs.run_variables import adopt
+from quorate.worker.session import watch_board
+from quorate.worker.session.output import OfStep, RunOutput
+from quorate.worker.steps.running.link import RunLink
+from quorate.worker.steps.shells.process_link import Relay
 
 MESSAGE_BYTES_MAX = 256 << 20  # The largest JSON grows to 144 MiB as msgpack.
 END_SECONDS = 2.0  # How long an idle process may take to exit, including its modules' cleanup.
@@ -52,7 +52,7 @@ _FOR_STEPS = (
 # `python -m` would put the working directory first in `sys.path`.
 _BOOT = (
     "import json, sys; sys.path[:] = json.loads(sys.argv[1]);"
-    " from quorate.node.worker.processes.handler_process import main;"
+    " from quorate.worker.processes.handler_process import main;"
     " main(int(sys.argv[2]), *sys.argv[3:])"
 )
 

@@ -11,10 +11,10 @@ from collections.abc import Collection
 from itertools import takewhile
 from typing import Any
 
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.processes.process_pool import Processes
-from quorate.node.worker.resources import Resource
-from quorate.node.worker.runs.open_resources import WorkerResources
+from quorate.worker.handler import Handler
+from quorate.worker.processes.process_pool import Processes
+from quorate.worker.resources import Resource
+from quorate.worker.runs.open_resources import WorkerResources
 
 
 async def open_where_needed(

@@ -13,8 +13,8 @@ import signal
 import sys
 from collections.abc import Iterable
 
-from quorate.node.local.child_process import PARENT_VARIABLE, hold_on_to_parent
-from quorate.node.source_changes import SourceChanges, watched
+from quorate.runtime.child_process import PARENT_VARIABLE, hold_on_to_parent
+from quorate.runtime.source_changes import SourceChanges, watched
 
 _VARIABLE = "QUORATE_RELOADER"  # The process id of the parent that watches the files.
 

@@ -15,9 +15,9 @@ from functools import cache
 
 from quorate.cluster.system.descendants import kill, suspend_descendants
 from quorate.cluster.system.process_status import children_by_parent
-from quorate.node.local.child_process import Child, announce, hold_on_to_parent
-from quorate.node.runtime import unless_set
-from quorate.node.signals import stop_signals
+from quorate.runtime.child_process import Child, announce, hold_on_to_parent
+from quorate.runtime.event_loop import unless_set
+from quorate.runtime.signals import stop_signals
 
 NUMBER_VARIABLE = "QUORATE_WORKER_NUMBER"  # From 1. The user's code may read it.
 PAUSE_SECONDS = 1.0  # Before a replacement. It doubles while the replacements fail to start.

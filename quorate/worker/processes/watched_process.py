@@ -14,13 +14,13 @@ from pathlib import Path
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.system.descendants import descendants_of
 from quorate.cluster.system.files import memory_file
-from quorate.node.logs import wants_json
-from quorate.node.signals import STOP_SIGNALS, keep_from_forks
-from quorate.node.terminal import escaped
-from quorate.node.worker.processes.process_exit import kill_descendants
-from quorate.node.worker.session import watch_board
-from quorate.node.worker.session.watch_board import TICK_SECONDS, Watch, open_board
-from quorate.node.worker.session.watchdog import open_liveness_file
+from quorate.logs import wants_json
+from quorate.runtime.signals import STOP_SIGNALS, keep_from_forks
+from quorate.runtime.terminal import escaped
+from quorate.worker.processes.process_exit import kill_descendants
+from quorate.worker.session import watch_board
+from quorate.worker.session.watch_board import TICK_SECONDS, Watch, open_board
+from quorate.worker.session.watchdog import open_liveness_file
 
 
 def create_liveness_file(path: Path) -> str:

@@ -15,16 +15,16 @@ from types import CoroutineType
 from typing import Any, cast
 
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
-from quorate.node.worker.context import Context
-from quorate.node.worker.kept_values import kept_result, kept_with_size
-from quorate.node.worker.outcomes import (
+from quorate.worker.context import Context
+from quorate.worker.kept_values import kept_result, kept_with_size
+from quorate.worker.outcomes import (
     Completed,
     HandlerCancelledError,
     Suspended,
     UnreportableError,
     exited,
 )
-from quorate.node.worker.steps.running.engine import Engine
+from quorate.worker.steps.running.engine import Engine
 
 Enter = Callable[[], AbstractContextManager[Any, None]]  # Enters the middleware of a run.
 Returned = Completed | Suspended

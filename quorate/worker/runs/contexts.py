@@ -11,14 +11,14 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import Any, Protocol
 
-from quorate.gateway.conversion.reports import UNDECLARED
-from quorate.gateway.wire import timestamps
-from quorate.node.worker.context import Cancellation, Context, ignore
-from quorate.node.worker.kept_values import kept, kept_checkpoint
-from quorate.node.worker.outcomes import Outcome
-from quorate.node.worker.progress import NO_PROGRESS, Progress
-from quorate.node.worker.resources import Resource
-from quorate.node.worker.session.output import RunOutput
+from quorate.conversion.reports import UNDECLARED
+from quorate.protocol.wire import timestamps
+from quorate.worker.context import Cancellation, Context, ignore
+from quorate.worker.kept_values import kept, kept_checkpoint
+from quorate.worker.outcomes import Outcome
+from quorate.worker.progress import NO_PROGRESS, Progress
+from quorate.worker.resources import Resource
+from quorate.worker.session.output import RunOutput
 
 _ATTEMPTS_MAX = 1_000  # No task has more, so no attempt is wrongly taken for the last.
 _NO_SIGNALS: Mapping[str, Any] = MappingProxyType({})

@@ -19,9 +19,9 @@ from typing import Any
 
 from msgspec import Struct
 
-from quorate.node.worker.context import Context
-from quorate.node.worker.outcomes import Completed
-from quorate.node.worker.runs.thread_state import ThreadState
+from quorate.worker.context import Context
+from quorate.worker.outcomes import Completed
+from quorate.worker.runs.thread_state import ThreadState
 
 SPARE_THREADS = 32  # How many more threads may be idle than the worker has slots.
 

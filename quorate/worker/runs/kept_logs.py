@@ -10,11 +10,11 @@ from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from typing import Any
 
-from quorate.gateway.client.current_run import Run, current_run
-from quorate.gateway.conversion.scrubbing import scrubbed
-from quorate.gateway.wire import timestamps
-from quorate.node.logs import extra_text
-from quorate.node.worker.exceptions import encodable
+from quorate.client.current_run import Run, current_run
+from quorate.conversion.scrubbing import scrubbed
+from quorate.logs import extra_text
+from quorate.protocol.wire import timestamps
+from quorate.worker.exceptions import encodable
 
 MESSAGE_CHARACTERS_MAX = 8_000  # So that one line cannot push out all others.
 _NAME_CHARACTERS_MAX = 255
@@ -69,7 +69,7 @@ class _Collector(logging.Handler):
 
 def _is_of_worker(record: logging.LogRecord) -> bool:
     """Whether the worker has logged this about the run. The task's own fields say the same."""
-    return record.name.startswith("quorate.node.")
+    return record.name.startswith("quorate.worker.")
 
 
 _COLLECTOR = _Collector()

@@ -7,17 +7,17 @@ import contextvars
 from collections.abc import Coroutine
 from typing import Any
 
+from quorate.client.credentials import Credentials
+from quorate.client.errors import RequestRefused
+from quorate.client.failover import PATIENCE_SECONDS, Caller
+from quorate.client.large_values import Uploads, download, uploaded
+from quorate.client.rotation import Rotation
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown, QuorateError
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.client.failover import PATIENCE_SECONDS, Caller
-from quorate.gateway.client.large_values import Uploads, download, uploaded
-from quorate.gateway.client.rotation import Rotation
-from quorate.gateway.wire.encoding import pack
-from quorate.node.worker.outcomes import Completed, UnreportableError
-from quorate.node.worker.session.actions import Object, OnAnswer
-from quorate.node.worker.steps.running.saving import Answer, Pending, StartCall, answer_to
+from quorate.protocol.wire.encoding import pack
+from quorate.worker.outcomes import Completed, UnreportableError
+from quorate.worker.session.actions import Object, OnAnswer
+from quorate.worker.steps.running.saving import Answer, Pending, StartCall, answer_to
 
 _AGAIN = 429  # A run repeats a call about its steps after this status.
 

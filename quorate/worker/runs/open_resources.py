@@ -15,10 +15,10 @@ import threading
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, Self
 
+from quorate.client.portal import Portal
 from quorate.cluster.errors import ResourceFailed
-from quorate.gateway.client.portal import Portal
-from quorate.node.worker.exceptions import frames_of_handler, message_of
-from quorate.node.worker.resources import Deferred, OffersResource, Resource, offers_resource
+from quorate.worker.exceptions import frames_of_handler, message_of
+from quorate.worker.resources import Deferred, OffersResource, Resource, offers_resource
 
 CLOSE_SECONDS = 10.0  # How long a worker waits for each resource to close.
 

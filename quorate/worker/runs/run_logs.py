@@ -1,6 +1,6 @@
 """The log records of a worker: they name their task, show no secret, and cannot harm the worker.
 
-It formats nothing: `node/logs.py` does, or the user's own configuration.
+It formats nothing: `quorate/logs.py` does, or the user's own configuration.
 
 All need a wrapper around `Logger.handle`, the one place that all records of all loggers pass. A
 record factory would not do, because `extra={"attempt": …}` raises if a record has that attribute.
@@ -17,14 +17,14 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 
-from quorate.gateway.client.current_run import current_run, log_fields
-from quorate.gateway.conversion.scrubbing import NO_RUN, RunSecrets, run_secrets
-from quorate.node.logs import TASK_FIELDS, extra_fields, formatter_for, may_block
-from quorate.node.terminal import echo_text
-from quorate.node.worker.context import SECRETS_FIELD, Context
-from quorate.node.worker.exceptions import RaisedInProcess
-from quorate.node.worker.outcomes import CANCELLED, STOPPED, Completed, Failed, Outcome, Suspended
-from quorate.node.worker.runs.wrapped_methods import Method, WrappedMethod
+from quorate.client.current_run import current_run, log_fields
+from quorate.conversion.scrubbing import NO_RUN, RunSecrets, run_secrets
+from quorate.logs import TASK_FIELDS, extra_fields, formatter_for, may_block
+from quorate.runtime.terminal import echo_text
+from quorate.worker.context import SECRETS_FIELD, Context
+from quorate.worker.exceptions import RaisedInProcess
+from quorate.worker.outcomes import CANCELLED, STOPPED, Completed, Failed, Outcome, Suspended
+from quorate.worker.runs.wrapped_methods import Method, WrappedMethod
 
 BACKLOG_MAX = 1_000  # How many records may wait for the log thread.
 FLUSH_SECONDS = 5.0  # How long a worker that ends waits for the log thread.

@@ -10,8 +10,8 @@ from contextlib import AbstractContextManager
 from functools import partial
 from typing import Any
 
-from quorate.gateway.conversion.scrubbing import RunSecrets, run_secrets
-from quorate.node.worker.context import Context
+from quorate.conversion.scrubbing import RunSecrets, run_secrets
+from quorate.worker.context import Context
 
 IDENTIFIER = "quorate"  # The name under which the SDK knows the integration.
 _SDK = "sentry_sdk"

@@ -11,8 +11,8 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
-from quorate.gateway.client.current_run import origin_fields, pooled_origin
-from quorate.node.worker.runs.wrapped_methods import Method, WrappedMethod
+from quorate.client.current_run import origin_fields, pooled_origin
+from quorate.worker.runs.wrapped_methods import Method, WrappedMethod
 
 # These clean up on the thread of a pool, after each job that a run has given to it.
 after_each_job: set[Callable[[], None]] = set()

@@ -9,12 +9,12 @@ from collections.abc import Mapping
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
-from quorate.gateway.tracing import active as tracing
-from quorate.node.worker.context import Context
-from quorate.node.worker.outcomes import STOPPED, failure
+from quorate.tracing import active as tracing
+from quorate.worker.context import Context
+from quorate.worker.outcomes import STOPPED, failure
 
 if TYPE_CHECKING:
-    from quorate.gateway.tracing.spans import RunSpan
+    from quorate.tracing.spans import RunSpan
 
 
 def traced(context: Context) -> AbstractContextManager[object] | None:

@@ -14,11 +14,10 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from typing import Any, Protocol
 
-from quorate.cluster.errors import QuorateError
-from quorate.gateway.client.connection import Answer, Connection, Unreachable
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.known_cluster import known_cluster
-from quorate.gateway.client.leader_search import (
+from quorate.client.connection import Answer, Connection, Unreachable
+from quorate.client.credentials import Credentials
+from quorate.client.known_cluster import known_cluster
+from quorate.client.leader_search import (
     UNAWARE_SECONDS,
     LeaderSearch,
     changed,
@@ -26,12 +25,13 @@ from quorate.gateway.client.leader_search import (
     leads,
     watches,
 )
-from quorate.gateway.client.rotation import Rotation
-from quorate.gateway.client.urls import without_password
-from quorate.gateway.wire.frames import EXPIRING, Pushed
-from quorate.node.logs import Rarely
-from quorate.node.worker.session.actions import Ask, Object, OnAnswer
-from quorate.node.worker.session.held_leases import FAILURES_MAX
+from quorate.client.rotation import Rotation
+from quorate.client.urls import without_password
+from quorate.cluster.errors import QuorateError
+from quorate.logs import Rarely
+from quorate.protocol.wire.frames import EXPIRING, Pushed
+from quorate.worker.session.actions import Ask, Object, OnAnswer
+from quorate.worker.session.held_leases import FAILURES_MAX
 
 PAUSE_SECONDS = 0.5  # Each node is tried at most once in this time, to avoid a busy loop.
 MOVE_SECONDS = 0.5  # Workers move to a new leader after one to three times this, not all at once.

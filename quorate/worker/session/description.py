@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
-from quorate.node.worker.session.actions import Object
+from quorate.worker.session.actions import Object
 
 CHILD_PROCESSES = "child_processes"  # Nodes of version 0.2 refuse this field of a registration.
 

@@ -23,16 +23,16 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Protocol, Self
 
+from quorate.client.credentials import Credentials
+from quorate.client.known_cluster import known_cluster
+from quorate.client.rotation import Rotation
+from quorate.client.urls import without_password
 from quorate.cluster.system import process_status
 from quorate.cluster.system.support import IS_POSIX
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.known_cluster import known_cluster
-from quorate.gateway.client.rotation import Rotation
-from quorate.gateway.client.urls import without_password
-from quorate.gateway.threads import real_popen
-from quorate.node.logs import Rarely
-from quorate.node.worker.session import heartbeat_process, watch_board
-from quorate.node.worker.session.lease_board import LeaseBoard
+from quorate.logs import Rarely
+from quorate.runtime.threads import real_popen
+from quorate.worker.session import heartbeat_process, watch_board
+from quorate.worker.session.lease_board import LeaseBoard
 
 RESTART_SECONDS = 0.5  # The pause before a process that has ended is replaced.
 _CHUNK_BYTES = 64 * 1024
@@ -237,7 +237,7 @@ class HeartbeatSender:
 def _start_process(link: socket.socket, leases: int) -> subprocess.Popen[bytes]:
     """Start the process in its own Unix session, so that only the worker gets Ctrl-C."""
     descriptors = (link.fileno(), leases)
-    root = str(Path(__file__).parents[3])
+    root = str(Path(__file__).parents[2])
     watch = watch_board.current.watch if watch_board.current else None
     return real_popen()(
         # Run it without `site` and the user's environment variables, which it does not need.

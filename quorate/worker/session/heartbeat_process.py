@@ -38,7 +38,7 @@ _TLS_FILES = ("ca_file", "client_cert", "client_key")
 _last_good: dict[tuple[str | None, ...], ssl.SSLContext] = {}  # By the names of their files.
 TOKEN_FORMAT: Final = "Q"  # noqa: S105 - How the shared memory stores a lease token; 0 means none.
 _BEATS_A_LEASE = 3
-_PACKAGES = ("quorate", "quorate.cluster", "quorate.node", "quorate.node.worker")
+_PACKAGES = ("quorate", "quorate.cluster", "quorate.worker")
 _CLUSTER_ID = "Quorate-Cluster-Id"
 _CHUNK_BYTES = 64 * 1024
 _ACCEPTED = 200
@@ -224,7 +224,7 @@ class NodeConnection:
     """The connection over which the last heartbeat was sent."""
 
     def __init__(self) -> None:
-        self.credentials: Mapping[str, str | None] = {}  # As in `gateway/client/credentials.py`.
+        self.credentials: Mapping[str, str | None] = {}  # As in `quorate/client/credentials.py`.
         self.cluster_id = ""  # That of the session, if it is known.
         self._url = self._last_token = ""
         self._connection: http.client.HTTPConnection | None = None
@@ -364,7 +364,7 @@ def main(root: str, watch: str, link: str, leases: str, worker_pid: str) -> None
 
 
 def _run_with_watchdog(loop: HeartbeatLoop, settings: list[Any], worker_pid: int) -> None:
-    from quorate.node.worker.session import watch_board, watchdog  # noqa: PLC0415 - See `main`.
+    from quorate.worker.session import watch_board, watchdog  # noqa: PLC0415 - See `main`.
 
     def watch() -> None:
         board = watch_board.WatchBoard(watch_board.Watch(*settings))

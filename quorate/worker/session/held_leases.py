@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterable, Iterator
 from enum import Enum, auto
 from typing import Any, Final, Protocol
 
-from quorate.node.worker.context import StopReason
-from quorate.node.worker.outcomes import (
+from quorate.worker.context import StopReason
+from quorate.worker.outcomes import (
     Completed,
     Outcome,
     Suspended,
@@ -23,8 +23,8 @@ from quorate.node.worker.outcomes import (
     fallback,
     unsuspended,
 )
-from quorate.node.worker.session.actions import Ask, Calls, Object, Start, StartBatch, Stop
-from quorate.node.worker.session.ahead import WAIT_SECONDS_MAX, Ahead
+from quorate.worker.session.actions import Ask, Calls, Object, Start, StartBatch, Stop
+from quorate.worker.session.ahead import WAIT_SECONDS_MAX, Ahead
 
 log = logging.getLogger(__name__)
 

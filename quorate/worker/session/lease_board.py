@@ -8,7 +8,7 @@ import os
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records.items import RIDERS_MAX
 from quorate.cluster.system.files import memory_file
-from quorate.node.worker.session.heartbeat_process import TOKEN_FORMAT
+from quorate.worker.session.heartbeat_process import TOKEN_FORMAT
 
 # There can be more leases than slots, because the next task may arrive before the cluster has
 # confirmed the outcome of the previous task.

@@ -17,6 +17,10 @@ from collections.abc import Coroutine, Mapping
 from http import HTTPStatus
 from typing import Any, NamedTuple
 
+from quorate.client.credentials import Credentials
+from quorate.client.errors import LeaseLost, RequestRefused, TaskUnknown
+from quorate.client.failover import PATIENCE_SECONDS, Caller
+from quorate.client.rotation import Rotation
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.cluster.state_machine.output.commands import (
     BATCH_VALUES_MAX,
@@ -24,12 +28,8 @@ from quorate.cluster.state_machine.output.commands import (
     OUTPUT_BYTES_MAX,
 )
 from quorate.cluster.state_machine.records.streams import VALUE_BYTES
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.errors import LeaseLost, RequestRefused, TaskUnknown
-from quorate.gateway.client.failover import PATIENCE_SECONDS, Caller
-from quorate.gateway.client.rotation import Rotation
-from quorate.node.logs import Rarely
-from quorate.node.worker.kept_values import kept_with_size
+from quorate.logs import Rarely
+from quorate.worker.kept_values import kept_with_size
 
 BATCH_BYTES_MAX = 256 << 10  # A larger value is sent alone.
 # While more than this is unsent, a handler that is not on the worker's event loop waits in `emit`.

@@ -18,12 +18,12 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
-from quorate.node.worker.context import StopReason
-from quorate.node.worker.outcomes import Outcome
-from quorate.node.worker.session.actions import NOW, Action, Ask, Calls, Joined, MoveOn, Object
-from quorate.node.worker.session.ahead import Ahead
-from quorate.node.worker.session.description import CHILD_PROCESSES, Description
-from quorate.node.worker.session.held_leases import LOST, RUNNING, HeldLeases, Hold
+from quorate.worker.context import StopReason
+from quorate.worker.outcomes import Outcome
+from quorate.worker.session.actions import NOW, Action, Ask, Calls, Joined, MoveOn, Object
+from quorate.worker.session.ahead import Ahead
+from quorate.worker.session.description import CHILD_PROCESSES, Description
+from quorate.worker.session.held_leases import LOST, RUNNING, HeldLeases, Hold
 
 log = logging.getLogger(__name__)
 

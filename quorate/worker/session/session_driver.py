@@ -13,21 +13,21 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.errors import refusal
-from quorate.gateway.wire.frames import Pushed
-from quorate.gateway.wire.ids import new_id
-from quorate.node.local.child_process import announce
-from quorate.node.worker.outcomes import Outcome
-from quorate.node.worker.session.actions import Action, Ask, Joined, MoveOn, Start, StartBatch, Stop
-from quorate.node.worker.session.connection import WorkerConnection
-from quorate.node.worker.session.description import Description
-from quorate.node.worker.session.heartbeat import Beat, HeartbeatSender
-from quorate.node.worker.session.session import Session
+from quorate.client.credentials import Credentials
+from quorate.client.errors import refusal
+from quorate.protocol.wire.frames import Pushed
+from quorate.protocol.wire.ids import new_id
+from quorate.runtime.child_process import announce
+from quorate.worker.outcomes import Outcome
+from quorate.worker.session.actions import Action, Ask, Joined, MoveOn, Start, StartBatch, Stop
+from quorate.worker.session.connection import WorkerConnection
+from quorate.worker.session.description import Description
+from quorate.worker.session.heartbeat import Beat, HeartbeatSender
+from quorate.worker.session.session import Session
 
 LEAVE_TIMEOUT_SECONDS = 5.0
 
-log = logging.getLogger("quorate.node.worker.worker")
+log = logging.getLogger("quorate.worker.worker")
 
 
 class SessionDriver(ABC):

@@ -22,7 +22,7 @@ from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.cluster.system.descendants import kill, suspend_descendants
 from quorate.cluster.system.files import lock
 from quorate.cluster.system.process_status import is_suspended
-from quorate.node.worker.session.watch_board import TICK_SECONDS, TimedRun, WatchBoard
+from quorate.worker.session.watch_board import TICK_SECONDS, TimedRun, WatchBoard
 
 SILENT_SECONDS_MIN = 3 * TICK_SECONDS  # A lease may be shorter than a tick.
 _STANDARD_ERROR = 2
@@ -112,7 +112,7 @@ class Watchdog:
             self._locked = None
 
     def _log_frozen(self, run: TimedRun) -> None:
-        """Write a line as `node/logs.py` does, which is too large for this process."""
+        """Write a line as `quorate/logs.py` does, which is too large for this process."""
         watch = self._watch
         effect = "killing it" if watch.kills_when_frozen else "--restart-when-blocked would end it"
         message = (

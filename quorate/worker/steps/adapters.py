@@ -19,20 +19,20 @@ from quorate.cluster.state_machine.step_values import (
     SIGNAL_PREFIX,
     signal_of,
 )
-from quorate.gateway.conversion.annotations import Annotation
-from quorate.gateway.conversion.encryption.annotation import Encrypted
-from quorate.gateway.conversion.encryption.envelopes import decrypt
-from quorate.gateway.conversion.reports import ReportTypes
-from quorate.node.worker.context import Context, NotStarted
-from quorate.node.worker.steps import conditions, workflow
-from quorate.node.worker.steps.core.journal import Saved, is_of_code
-from quorate.node.worker.steps.errors import SavedError
-from quorate.node.worker.steps.interpreter import blocks
-from quorate.node.worker.steps.kinds import Loading, Note, Single, StepsChanged
-from quorate.node.worker.steps.matching import inputs, matching
-from quorate.node.worker.steps.running import functions, uncertainty
-from quorate.node.worker.steps.shells.event_loop import AsyncioShell
-from quorate.node.worker.steps.step import Step
+from quorate.conversion.annotations import Annotation
+from quorate.conversion.encryption.annotation import Encrypted
+from quorate.conversion.encryption.envelopes import decrypt
+from quorate.conversion.reports import ReportTypes
+from quorate.worker.context import Context, NotStarted
+from quorate.worker.steps import conditions, workflow
+from quorate.worker.steps.core.journal import Saved, is_of_code
+from quorate.worker.steps.errors import SavedError
+from quorate.worker.steps.interpreter import blocks
+from quorate.worker.steps.kinds import Loading, Note, Single, StepsChanged
+from quorate.worker.steps.matching import inputs, matching
+from quorate.worker.steps.running import functions, uncertainty
+from quorate.worker.steps.shells.event_loop import AsyncioShell
+from quorate.worker.steps.step import Step
 
 checked_options, sleep_fields = workflow.checked_options, workflow.sleep_fields
 base_of, on_nested_step = matching.base_of, functions.on_nested_step

@@ -11,11 +11,11 @@ from contextvars import ContextVar
 from itertools import count
 from typing import Any, TypeAlias
 
-from quorate.gateway.wire import timestamps
-from quorate.node.worker.retry import SECONDS_MAX
-from quorate.node.worker.steps.core.replay import Replay
-from quorate.node.worker.steps.kinds import All, First, Note, Part, Patch, Single
-from quorate.node.worker.steps.workflow import Workflow
+from quorate.protocol.wire import timestamps
+from quorate.worker.retry import SECONDS_MAX
+from quorate.worker.steps.core.replay import Replay
+from quorate.worker.steps.kinds import All, First, Note, Part, Patch, Single
+from quorate.worker.steps.workflow import Workflow
 
 TIMEOUT_PREFIX = "timeout:"
 

@@ -13,23 +13,23 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
 from quorate.cluster.state_machine.step_values import CLEANUP, SIGNAL_PREFIX, signal_step
-from quorate.gateway.conversion.annotations import Misfit
-from quorate.gateway.conversion.results import ANYTHING, ResultType
-from quorate.node.worker.context import NotStarted
-from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.core.journal import Saved
-from quorate.node.worker.steps.errors import (
+from quorate.conversion.annotations import Misfit
+from quorate.conversion.results import ANYTHING, ResultType
+from quorate.worker.context import NotStarted
+from quorate.worker.session.actions import Object
+from quorate.worker.steps.core.journal import Saved
+from quorate.worker.steps.errors import (
     INVALID_PREFIX,
     REJECTED,
     InvalidSignal,
     SignalTimeout,
     StepFailed,
 )
-from quorate.node.worker.steps.step import Step
+from quorate.worker.steps.step import Step
 
 if TYPE_CHECKING:
-    from quorate.node.worker.steps.core.replay import Replay
-    from quorate.node.worker.steps.workflow import Workflow
+    from quorate.worker.steps.core.replay import Replay
+    from quorate.worker.steps.workflow import Workflow
 
 Claims = dict[str, int]  # How many signals of each name the earlier parts of one wait would read.
 Until = list[list[str]]  # As in the call `suspend`.

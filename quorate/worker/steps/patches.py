@@ -13,14 +13,14 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, NOTE_PREFIX, PATCH_PREFIX
-from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.core.journal import Journal, Saved, is_asked_for, is_of_code
-from quorate.node.worker.steps.core.unsaved import Backlog
-from quorate.node.worker.steps.kinds import Note, Part, Single, StepsChanged
-from quorate.node.worker.steps.versions import rules_of
+from quorate.worker.session.actions import Object
+from quorate.worker.steps.core.journal import Journal, Saved, is_asked_for, is_of_code
+from quorate.worker.steps.core.unsaved import Backlog
+from quorate.worker.steps.kinds import Note, Part, Single, StepsChanged
+from quorate.worker.steps.versions import rules_of
 
 if TYPE_CHECKING:
-    from quorate.node.worker.steps.core.replay import Replay
+    from quorate.worker.steps.core.replay import Replay
 
 # Code without a patch may be older or newer than it. If such a run was cut off at the patch, code
 # that has it refuses this many starts, in 15 s, so that the other code can go on if it still runs.

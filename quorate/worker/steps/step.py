@@ -7,12 +7,12 @@ from abc import abstractmethod
 from collections.abc import Coroutine, Generator
 from typing import TYPE_CHECKING, Any, Self, TypedDict, TypeVar, Unpack
 
-from quorate.gateway.client.declarations import LimitUnits
-from quorate.gateway.client.submissions import Backoff
-from quorate.gateway.wire.timestamps import Duration
+from quorate.client.declarations import LimitUnits
+from quorate.client.submissions import Backoff
+from quorate.protocol.wire.timestamps import Duration
 
 if TYPE_CHECKING:
-    from quorate.node.worker.steps.workflow import Workflow
+    from quorate.worker.steps.workflow import Workflow
 
 R_co = TypeVar("R_co", covariant=True)
 

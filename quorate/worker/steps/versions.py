@@ -6,7 +6,7 @@ A workflow in flight keeps its version, so a released one never changes.
 from __future__ import annotations
 
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY, NEWEST_REPLAY
-from quorate.node.worker.session.actions import Object
+from quorate.worker.session.actions import Object
 
 
 class Rules:

@@ -14,6 +14,8 @@ from functools import cached_property
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeVar
 
+from quorate.client.before_submit import prepared
+from quorate.client.submissions import Submission, Submittable, check_data, requested
 from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.cluster.errors import EncryptionError
 from quorate.cluster.state_machine.step_values import (
@@ -24,40 +26,38 @@ from quorate.cluster.state_machine.step_values import (
     PATCH_PREFIX,
     RETRIES_FROM,
 )
-from quorate.gateway.client.before_submit import prepared
-from quorate.gateway.client.submissions import Submission, Submittable, check_data, requested
-from quorate.gateway.conversion import results
-from quorate.gateway.conversion.annotations import shown
-from quorate.gateway.conversion.encryption.places import is_in_use
-from quorate.gateway.conversion.scrubbing import NO_RUN
-from quorate.gateway.mistakes import suggestion
-from quorate.gateway.validation.field_types import Invalid
-from quorate.gateway.validation.task_options import OPTIONS
-from quorate.gateway.wire import timestamps
-from quorate.node.worker.context import Context, GiveUp, NotStarted
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.kept_values import kept_with_size
-from quorate.node.worker.renames import check_step_name
-from quorate.node.worker.retry import SECONDS_MAX
-from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.core.replay import Replay
-from quorate.node.worker.steps.errors import is_saved
-from quorate.node.worker.steps.interpreter import compensation
-from quorate.node.worker.steps.kinds import All, First, Part, Patch, Signal, Single
-from quorate.node.worker.steps.matching import inputs
-from quorate.node.worker.steps.matching.branches import Branches
-from quorate.node.worker.steps.matching.hash_order import mistake_in
-from quorate.node.worker.steps.running.functions import (
+from quorate.conversion import results
+from quorate.conversion.annotations import shown
+from quorate.conversion.encryption.places import is_in_use
+from quorate.conversion.scrubbing import NO_RUN
+from quorate.protocol.validation.field_types import Invalid
+from quorate.protocol.validation.task_options import OPTIONS
+from quorate.protocol.wire import timestamps
+from quorate.runtime.mistakes import suggestion
+from quorate.worker.context import Context, GiveUp, NotStarted
+from quorate.worker.handler import Handler
+from quorate.worker.kept_values import kept_with_size
+from quorate.worker.renames import check_step_name
+from quorate.worker.retry import SECONDS_MAX
+from quorate.worker.session.actions import Object
+from quorate.worker.steps.core.replay import Replay
+from quorate.worker.steps.errors import is_saved
+from quorate.worker.steps.interpreter import compensation
+from quorate.worker.steps.kinds import All, First, Part, Patch, Signal, Single
+from quorate.worker.steps.matching import inputs
+from quorate.worker.steps.matching.branches import Branches
+from quorate.worker.steps.matching.hash_order import mistake_in
+from quorate.worker.steps.running.functions import (
     StepContext,
     calling_step,
     check_caller,
     on_step_key,
 )
-from quorate.node.worker.steps.step import Step, StepOptions
+from quorate.worker.steps.step import Step, StepOptions
 
 if TYPE_CHECKING:
-    from quorate.node.worker.steps.adapters import Steps
-    from quorate.node.worker.steps.running.engine import Engine
+    from quorate.worker.steps.adapters import Steps
+    from quorate.worker.steps.running.engine import Engine
 
 G = TypeVar("G", All, First)
 

@@ -14,9 +14,9 @@ from quorate.chaos.checkers.tasks import monotonic
 from quorate.chaos.checkers.verdicts import Status
 from quorate.chaos.lab.history import Recorder, Type
 from quorate.chaos.lab.recording_client import UNREACHED, Process, RecordingClient
-from quorate.gateway.client.send_once import SentOnce
-from quorate.gateway.wire.ids import new_id
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.client.send_once import SentOnce
+from quorate.protocol.wire.ids import new_id
+from quorate.testing.cluster import MemoryCluster
 from tests.ports import next_port
 
 

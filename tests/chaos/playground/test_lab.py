@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from quorate.chaos.lab.undo_journal import STATE_VARIABLE
-from quorate.node.local.child_process import PARENT_VARIABLE
+from quorate.runtime.child_process import PARENT_VARIABLE
 from tests.command_server import CommandServer
 from tests.conftest import CommandLine
 from tests.ports import next_base

@@ -18,8 +18,8 @@ from quorate.chaos.lab.observer import Observer, Views, leader_of
 from quorate.chaos.lab.recording_client import Process, RecordingClient
 from quorate.chaos.targets.local import LocalTarget
 from quorate.chaos.targets.target import Unsupported, alone, deaf, ring_of_majorities
-from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import LocalSettings, wait_until
+from quorate.protocol.wire.ids import new_id
 from tests.suites import others_in_search
 
 pytestmark = pytest.mark.faults

@@ -11,7 +11,7 @@ from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.mesh import Mesh
 from quorate.cluster.transport.wire import WIRE_VERSION, Greeting
-from quorate.node import runtime
+from quorate.runtime import event_loop
 
 
 class MovingPeer(Mesh):
@@ -56,7 +56,7 @@ def test_a_connection_whose_dial_is_cancelled_when_it_is_made_counts_as_closed()
             await mesh.stop()
             listener.close()
 
-    runtime.run(dial())
+    event_loop.run(dial())
 
 
 class Links:

@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
+from quorate.client.client import Client
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
-from quorate.gateway.client.client import Client
 from quorate.gateway.pages.catalogue import STREAMS
 from quorate.gateway.resources.catalogue import CALLS
 from quorate.gateway.routing.resource import AUDITED_ACTIONS
 from quorate.gateway.server.recorded_reads import READ_ACTIONS
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.access.conftest import bearer
 from tests.gateway.access.test_resubmissions import send
 

@@ -8,16 +8,16 @@ import os
 import aiohttp
 import pytest
 
+from quorate.client.connection import AnswerLost, Connection
+from quorate.client.credentials import Credentials
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
-from quorate.gateway.client.connection import AnswerLost, Connection
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import wait_until
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.access.conftest import bearer
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

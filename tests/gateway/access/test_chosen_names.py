@@ -3,12 +3,12 @@
 import pytest
 import pytest_asyncio
 
+from quorate.client.client import Client
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
-from quorate.gateway.client.client import Client
-from quorate.gateway.wire.ids import new_alias, new_id
+from quorate.protocol.wire.ids import new_alias, new_id
 from tests.gateway.access.conftest import bearer
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

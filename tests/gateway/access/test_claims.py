@@ -7,10 +7,10 @@ from urllib.parse import quote
 import aiohttp
 import pytest
 
+from quorate.client.client import Client
+from quorate.client.errors import Unauthorized
 from quorate.gateway.access.shared_settings import SharedSettings
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import Unauthorized
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.access import trusting_node
 from tests.gateway.access.conftest import bearer
 from tests.gateway.access.issuer import new_key

@@ -9,13 +9,13 @@ from typing import NamedTuple
 import aiohttp
 import pytest
 
+from quorate.client.connection import Connection
+from quorate.client.credentials import Credentials
 from quorate.gateway.access.roles import Role, Roles, with_included
 from quorate.gateway.access.tokens import new_token
-from quorate.gateway.client.connection import Connection
-from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.pages.catalogue import STREAMS
 from quorate.gateway.resources.catalogue import ROUTES
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.access.conftest import Guarded, bearer
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

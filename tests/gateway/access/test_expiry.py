@@ -5,12 +5,12 @@ import re
 
 import pytest
 
+from quorate.client.client import Client
+from quorate.client.connection import Connection
+from quorate.client.credentials import Credentials
+from quorate.client.errors import Unauthorized
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access import authenticator, tokens
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.connection import Connection
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.errors import Unauthorized
 from quorate.gateway.proxy.proxy import create_proxy
 from quorate.gateway.server.listener import serve
 from tests.gateway.access.conftest import bearer

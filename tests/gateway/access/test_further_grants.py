@@ -142,7 +142,7 @@ async def test_a_preview_counts_only_what_the_token_may_change(world, action, co
 
 @pytest.mark.integration
 @pytest.mark.parametrize(
-    "command", ["check quorate.node.worker.builtin_tasks", "delete {failed} {large} --dry-run"]
+    "command", ["check quorate.worker.builtin_tasks", "delete {failed} {large} --dry-run"]
 )
 async def test_a_command_counts_the_same_with_a_further_grant(world, command_line, command):
     async def run(*grants):

@@ -11,15 +11,15 @@ from urllib.parse import urlencode
 import pytest
 import pytest_asyncio
 
+from quorate.client.connection import Connection
+from quorate.client.credentials import Credentials
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.gateway.access import tokens
-from quorate.gateway.client.connection import Connection
-from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.pages.catalogue import STREAMS
 from quorate.gateway.resources.catalogue import CALLS
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.access.conftest import bearer
 
 with_node = pytest.mark.asyncio(loop_scope="module")

@@ -6,10 +6,10 @@ from contextlib import ExitStack
 import pytest
 
 from quorate.chaos.simulation.bugs.patching import replace_entry
+from quorate.client.client import Client
 from quorate.cluster.errors import QuorateError
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue
-from quorate.gateway.client.client import Client
 from quorate.gateway.resources.catalogue import ROUTES
 from tests.gateway.access.conftest import bearer
 

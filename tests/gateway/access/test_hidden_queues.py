@@ -9,6 +9,8 @@ from contextlib import AsyncExitStack
 import pytest
 import pytest_asyncio
 
+from quorate.client.connection import Connection
+from quorate.client.credentials import Credentials
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.commands import RaiseVersion
@@ -17,11 +19,9 @@ from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.app import create_app, open_app
-from quorate.gateway.client.connection import Connection
-from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.cluster.conftest import SlowDisk
 from tests.gateway.access.conftest import bearer
 

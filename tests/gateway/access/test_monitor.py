@@ -9,12 +9,12 @@ import jsonschema_rs
 import pytest
 import pytest_asyncio
 
+from quorate.client.client import Client
+from quorate.client.connection import Connection
+from quorate.client.credentials import Credentials
+from quorate.client.errors import RequestRefused
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.redaction import redactor
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.connection import Connection
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.resources.catalogue import CALLS
 from quorate.node.checking.saved_tasks import read_task
 from tests.gateway.access.conftest import bearer
@@ -214,6 +214,6 @@ async def test_commands_show_names_or_name_the_role_they_need(
         "tasks --text a",
         "task {completed} --result",
         "output {processing}",
-        "check quorate.node.worker.builtin_tasks",
+        "check quorate.worker.builtin_tasks",
     ):
         assert "the role read" in (await run(command)).stderr, command

@@ -7,9 +7,9 @@ import pytest
 import pytest_asyncio
 from click.testing import CliRunner
 
+from quorate.client.client import Client
+from quorate.client.errors import Forbidden
 from quorate.gateway.access.shared_settings import SharedSettings
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import Forbidden
 from quorate.node.commands import node
 from quorate.node.commands.shared_options import shared_options
 from quorate.node.commands.tasks import list_tasks

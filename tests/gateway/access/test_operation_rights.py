@@ -4,11 +4,11 @@ import asyncio
 
 import pytest
 
+from quorate.client.client import Client
+from quorate.client.errors import RequestRefused
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.operations.commands import PurgeQueue, RetryDead
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

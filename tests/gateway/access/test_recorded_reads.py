@@ -7,16 +7,16 @@ import pytest
 import pytest_asyncio
 from click.testing import CliRunner
 
+from quorate.client.client import Client
+from quorate.client.connection import Connection
+from quorate.client.credentials import Credentials
 from quorate.cluster.state_machine.audit.trail import Trail
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.shared_settings import SharedSettings
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.connection import Connection
-from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.resources.catalogue import CALLS
 from quorate.gateway.server import recorded_reads
-from quorate.gateway.wire.ids import new_id, wall_ms
 from quorate.node.commands import node
+from quorate.protocol.wire.ids import new_id, wall_ms
 from tests.gateway.access.conftest import bearer
 from tests.gateway.access.test_monitor import NAMES, arguments
 from tests.marked_cluster import Marked, marker, places_in

@@ -9,7 +9,7 @@ from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.resubmitting import exporting
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.gateway.resources import retry_previews
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.access.test_grants import TASK, World
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

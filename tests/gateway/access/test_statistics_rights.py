@@ -2,8 +2,8 @@
 
 import pytest
 
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused
+from quorate.client.client import Client
+from quorate.client.errors import RequestRefused
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

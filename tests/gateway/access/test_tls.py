@@ -16,17 +16,17 @@ import pytest_asyncio
 import trustme
 from aiohttp import web
 
+from quorate.client.client import Client
+from quorate.client.credentials import Credentials
 from quorate.cluster.errors import ConfigurationError, NoQuorum
 from quorate.cluster.replica import Replica
 from quorate.gateway.access.tls import ServerTls, TlsFiles
 from quorate.gateway.app import create_app, open_app
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.proxy.proxy import create_proxy
 from quorate.gateway.server import listener
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.node.worker.session import heartbeat_process
+from quorate.worker.session import heartbeat_process
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -6,10 +6,10 @@ import time
 import pytest
 
 from quorate import Client, Context, Worker, WorkerSettings, configure, task
+from quorate.client.credentials import Credentials
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway import websocket
-from quorate.gateway.client.credentials import Credentials
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.gateway.access.issuer import Issuer
 
 

@@ -10,13 +10,13 @@ from typing import Any
 import aiohttp
 import pytest
 
+from quorate.client.client import Client
+from quorate.client.connection import Connection
+from quorate.client.credentials import Credentials
+from quorate.client.errors import Forbidden, TaskUnknown, Unauthorized
+from quorate.client.submissions import Submission
 from quorate.gateway.access.peers import Peers
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.connection import Connection
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.errors import Forbidden, TaskUnknown, Unauthorized
-from quorate.gateway.client.submissions import Submission
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.access.conftest import SECRET, Guarded, bearer
 from tests.intervals import DECADE
 

@@ -3,7 +3,7 @@
 import pytest
 
 from quorate import Client
-from quorate.gateway.client.errors import Forbidden
+from quorate.client.errors import Forbidden
 from tests.gateway.access.conftest import bearer
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

@@ -6,8 +6,8 @@ import aiohttp
 import pytest
 import pytest_asyncio
 
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused
+from quorate.client.client import Client
+from quorate.client.errors import RequestRefused
 from tests.gateway.access.conftest import bearer
 from tests.gateway.calls import call
 from tests.gateway.runs import Run

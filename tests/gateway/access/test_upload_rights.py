@@ -2,9 +2,9 @@
 
 import pytest
 
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import Forbidden, RequestRefused, TaskUnknown
-from quorate.gateway.wire.ids import new_id
+from quorate.client.client import Client
+from quorate.client.errors import Forbidden, RequestRefused, TaskUnknown
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.access.conftest import bearer
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

@@ -8,7 +8,7 @@ import pytest_asyncio
 
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.access.conftest import bearer
 from tests.gateway.calls import call
 from tests.gateway.runs import Run

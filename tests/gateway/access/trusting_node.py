@@ -7,14 +7,14 @@ import aiohttp
 import pytest
 import pytest_asyncio
 
+from quorate.client.connection import Connection
+from quorate.client.credentials import Credentials
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.gateway.access import providers
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.shared_settings import DEFAULT_SHARED
 from quorate.gateway.app import create_app, open_app
-from quorate.gateway.client.connection import Connection
-from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from tests.gateway.access.conftest import Guarded, bearer

@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 import aiohttp
 import pytest
 
+from quorate.client.connection import Connection
 from quorate.cluster.errors import NoQuorum, OutcomeUnknown
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.new_task import NewTask, TypeOptions
@@ -16,10 +17,9 @@ from quorate.cluster.state_machine.scheduling.commands import Offer, Register, S
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
-from quorate.gateway.client.connection import Connection
 from quorate.gateway.delivery.registrations import Registrations
-from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import wait_until
+from quorate.protocol.wire.ids import new_id
 from tests.cluster.conftest import SlowDisk, cluster  # noqa: F401 - A fixture.
 from tests.gateway.calls import call
 from tests.gateway.conftest import serve_replica

@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from quorate.gateway.delivery.long_poll import PollRequest, Polls
 from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.schema.outcomes import accepted
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -9,7 +9,7 @@ from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.gateway.delivery.long_poll import PollRequest, Polls
 from quorate.gateway.delivery.notifier import Notifier
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.ports import next_port
 
 

@@ -17,10 +17,10 @@ from quorate.cluster.state_machine.tasks.commands import Cancel, Release, Submit
 from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.delivery.worker_push import UNSENT_BYTES_MAX, Pusher
 from quorate.gateway.schema.outcomes import accepted
-from quorate.gateway.wire import frames
-from quorate.gateway.wire.frames import Pushed
-from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.send_buffer import SendBuffer
+from quorate.protocol.wire import frames
+from quorate.protocol.wire.frames import Pushed
+from quorate.protocol.wire.ids import new_id
+from quorate.protocol.wire.send_buffer import SendBuffer
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -13,14 +13,14 @@ import aiohttp
 import pytest
 from aiohttp import web
 
+from quorate.client import backup
+from quorate.client.client import Client
+from quorate.client.errors import RequestRefused
 from quorate.cluster.errors import NoQuorum, StorageError
 from quorate.cluster.snapshots.restore import read_backup
 from quorate.cluster.state_machine.flow_control.queries import GetLimit
 from quorate.cluster.state_machine.output.queries import GetOutput
 from quorate.cluster.state_machine.searches.queries import GetTask
-from quorate.gateway.client import backup
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

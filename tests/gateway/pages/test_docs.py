@@ -21,7 +21,7 @@ from quorate.gateway.schema import responses
 from quorate.gateway.schema.problems import PROBLEM_TYPES
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
 from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.gateway.validation.task_options import SUBMISSION
+from quorate.protocol.validation.task_options import SUBMISSION
 
 
 def served() -> set[tuple[str, str]]:

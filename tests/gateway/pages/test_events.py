@@ -14,6 +14,8 @@ import aiohttp
 import pytest
 from aiohttp import web
 
+from quorate.client.errors import EventsGone, InvalidRequest, RequestRefused
+from quorate.client.events import Block, Blocks, EventSource
 from quorate.cluster.errors import NoQuorum
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.event_stream import Watch
@@ -21,14 +23,12 @@ from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.gateway.app import create_app, open_app
-from quorate.gateway.client.errors import EventsGone, InvalidRequest, RequestRefused
-from quorate.gateway.client.events import Block, Blocks, EventSource
 from quorate.gateway.pages import events
 from quorate.gateway.server import streams
 from quorate.gateway.server.event_readers import Readers
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 
 START = "1-000000-0-0"  # The position before all events, in any cluster.
 

@@ -14,9 +14,9 @@ import pytest
 from prometheus_client.openmetrics.parser import text_string_to_metric_families as parse_openmetrics
 from prometheus_client.parser import text_string_to_metric_families
 
+from quorate.client.connection import Connection
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue
-from quorate.gateway.client.connection import Connection
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

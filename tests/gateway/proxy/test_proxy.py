@@ -15,8 +15,8 @@ import pytest
 from aiohttp import web
 from multidict import CIMultiDict, CIMultiDictProxy
 
+from quorate.client.connection import Connection
 from quorate.gateway.app import create_app
-from quorate.gateway.client.connection import Connection
 from quorate.gateway.proxy import proxy
 from quorate.gateway.proxy.proxy import create_proxy
 from quorate.gateway.proxy.repeatable_requests import is_request_repeatable
@@ -25,7 +25,7 @@ from quorate.gateway.server import streams
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -13,8 +13,8 @@ import msgpack
 import pytest
 
 from quorate.gateway.schema import bulk
-from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.offload import run_on_thread
+from quorate.protocol.wire.ids import new_id
+from quorate.protocol.wire.offload import run_on_thread
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -5,11 +5,11 @@ from datetime import datetime, timedelta
 import pytest
 import pytest_asyncio
 
+from quorate.client.client import Client
+from quorate.client.errors import RequestRefused
 from quorate.cluster.snapshots.restore import read_backup
 from quorate.cluster.state_machine.flow_control.queries import GetLimit
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.wire.timestamps import written
+from quorate.protocol.wire.timestamps import written
 from tests.gateway.calls import call
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

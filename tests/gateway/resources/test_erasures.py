@@ -2,10 +2,10 @@
 
 import pytest
 
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.wire.ids import new_id
+from quorate.client.client import Client
+from quorate.client.errors import RequestRefused
 from quorate.node.local.cluster import wait_until
+from quorate.protocol.wire.ids import new_id
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -7,8 +7,8 @@ from typing import Any
 import aiohttp
 import pytest
 
+from quorate.client.errors import TaskFailed
 from quorate.gateway import Client
-from quorate.gateway.client.errors import TaskFailed
 from quorate.gateway.resources.attempts import EXCEPTION_BYTES_MAX
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

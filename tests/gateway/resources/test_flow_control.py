@@ -7,8 +7,8 @@ from typing import Any
 import aiohttp
 import pytest
 
-from quorate.gateway.client.client import Client
-from quorate.gateway.wire.ids import new_id
+from quorate.client.client import Client
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.calls import call
 from tests.intervals import DECADE
 

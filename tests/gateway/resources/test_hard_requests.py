@@ -7,12 +7,12 @@ from itertools import pairwise
 
 import pytest
 
+from quorate.client.client import Client
+from quorate.client.connection import Connection
+from quorate.client.errors import InvalidRequest
 from quorate.gateway import time_slices
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.connection import Connection
-from quorate.gateway.client.errors import InvalidRequest
-from quorate.gateway.validation import field_types
-from quorate.gateway.wire.offload import free_gradually, run_on_thread
+from quorate.protocol.validation import field_types
+from quorate.protocol.wire.offload import free_gradually, run_on_thread
 from tests.steps import counting_steps
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

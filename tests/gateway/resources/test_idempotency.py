@@ -13,8 +13,8 @@ from quorate.cluster.state_machine.new_task import Backoff, Idempotency
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting import submissions
-from quorate.gateway.wire.encoding import Format
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.encoding import Format
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.resources.test_requests import TASK, complaints
 
 PLAIN = SubmitDefaults()

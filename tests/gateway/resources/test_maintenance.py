@@ -5,12 +5,12 @@ import asyncio
 import pytest
 import pytest_asyncio
 
+from quorate.client.client import Client
+from quorate.client.errors import RequestRefused
 from quorate.cluster.errors import NoQuorum
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

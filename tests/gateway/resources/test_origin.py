@@ -2,12 +2,12 @@
 
 import pytest
 
+from quorate.client.client import Client
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
-from quorate.gateway.client.client import Client
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting import submissions
-from quorate.gateway.wire.encoding import Format
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.encoding import Format
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.calls import call
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

@@ -6,8 +6,8 @@ import json
 import pytest
 
 from quorate.cluster.state_machine.output.commands import OUTPUT_BYTES_MAX
-from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import wait_until
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.calls import call
 from tests.gateway.proxy.test_proxy import proxied
 

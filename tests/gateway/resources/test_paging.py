@@ -19,7 +19,7 @@ from quorate.gateway.resources.searches import LIMIT_SMALL, page
 from quorate.gateway.schema.queries import FRESH, Reading
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -9,7 +9,7 @@ import aiohttp
 import pytest
 
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.calls import call
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

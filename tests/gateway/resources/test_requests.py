@@ -17,9 +17,9 @@ from quorate.gateway.schema import problems, queries
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting import submissions
-from quorate.gateway.validation.task_options import rules_needed
-from quorate.gateway.wire.encoding import Format
-from quorate.gateway.wire.ids import normalized
+from quorate.protocol.validation.task_options import rules_needed
+from quorate.protocol.wire.encoding import Format
+from quorate.protocol.wire.ids import normalized
 
 PLAIN = SubmitDefaults()
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.calls import call
 from tests.gateway.runs import Run
 

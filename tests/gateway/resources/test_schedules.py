@@ -9,8 +9,8 @@ from typing import Any
 import aiohttp
 import pytest
 
-from quorate.gateway.client.client import Client
-from quorate.gateway.wire.ids import new_id
+from quorate.client.client import Client
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.calls import call
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

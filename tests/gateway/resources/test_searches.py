@@ -11,13 +11,13 @@ import aiohttp
 import pytest
 import pytest_asyncio
 
+from quorate.client.blocking import BlockingClient
+from quorate.client.client import Client
+from quorate.client.errors import RequestRefused
 from quorate.cluster.state_machine.searches import failures as failure_queries
 from quorate.cluster.state_machine.searches import queries as task_queries
-from quorate.gateway.client.blocking import BlockingClient
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.resources import search_steps, searches
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.calls import call
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

@@ -5,7 +5,7 @@ import pytest
 import pytest_asyncio
 
 from quorate.cluster.state_machine import payloads
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.calls import call
 from tests.gateway.runs import Run
 

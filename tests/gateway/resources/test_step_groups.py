@@ -2,8 +2,8 @@
 
 import pytest
 
-from quorate.gateway.wire.frames import NEWEST_PROTOCOL
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.frames import NEWEST_PROTOCOL
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.runs import Run
 from tests.gateway.submitting.test_submit_groups import exchange
 

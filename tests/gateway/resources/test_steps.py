@@ -8,7 +8,7 @@ import jsonschema_rs
 import pytest
 import pytest_asyncio
 
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.calls import call
 from tests.gateway.proxy.test_proxy import proxied
 from tests.gateway.runs import Run

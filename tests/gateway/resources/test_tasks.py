@@ -9,11 +9,11 @@ import aiohttp
 import msgpack
 import pytest
 
+from quorate.client.events import EventSource
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.tasks.queries import GetCounts
-from quorate.gateway.client.events import EventSource
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.calls import call
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

@@ -6,7 +6,7 @@ import pytest
 
 from quorate import BlockingClient, Client
 from quorate.cluster.topics.buffer import BUFFER_BYTES_MAX, Message
-from quorate.gateway.wire.encoding import pack
+from quorate.protocol.wire.encoding import pack
 from tests.gateway.conftest import serve_replica
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

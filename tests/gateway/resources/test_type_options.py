@@ -11,19 +11,19 @@ import aiohttp
 import pytest
 
 from quorate import batch_task
+from quorate.client.errors import RequestRefused
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
 from quorate.gateway import Client
-from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.gateway.wire.ids import new_id
-from quorate.node.worker.context import Context
-from quorate.node.worker.tasks import task
+from quorate.protocol.wire.ids import new_id
+from quorate.worker.context import Context
+from quorate.worker.tasks import task
 from tests.gateway.conftest import serve_replica
 from tests.gateway.strangers import stranger
 from tests.node.working import working

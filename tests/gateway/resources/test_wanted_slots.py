@@ -4,7 +4,7 @@ import aiohttp
 import pytest
 
 from quorate import BlockingClient, Client, batch_task, task
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.manual.pages import ROOT
 from tests.tokens import write_tokens
 

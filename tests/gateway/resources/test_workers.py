@@ -7,11 +7,11 @@ import asyncio
 import aiohttp
 import pytest
 
+from quorate.client.client import Client
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
-from quorate.gateway.client.client import Client
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.calls import call
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

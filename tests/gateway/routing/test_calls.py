@@ -8,8 +8,8 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from quorate.gateway.resources.catalogue import CALLS
 from quorate.gateway.routing.calls import INLINE_TASKS_MAX, BodyParser, FrameCall, HttpCall
-from quorate.gateway.validation.fields import Shape
-from quorate.gateway.wire.frames import Called
+from quorate.protocol.validation.fields import Shape
+from quorate.protocol.wire.frames import Called
 
 COUNTS = pytest.mark.parametrize(
     ("count", "expected"), [(INLINE_TASKS_MAX, False), (INLINE_TASKS_MAX + 1, True)]

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.gateway import types
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, PATH_NAME, Feature, Resource
 from quorate.gateway.schema.queries import READING, Reading
 from quorate.gateway.schema.responses import Reply
-from quorate.gateway.wire.retry_safety import RetrySafety
+from quorate.protocol import types
+from quorate.protocol.wire.retry_safety import RetrySafety
 
 DECISIONS = {"roles": OPERATE, "scope": OWN_QUEUES, "retry": RetrySafety.NEVER, "is_audited": False}
 

@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from quorate.client.errors import InvalidRequest, RequestRefused, refusal
 from quorate.cluster.errors import (
     NoQuorum,
     NotCaughtUp,
@@ -16,10 +17,9 @@ from quorate.cluster.errors import (
     StorageDamaged,
 )
 from quorate.cluster.state_machine.commands import Refusal, Refused
-from quorate.gateway.client.errors import InvalidRequest, RequestRefused, refusal
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.problems import FieldError, Problem
-from quorate.gateway.validation.fields import ERRORS_MAX
+from quorate.protocol.validation.fields import ERRORS_MAX
 
 
 @pytest.mark.parametrize("refusal", list(Refusal))

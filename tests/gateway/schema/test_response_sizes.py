@@ -13,9 +13,9 @@ from quorate.cluster.state_machine.searches.queries import TaskView
 from quorate.gateway.delivery.leases import leases_fitting, shown_lease
 from quorate.gateway.responses.tasks import shown_task, tasks_fitting
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX
-from quorate.gateway.wire.encoding import Format, decode_stored, encode
-from quorate.gateway.wire.frames import FRAME_BYTES_MAX
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.encoding import Format, decode_stored, encode
+from quorate.protocol.wire.frames import FRAME_BYTES_MAX
+from quorate.protocol.wire.ids import new_id
 
 # In MessagePack, each number takes nine bytes, not four as in JSON.
 WORST = encode([0.5] * 10_000, Format.JSON)

@@ -6,9 +6,9 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 
 import pytest
 
-from quorate.gateway import types
 from quorate.gateway.schema.responses import name_of, schema_of
-from quorate.gateway.types.values import Named
+from quorate.protocol import types
+from quorate.protocol.types.values import Named
 
 TEXT, NULL = {"type": "string"}, {"type": "null"}
 

@@ -15,7 +15,7 @@ import aiohttp
 import pytest
 
 from quorate.gateway.server import bodies
-from quorate.gateway.wire.offload import run_on_thread
+from quorate.protocol.wire.offload import run_on_thread
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -7,7 +7,7 @@ import pytest
 
 from quorate.gateway.proxy.proxy import create_proxy
 from quorate.gateway.server.listener import serve
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.ports import next_port
 from tests.tokens import write_tokens
 

@@ -19,8 +19,8 @@ from quorate.gateway.resources.catalogue import ROUTES
 from quorate.gateway.routing.resource import Route
 from quorate.gateway.schema.problems import PROBLEM_TYPES
 from quorate.gateway.server import bodies
-from quorate.gateway.validation.fields import ERRORS_MAX, Field
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.validation.fields import ERRORS_MAX, Field
+from quorate.protocol.wire.ids import new_id
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

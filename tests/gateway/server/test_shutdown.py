@@ -11,17 +11,17 @@ import pytest
 import pytest_asyncio
 from aiohttp import web
 
+from quorate.client.connection import Connection
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.gateway import app, websocket
 from quorate.gateway.app import create_app, open_app
-from quorate.gateway.client.connection import Connection
 from quorate.gateway.server import listener
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.gateway.wire.frames import PROTOCOL, Pushed
 from quorate.node.local.cluster import wait_until
+from quorate.protocol.wire.frames import PROTOCOL, Pushed
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -13,7 +13,7 @@ from aiohttp import web
 from multidict import CIMultiDictProxy
 
 from quorate.gateway.server.repeated_requests import DECIDING
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.access.conftest import bearer, guarded  # noqa: F401 - It is a fixture.
 from tests.gateway.conftest import serve_replica
 

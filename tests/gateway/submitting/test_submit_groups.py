@@ -11,8 +11,8 @@ import msgpack
 import pytest
 
 from quorate.gateway.server.gathering import CALLERS_MANY
-from quorate.gateway.wire.frames import PROTOCOL
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.frames import PROTOCOL
+from quorate.protocol.wire.ids import new_id
 from tests.gateway.access.conftest import bearer, guarded  # noqa: F401 - It is a fixture.
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

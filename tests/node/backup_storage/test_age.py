@@ -16,8 +16,8 @@ from quorate.cluster.errors import StorageDamaged, StorageError
 from quorate.cluster.snapshots import copies, targets
 from quorate.cluster.snapshots.file import frames
 from quorate.cluster.snapshots.offline import read_directory
-from quorate.gateway.wire.ids import new_id
 from quorate.node.backup_storage import age, places
+from quorate.protocol.wire.ids import new_id
 from tests.cluster import conftest
 from tests.cluster.bodies.test_archive import archived
 from tests.cluster.bodies.test_store import DATA, backup_of, data_in

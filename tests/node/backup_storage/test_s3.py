@@ -16,8 +16,8 @@ from quorate.cluster.body_frames import pack_owed
 from quorate.cluster.errors import BackupDiscarded, BackupIncomplete, StorageDamaged, StorageError
 from quorate.cluster.snapshots import copies
 from quorate.cluster.snapshots.file import frames
-from quorate.gateway.wire.ids import new_id
 from quorate.node.backup_storage import s3
+from quorate.protocol.wire.ids import new_id
 from tests.cluster.bodies.test_store import until
 from tests.ports import next_base
 

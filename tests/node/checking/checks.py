@@ -4,11 +4,11 @@ import sys
 from pathlib import Path
 from types import ModuleType
 
-from quorate.gateway.client.read_only import read_only
+from quorate.client.read_only import read_only
 from quorate.node.checking.findings import LEVELS
 from quorate.node.checking.local_run import Program
 from quorate.node.checking.survey import Survey
-from quorate.node.worker.loading.handlers import handlers_in
+from quorate.worker.loading.handlers import handlers_in
 
 SOURCE = Path(__file__).with_name("shop.py").read_text()
 

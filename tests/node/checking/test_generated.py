@@ -7,16 +7,16 @@ from collections import Counter
 import pytest
 
 from quorate import TaskUnknown
-from quorate.gateway.client.read_only import read_only
+from quorate.client.read_only import read_only
 from quorate.node.checking.judging import judge_data, judge_steps
 from quorate.node.checking.local_run import Program
 from quorate.node.checking.saved_tasks import read_task
-from quorate.node.testing import MemoryCluster
-from quorate.node.worker.loading.handlers import by_type
-from tests.node.worker.steps.generated.programs import KINDS, SHUFFLES, generate
-from tests.node.worker.steps.generated.trials import Report, Settings, Trials
-from tests.node.worker.steps.generated.user import Plan, User
+from quorate.testing import MemoryCluster
+from quorate.worker.loading.handlers import by_type
 from tests.seeds import SEED
+from tests.worker.steps.generated.programs import KINDS, SHUFFLES, generate
+from tests.worker.steps.generated.trials import Report, Settings, Trials
+from tests.worker.steps.generated.user import Plan, User
 
 # The others behave differently in each run on purpose, which the check rightly reports.
 REPEATABLE = KINDS - {*SHUFFLES, "own_error", "alert"}

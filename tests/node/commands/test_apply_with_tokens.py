@@ -8,7 +8,7 @@ import pytest
 
 from quorate import BlockingClient, InvalidRequest, Worker, WorkerSettings
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 
 SHOP = """
 from quorate import Limit, task

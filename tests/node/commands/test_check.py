@@ -13,7 +13,7 @@ import pytest
 from quorate import BlockingClient, task
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
-from quorate.node.testing import MemoryCluster, assert_replays
+from quorate.testing import MemoryCluster, assert_replays
 from tests.intervals import DECADE
 from tests.node.checking.checks import SOURCE, edited, loaded
 from tests.runs_by_hand import run_next

@@ -9,7 +9,7 @@ import pytest
 from jsonschema_rs import Draft202012Validator
 
 from quorate import task
-from quorate.gateway.conversion.values import to_text
+from quorate.conversion.values import to_text
 from quorate.node.codegen.catalogue import catalogue_of
 from tests.typescript import handlers
 from tests.typescript.project import EXAMPLE, ROOT

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from quorate import BlockingClient
-from tests.node.worker.emitting_handlers import tell_plain
+from tests.worker.emitting_handlers import tell_plain
 
 
 @pytest.mark.slow

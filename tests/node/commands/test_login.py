@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.gateway.access.issuer import Issuer
 
 pytestmark = pytest.mark.slow

@@ -6,7 +6,7 @@ import pytest
 
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 
 OLD_BACKUP = Path(__file__).parents[2] / "fixtures" / "version-0.2.backup"
 

@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from quorate.gateway.client.blocking import BlockingClient
-from quorate.gateway.wire.frames import FRAME_BYTES_MAX
-from quorate.gateway.wire.ids import new_id
+from quorate.client.blocking import BlockingClient
 from quorate.node.commands.batches import BATCH_BYTES_MAX, batches, whole_tasks
-from quorate.node.testing.cluster import MemoryCluster
-from quorate.node.worker.context import Context
-from quorate.node.worker.tasks import task
+from quorate.protocol.wire.frames import FRAME_BYTES_MAX
+from quorate.protocol.wire.ids import new_id
+from quorate.testing.cluster import MemoryCluster
+from quorate.worker.context import Context
+from quorate.worker.tasks import task
 from tests.conftest import CommandLine
 
 

@@ -8,7 +8,7 @@ import pytest
 from quorate import BlockingClient
 from quorate.cluster.body_frames import is_bodies
 from quorate.cluster.snapshots.file import FrameReader, frames
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.intervals import DECADE
 from tests.runs_by_hand import child, run_next
 

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
+from quorate.client.client import Client
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
-from quorate.gateway.client.client import Client
 from quorate.node.local.cluster import LocalCluster
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.conftest import CommandLine
 
 StartCluster = Callable[..., Awaitable[LocalCluster]]

@@ -15,9 +15,9 @@ from quorate.node.commands.cells import Notation
 from quorate.node.commands.checked_tasks import Application
 from quorate.node.commands.records import Unreadable, rows_or_json_records
 from quorate.node.commands.rows import Rows
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
+from tests.conversion.generated_types import Colour, Level
 from tests.encryption.judge import KEY, VARIABLE
-from tests.gateway.conversion.generated_types import Colour, Level
 from tests.node.commands import invoicing
 
 DAY = date(2030, 1, 31)

@@ -11,8 +11,8 @@ import trustme
 from pyrage import x25519
 
 from quorate import BlockingClient
+from quorate.client.credentials import Credentials
 from quorate.cluster.errors import ConfigurationError
-from quorate.gateway.client.credentials import Credentials
 from quorate.node.backup_storage.age import read_identities
 from quorate.node.checking.exports import read_export
 from tests.manual.pages import ROOT

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.conftest import CommandLine
 
 PROGRAM = """

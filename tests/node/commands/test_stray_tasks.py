@@ -6,11 +6,11 @@ import re
 import pytest
 
 from quorate import Client, Worker, WorkerSettings, task
+from quorate.client.errors import TaskFailed
 from quorate.cluster.snapshots.restore import read_backup, restore
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.searches.queries import GetTask
-from quorate.gateway.client.errors import TaskFailed
-from quorate.gateway.wire.ids import wall_ms
+from quorate.protocol.wire.ids import wall_ms
 from tests.cluster.state_machine.archive.archiving import TINY
 from tests.served_nodes import ServedNodes, until
 

@@ -3,7 +3,7 @@
 import click
 import pytest
 
-from quorate.gateway.client.submissions import SubmitOptions
+from quorate.client.submissions import SubmitOptions
 from quorate.node.commands.submit import submit
 from quorate.node.commands.task_flags import chosen_options
 

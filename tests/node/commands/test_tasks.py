@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 
 from quorate.gateway import BlockingClient
-from quorate.node.testing.cluster import MemoryCluster
-from quorate.node.worker.context import Context
-from quorate.node.worker.tasks import task
+from quorate.testing.cluster import MemoryCluster
+from quorate.worker.context import Context
+from quorate.worker.tasks import task
 from tests.conftest import CommandLine
 
 

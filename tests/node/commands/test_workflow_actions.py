@@ -9,9 +9,9 @@ import pytest
 
 from quorate import BlockingClient, Context, GiveUp, StepFailed
 from quorate import task as handler
-from quorate.gateway.client.errors import InvalidRequest
+from quorate.client.errors import InvalidRequest
 from quorate.gateway.resources import previews
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 from tests.runs_by_hand import child, refunding_order, run_next
 
 SPARED = "the compensation 'refund#1' goes on, unless you cancel by force"

@@ -11,10 +11,10 @@ from types import SimpleNamespace
 import pytest
 
 from quorate import BlockingClient
-from quorate.gateway.wire.ids import new_id
 from quorate.node.commands.batches import batches
 from quorate.node.commands.events import command_line as log_line
 from quorate.node.commands.events import event_line
+from quorate.protocol.wire.ids import new_id
 from tests.runs_by_hand import child, limited_agent, run_next
 
 

@@ -6,7 +6,7 @@ from quorate import Client, Submission
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
 from quorate.node.doctor import survey
 from quorate.node.doctor.checks import examine
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 
 
 async def findings(url):

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from quorate.node.local.cluster import (
     LocalCluster,
     LocalSettings,

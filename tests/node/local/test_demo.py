@@ -12,9 +12,9 @@ from quorate.gateway import Client
 from quorate.node.local.demo import shown
 from quorate.node.local.narration import JsonNarrator
 from quorate.node.local.up import Reporter
-from quorate.node.testing.cluster import MemoryCluster
-from quorate.node.worker.context import Context
-from quorate.node.worker.tasks import task
+from quorate.testing.cluster import MemoryCluster
+from quorate.worker.context import Context
+from quorate.worker.tasks import task
 from tests.conftest import CommandLine
 
 

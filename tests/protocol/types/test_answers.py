@@ -7,8 +7,8 @@ from typing import get_args, get_type_hints
 import pytest
 
 from quorate import Client, Submission, types
-from tests.gateway.types.checking import mismatches
-from tests.gateway.types.test_declarations import return_types
+from tests.protocol.types.checking import mismatches
+from tests.protocol.types.test_declarations import return_types
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.usefixtures("http")]
 
@@ -141,7 +141,7 @@ async def use_deletions(client):
 
 
 async def test_every_typed_method_answers_as_it_is_annotated(url):
-    typed = {name for name, hint in RETURNED.items() if "gateway.types" in repr(hint)}
+    typed = {name for name, hint in RETURNED.items() if "protocol.types" in repr(hint)}
 
     async with Client(url) as client:
         checked = Checked(client)

@@ -8,6 +8,8 @@ import pytest
 
 import quorate
 from quorate import types
+from quorate.client.events import EventSource
+from quorate.client.topics import Message, Subscription
 from quorate.cluster.agreement import trouble
 from quorate.cluster.replication import status
 from quorate.cluster.state_machine import model, step_values
@@ -15,8 +17,6 @@ from quorate.cluster.state_machine.new_task import Notify
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.schedules.records import CatchUp, Overlap
 from quorate.gateway.access.roles import Role
-from quorate.gateway.client.events import EventSource
-from quorate.gateway.client.topics import Message, Subscription
 from quorate.gateway.resources.catalogue import CALLS
 from quorate.gateway.schema.responses import name_of
 

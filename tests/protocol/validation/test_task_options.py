@@ -4,15 +4,21 @@ from typing import Literal, get_args, get_origin, get_type_hints
 
 import pytest
 
+from quorate.client.submissions import Backoff, SubmitOptions, TaskOptions
 from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS
-from quorate.gateway import types
-from quorate.gateway.client.submissions import Backoff, SubmitOptions, TaskOptions
 from quorate.gateway.responses.options import given_options, returned_options
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting import submissions
-from quorate.gateway.validation.task_options import OF_TYPE, OF_USERS, OPTIONS, STORED, rules_needed
-from quorate.gateway.wire.encoding import Format
+from quorate.protocol import types
+from quorate.protocol.validation.task_options import (
+    OF_TYPE,
+    OF_USERS,
+    OPTIONS,
+    STORED,
+    rules_needed,
+)
+from quorate.protocol.wire.encoding import Format
 
 VALUES = {
     "queue": "q",

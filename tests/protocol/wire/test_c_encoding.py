@@ -16,8 +16,8 @@ from quorate.gateway.schema import bulk
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting.submissions import new_task
-from quorate.gateway.wire import c_encoding, encoding, pieces
-from quorate.gateway.wire.encoding import (
+from quorate.protocol.wire import c_encoding, encoding, pieces
+from quorate.protocol.wire.encoding import (
     DEPTH_MAX,
     Format,
     Stored,

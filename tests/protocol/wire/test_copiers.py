@@ -5,9 +5,9 @@ import random
 
 import pytest
 
-from quorate.gateway.wire import copiers
-from quorate.gateway.wire.copiers import Diversion, JsonCopier, MsgpackCopier, MsgpackToJson
-from quorate.gateway.wire.encoding import Format, Undecodable, decode, encode
+from quorate.protocol.wire import copiers
+from quorate.protocol.wire.copiers import Diversion, JsonCopier, MsgpackCopier, MsgpackToJson
+from quorate.protocol.wire.encoding import Format, Undecodable, decode, encode
 
 JSON, MSGPACK = Format
 SEEDS = 150

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.gateway.wire import encoding
-from quorate.gateway.wire.encoding import (
+from quorate.protocol.wire import encoding
+from quorate.protocol.wire.encoding import (
     DEPTH_MAX,
     INTEGER_MAX,
     INTEGER_MIN,
@@ -25,7 +25,7 @@ from quorate.gateway.wire.encoding import (
     is_same,
     json_bytes_min,
 )
-from quorate.gateway.wire.offload import INLINE_BYTES_MAX, run_on_thread
+from quorate.protocol.wire.offload import INLINE_BYTES_MAX, run_on_thread
 
 integers = st.integers(INTEGER_MIN, INTEGER_MAX)
 floats = st.floats(allow_nan=False, allow_infinity=False)

@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as some
 
-from quorate.gateway.wire import frames
-from quorate.gateway.wire.encoding import DEPTH_MAX
-from quorate.gateway.wire.frames import Called, Cancelled, Misframed, Pushed, Replied, Unreadable
+from quorate.protocol.wire import frames
+from quorate.protocol.wire.encoding import DEPTH_MAX
+from quorate.protocol.wire.frames import Called, Cancelled, Misframed, Pushed, Replied, Unreadable
 
 numbers = some.integers(1, frames.NUMBER_MAX)
 scalars = some.none() | some.booleans() | some.integers(-(1 << 63), (1 << 64) - 1) | some.text()

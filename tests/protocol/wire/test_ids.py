@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from quorate.gateway.wire.ids import Sequence, new_id, normalized, uuid7
+from quorate.protocol.wire.ids import Sequence, new_id, normalized, uuid7
 
 
 def test_the_example_of_the_rfc_comes_out() -> None:
@@ -35,7 +35,7 @@ def test_ids_grow_past_the_last_random_bits_of_a_millisecond() -> None:
 
 FORKING = """
 import os, time
-from quorate.gateway.wire.ids import new_id
+from quorate.protocol.wire.ids import new_id
 time.time_ns = lambda: 10**18
 new_id(), new_id()
 if os.fork():

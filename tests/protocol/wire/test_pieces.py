@@ -8,8 +8,8 @@ import pytest
 
 from quorate.gateway.schema import bulk
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.wire import c_encoding, pieces
-from quorate.gateway.wire.encoding import Format, Undecodable, canonical, decode, encode
+from quorate.protocol.wire import c_encoding, pieces
+from quorate.protocol.wire.encoding import Format, Undecodable, canonical, decode, encode
 from tests.steps import counting_steps, most_lists_in_one_step
 
 LISTS_MAX = 5_000

@@ -6,8 +6,8 @@ import asyncio
 
 import msgpack
 
-from quorate.gateway.wire.frames import MESSAGE_BYTES_MAX, MESSAGE_FRAMES_MAX
-from quorate.gateway.wire.send_buffer import MESSAGE_BYTES_AIMED, QUEUED_BYTES_MAX, SendBuffer
+from quorate.protocol.wire.frames import MESSAGE_BYTES_MAX, MESSAGE_FRAMES_MAX
+from quorate.protocol.wire.send_buffer import MESSAGE_BYTES_AIMED, QUEUED_BYTES_MAX, SendBuffer
 
 LARGE = MESSAGE_BYTES_AIMED // 2 + 1
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.gateway.validation import field_types
-from quorate.gateway.wire import timestamps
+from quorate.protocol.validation import field_types
+from quorate.protocol.wire import timestamps
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from multidict import CIMultiDict
 
-from quorate.gateway.wire import trace_context
+from quorate.protocol.wire import trace_context
 
 PARENT = f"00-{'a' * 32}-{'b' * 16}-01"
 WIDE = [f"v{number}={'x' * 97}" for number in range(6)]

@@ -4,10 +4,10 @@ import random
 
 import pytest
 
-from quorate.node.worker.steps.conditions import Deadline
 from quorate.pydantic_ai.calls import Call
 from quorate.pydantic_ai.runs import Run
 from quorate.pydantic_ai.usage import Spending
+from quorate.worker.steps.conditions import Deadline
 from tests.pydantic_ai.deployments import programs, trial
 from tests.suites import others_in_search
 

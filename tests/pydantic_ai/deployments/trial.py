@@ -17,18 +17,18 @@ from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
 from quorate.cluster.state_machine.workflows.commands import Signal
 from quorate.gateway.responses.tasks import shown_task
 from quorate.gateway.submitting import submissions
-from quorate.gateway.wire.encoding import encode
 from quorate.node.checking.judging import judge_data, judge_steps
 from quorate.node.checking.local_run import Program
 from quorate.node.checking.saved_tasks import SavedTask
-from quorate.node.worker.executor import HandlerRun
-from quorate.node.worker.outcomes import Failed
-from quorate.node.worker.runs.large_values import without_steps
-from quorate.node.worker.worker import Shared, WorkerSteps
-from tests.node.worker.steps.transcripts.direct_cluster import PACKED, DirectCluster, as_sent
-from tests.node.worker.steps.transcripts.virtual_time import VirtualLoop
+from quorate.protocol.wire.encoding import encode
+from quorate.worker.executor import HandlerRun
+from quorate.worker.outcomes import Failed
+from quorate.worker.runs.large_values import without_steps
+from quorate.worker.worker import Shared, WorkerSteps
 from tests.pydantic_ai.deployments import programs
 from tests.pydantic_ai.deployments.ledger import Ledger
+from tests.worker.steps.transcripts.direct_cluster import PACKED, DirectCluster, as_sent
+from tests.worker.steps.transcripts.virtual_time import VirtualLoop
 
 ID = "00000000-0000-7000-8000-000000000000"
 WAITS_MAX = 40

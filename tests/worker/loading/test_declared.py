@@ -3,7 +3,7 @@
 import pytest
 
 from quorate import Limit
-from quorate.node.worker.loading.declared import limits_in
+from quorate.worker.loading.declared import limits_in
 
 HOSTS = [Limit("a.test", concurrency=1), Limit("b.test", concurrency=2)]
 

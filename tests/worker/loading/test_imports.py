@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from quorate.node.worker.loading.handlers import load_handlers, surroundings_in
+from quorate.worker.loading.handlers import load_handlers, surroundings_in
 
 TASKS = """
 from quorate import task

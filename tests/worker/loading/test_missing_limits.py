@@ -9,7 +9,7 @@ import pytest
 
 from quorate import BlockingClient, Client, Limit, Worker, WorkerSettings, task
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.ports import next_port
 
 

@@ -8,8 +8,8 @@ import pytest
 
 from quorate import BlockingClient
 from quorate.cluster.errors import ConfigurationError
-from quorate.node.worker.loading.handlers import load_handlers, surroundings_in
-from tests.node.worker.loading.programs import write_program
+from quorate.worker.loading.handlers import load_handlers, surroundings_in
+from tests.worker.loading.programs import write_program
 
 BAKERY = {
     "bakery/__init__.py": "@task\ndef ovens(): ...",

@@ -10,9 +10,9 @@ import pytest
 from quorate import Client, Encrypted, Limit, Queue, schedule, task
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
 from quorate.node.applying import ApplyOptions, applied
-from quorate.node.testing.cluster import MemoryCluster
-from quorate.node.worker.loading.unapplied import Declarations
-from tests.node.worker.loading.programs import write_program
+from quorate.testing.cluster import MemoryCluster
+from quorate.worker.loading.unapplied import Declarations
+from tests.worker.loading.programs import write_program
 
 
 def handlers(number=2):

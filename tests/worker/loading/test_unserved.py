@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.node.worker.loading.programs import write_program
+from tests.worker.loading.programs import write_program
 
 pytestmark = pytest.mark.slow
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.node.worker.hosts import running_host
+from tests.worker.hosts import running_host
 
 
 @pytest.fixture

@@ -4,9 +4,9 @@ import signal
 
 import pytest
 
-from tests.node.worker.hosts import END_SECONDS, until_ended
 from tests.processes import is_running
 from tests.waiting import until
+from tests.worker.hosts import END_SECONDS, until_ended
 
 pytestmark = pytest.mark.integration
 

@@ -5,8 +5,8 @@ import signal
 
 import pytest
 
-from tests.node.worker.hosts import END_SECONDS, until_ended
 from tests.waiting import until
+from tests.worker.hosts import END_SECONDS, until_ended
 
 pytestmark = pytest.mark.integration
 

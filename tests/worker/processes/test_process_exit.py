@@ -54,7 +54,7 @@ def test_a_worker_exits_although_a_thread_of_a_handler_never_ends(
 DEFAULTS_PROGRAM = """
 import atexit
 from quorate import task
-from quorate.gateway.client.defaults import default_settings
+from quorate.client.defaults import default_settings
 
 print("at import:", *default_settings().urls)
 atexit.register(lambda: print("at exit:", *default_settings().urls))

@@ -17,11 +17,13 @@ from quorate import Client
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.system.process_status import status_of
 from quorate.node.local.cluster import wait_until
-from quorate.node.worker.context import Context, GiveUp, NotStarted
-from quorate.node.worker.outcomes import ProcessFailedError
-from quorate.node.worker.processes.process_pool import Processes
-from quorate.node.worker.tasks import task
-from tests.node.worker.process_handlers import (
+from quorate.worker.context import Context, GiveUp, NotStarted
+from quorate.worker.outcomes import ProcessFailedError
+from quorate.worker.processes.process_pool import Processes
+from quorate.worker.tasks import task
+from tests.node.working import working
+from tests.processes import is_running
+from tests.worker.process_handlers import (
     broken,
     dies,
     dies_as_parent,
@@ -36,8 +38,6 @@ from tests.node.worker.process_handlers import (
     vanishes,
     where,
 )
-from tests.node.working import working
-from tests.processes import is_running
 
 
 @contextlib.asynccontextmanager

@@ -12,8 +12,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.handles import Handle
+from quorate.client.client import Client
+from quorate.client.handles import Handle
 from quorate.node.local.cluster import LocalCluster, wait_until
 from tests.conftest import CommandLine
 

@@ -12,7 +12,7 @@ from typing import Any
 import aiohttp
 import pytest
 
-from quorate.gateway.client.client import Client
+from quorate.client.client import Client
 from quorate.node.local.cluster import LocalCluster, wait_until
 from tests.node.working import heartbeat_processes
 
@@ -32,7 +32,7 @@ async def url(start_cluster: StartCluster) -> str:
 @contextmanager
 def worker_process(url: str, *options: str) -> Iterator[subprocess.Popen[bytes]]:
     """Run a worker with these handlers, and kill it at the end."""
-    module = "tests.node.worker.stubborn_handlers"
+    module = "tests.worker.stubborn_handlers"
     command = [sys.executable, "-m", "quorate", "worker", module, "--url", url, *options]
     with subprocess.Popen(command) as process:
         try:

@@ -7,9 +7,9 @@ import subprocess
 
 import pytest
 
-from tests.node.worker.hosts import END_SECONDS, until_ended
 from tests.processes import children_of
 from tests.waiting import until
+from tests.worker.hosts import END_SECONDS, until_ended
 
 pytestmark = pytest.mark.integration
 

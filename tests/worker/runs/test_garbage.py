@@ -12,11 +12,11 @@ import pytest
 
 from quorate import middleware, task
 from quorate.cluster.system.own_memory import MemoryGrowth
-from quorate.node.worker import executor
-from quorate.node.worker.runs import garbage
-from quorate.node.worker.runs.run_logs import LOGGER_HANDLE, log_thread
-from tests.node.worker.test_executor import Begun
+from quorate.worker import executor
+from quorate.worker.runs import garbage
+from quorate.worker.runs.run_logs import LOGGER_HANDLE, log_thread
 from tests.waiting import until
+from tests.worker.test_executor import Begun
 
 alive = weakref.WeakSet()
 

@@ -16,7 +16,7 @@ from sqlalchemy import create_engine, text
 from sqlalchemy.orm import scoped_session, sessionmaker
 
 from quorate import BlockingClient, Context, RequestRefused, TaskCancelled, task
-from quorate.node.worker.runs.handler_threads import SPARE_THREADS
+from quorate.worker.runs.handler_threads import SPARE_THREADS
 from tests.waiting import until
 
 WAIT = 30

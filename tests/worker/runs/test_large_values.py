@@ -3,12 +3,12 @@
 import pytest
 
 from quorate import BlockingClient, task
+from quorate.client.client import Client
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
-from quorate.gateway.client.client import Client
 from quorate.node import Context
-from tests.node.worker.large_handlers import album, longer
-from tests.node.worker.steps.trail import started
 from tests.node.working import working
+from tests.worker.large_handlers import album, longer
+from tests.worker.steps.trail import started
 
 PHOTO = bytes(range(256)) * 4_200
 

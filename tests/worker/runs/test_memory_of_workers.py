@@ -13,8 +13,8 @@ import pytest
 
 from quorate import BlockingClient
 from quorate.cluster.system.process_status import resident_bytes
-from tests.node.worker import hoarding_handlers
 from tests.waiting import until
+from tests.worker import hoarding_handlers
 
 pytestmark = [
     pytest.mark.integration,
@@ -41,7 +41,7 @@ TASKS = {"default": {"BACKEND": "quorate.django.QuorateBackend"}}
 """
 PROJECT = """
 import django
-from tests.node.worker.hoarding_handlers import end, end_async
+from tests.worker.hoarding_handlers import end, end_async
 
 if django.VERSION < (6, 0):
     from django_tasks import task
@@ -69,7 +69,7 @@ def notes(quorate_cluster, tmp_path, type_):
     (tmp_path / "notes").touch()
     variables = os.environ | {
         "QUORATE_URL": quorate_cluster.url,
-        "PYTHONPATH": str(Path(__file__).parents[4]),
+        "PYTHONPATH": str(Path(__file__).parents[3]),
         "HOARDED_FILE": "held",
         "HOARDED_NOTES": "notes",
     }

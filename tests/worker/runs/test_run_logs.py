@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 
 from quorate import BlockingClient, Client, TaskFailed, task
-from quorate.node.logs import JsonFormatter, LineFormatter, TerminalFormatter
+from quorate.logs import JsonFormatter, LineFormatter, TerminalFormatter
 from tests.node.working import working
 
 END_SECONDS = 60
@@ -161,12 +161,12 @@ async def test_a_log_handler_that_raises_hides_no_failure(quorate_cluster, capsy
         raise error from error
 
     table = Table()
-    logging.getLogger("quorate.node.worker").addHandler(table)
+    logging.getLogger("quorate.worker").addHandler(table)
     try:
         async with Client(quorate_cluster.url) as client, working(quorate_cluster.url, pay):
             ended = await (await client.submit(pay)).ended(timeout=END_SECONDS)
     finally:
-        logging.getLogger("quorate.node.worker").removeHandler(table)
+        logging.getLogger("quorate.worker").removeHandler(table)
 
     assert ended["error"] == "ValueError: declined"
     assert re.search(
@@ -218,7 +218,7 @@ def resetting(context):
 def test_the_manuals_request_id_is_in_all_lines_of_each_kind_of_handler(
     quorate_cluster, command_line
 ):
-    page = (Path(__file__).parents[4] / "docs/guide/around-handlers.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/guide/around-handlers.md").read_text()
     recipe = re.search(r"## Request ids.*?```python\n(.*?)```", page, re.DOTALL)[1]
     (command_line.directory / "request_ids.py").write_text(recipe)
     (command_line.directory / "shop.py").write_text(PROGRAM + RESETTING)

@@ -9,9 +9,9 @@ from collections.abc import Callable
 import pytest
 
 from quorate.gateway import BlockingClient, Client
-from quorate.node.worker.context import Context
-from quorate.node.worker.runs import waits
-from quorate.node.worker.tasks import task
+from quorate.worker.context import Context
+from quorate.worker.runs import waits
+from quorate.worker.tasks import task
 from tests.node.working import working
 
 

@@ -5,13 +5,13 @@ import sys
 
 import pytest
 
-from quorate.node.worker.runs.wrapped_methods import WrappedMethod
+from quorate.worker.runs.wrapped_methods import WrappedMethod
 
 PROGRAM = """
 import logging, threading
 from concurrent.futures import ThreadPoolExecutor
 from quorate import task
-from quorate.node.testing import MemoryCluster
+from quorate.testing import MemoryCluster
 
 def show(before=(logging.Logger.handle, ThreadPoolExecutor.submit)):
     print(logging.Logger.handle is before[0], ThreadPoolExecutor.submit is before[1])

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.node.worker.outcomes import STOPPED, Completed
-from quorate.node.worker.session.ahead import (
+from quorate.worker.outcomes import STOPPED, Completed
+from quorate.worker.session.ahead import (
     RUNS_MIN,
     TASKS_MAX,
     WAIT_SECONDS_MAX,
     WORK_SECONDS,
     Ahead,
 )
-from quorate.node.worker.session.held_leases import BATCHED_BYTES_MAX
-from tests.node.worker.session.test_session import Wire
+from quorate.worker.session.held_leases import BATCHED_BYTES_MAX
+from tests.worker.session.test_session import Wire
 
 
 def measured(ahead: Ahead, seconds: float, runs: int = 2_000) -> int:

@@ -7,11 +7,11 @@ import contextlib
 from collections.abc import AsyncIterator, Mapping
 from typing import Any
 
-from quorate.gateway.wire.frames import Pushed
-from quorate.node.testing.cluster import MemoryCluster
-from quorate.node.worker.session.actions import Ask
-from quorate.node.worker.session.connection import PAUSE_SECONDS, WorkerConnection
-from quorate.node.worker.steps.running.saving import answer_to
+from quorate.protocol.wire.frames import Pushed
+from quorate.testing.cluster import MemoryCluster
+from quorate.worker.session.actions import Ask
+from quorate.worker.session.connection import PAUSE_SECONDS, WorkerConnection
+from quorate.worker.steps.running.saving import answer_to
 
 NOBODY = "http://127.0.0.1:1"
 END_SECONDS = 15.0

@@ -15,16 +15,16 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
+from quorate.client.client import Client
 from quorate.cluster.errors import Overloaded
 from quorate.cluster.replication.admission import Backlog
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.registry import Traffic
 from quorate.gateway import BlockingClient
-from quorate.gateway.client.client import Client
 from quorate.node.local.cluster import wait_until
-from quorate.node.testing.cluster import MemoryCluster
-from quorate.node.worker.session.heartbeat import Beat, HeartbeatSender
+from quorate.testing.cluster import MemoryCluster
+from quorate.worker.session.heartbeat import Beat, HeartbeatSender
 from tests.cluster.state_machine.forms import sources_only
 from tests.node.working import heartbeat_processes
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from quorate.node.worker.outcomes import Completed
-from quorate.node.worker.session.actions import StartBatch
-from quorate.node.worker.session.description import Description
-from quorate.node.worker.session.session import Session
+from quorate.worker.outcomes import Completed
+from quorate.worker.session.actions import StartBatch
+from quorate.worker.session.description import Description
+from quorate.worker.session.session import Session
 
 
 class Worker:

@@ -3,8 +3,8 @@
 import os
 from contextlib import closing
 
-from quorate.node.worker.session.heartbeat_process import TOKEN_FORMAT
-from quorate.node.worker.session.lease_board import TOKENS_MAX, LeaseBoard
+from quorate.worker.session.heartbeat_process import TOKEN_FORMAT
+from quorate.worker.session.lease_board import TOKENS_MAX, LeaseBoard
 
 
 def test_tokens_are_shared_on_a_python_without_memory_files(monkeypatch):

@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.submissions import Submission
+from quorate.client.client import Client
+from quorate.client.submissions import Submission
 from quorate.node.local.cluster import LocalCluster, wait_until
-from quorate.node.worker.context import Context
-from quorate.node.worker.session.connection import WorkerConnection
-from quorate.node.worker.tasks import task
+from quorate.worker.context import Context
+from quorate.worker.session.connection import WorkerConnection
+from quorate.worker.tasks import task
 from tests.node.working import working
 from tests.suites import others_in_search
 
@@ -79,7 +79,7 @@ class Held:
 
 @pytest.fixture(autouse=True)
 def _workers_stay_with_their_first_node(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorate.node.worker.session.connection.MOVE_SECONDS", 600)
+    monkeypatch.setattr("quorate.worker.session.connection.MOVE_SECONDS", 600)
 
 
 def name_that_begins_at(url: str, urls: tuple[str, ...]) -> str:

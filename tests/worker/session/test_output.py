@@ -19,14 +19,14 @@ from quorate import (
     TaskFailed,
     task,
 )
+from quorate.client.credentials import Credentials
 from quorate.cluster.state_machine.output.commands import OUTPUT_BYTES_MAX
-from quorate.gateway.client.credentials import Credentials
-from quorate.node.testing.cluster import MemoryCluster
-from quorate.node.worker.runs import kept_logs
-from quorate.node.worker.session.output import UNSENT_BYTES_MAX, OutputSender, RunOutput
-from tests.node.worker.emitting_handlers import stall, tell_async, tell_plain, tell_process
+from quorate.testing.cluster import MemoryCluster
+from quorate.worker.runs import kept_logs
+from quorate.worker.session.output import UNSENT_BYTES_MAX, OutputSender, RunOutput
 from tests.node.working import working
 from tests.ports import next_port
+from tests.worker.emitting_handlers import stall, tell_async, tell_plain, tell_process
 
 LARGE = "x" * 100_000
 SOON = {"initial": 0.001}

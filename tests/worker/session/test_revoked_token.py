@@ -5,13 +5,13 @@ import asyncio
 import pytest
 
 from quorate import Client, Context, task
+from quorate.client.credentials import Credentials
 from quorate.gateway.access.authenticator import Authenticator
-from quorate.gateway.client.credentials import Credentials
-from quorate.node.worker.session.heartbeat import Beat, HeartbeatSender
+from quorate.worker.session.heartbeat import Beat, HeartbeatSender
 from tests.gateway.access.conftest import Guarded
-from tests.node.worker.session.test_heartbeat import Ear
 from tests.node.working import working
 from tests.served_nodes import ServedNodes
+from tests.worker.session.test_heartbeat import Ear
 
 pytestmark = pytest.mark.slow
 

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from quorate.node.worker.outcomes import Completed, Failed
-from quorate.node.worker.session.actions import Action, Ask, Joined, MoveOn, Start, Stop
-from quorate.node.worker.session.description import Description
-from quorate.node.worker.session.held_leases import FAILURES_MAX
-from quorate.node.worker.session.session import AGAIN_SECONDS, Session
+from quorate.worker.outcomes import Completed, Failed
+from quorate.worker.session.actions import Action, Ask, Joined, MoveOn, Start, Stop
+from quorate.worker.session.description import Description
+from quorate.worker.session.held_leases import FAILURES_MAX
+from quorate.worker.session.session import AGAIN_SECONDS, Session
 
 GONE = (404, {"code": "worker_unknown"})
 OVER = (410, {"code": "worker_lost"})

@@ -30,10 +30,10 @@ from quorate.cluster.state_machine.tasks.commands import (
     Submit,
 )
 from quorate.cluster.state_machine.tasks.queries import GetCounts
-from quorate.node.worker.outcomes import Completed, Failed
-from quorate.node.worker.session.actions import Ask, Joined, MoveOn, Start, Stop
-from quorate.node.worker.session.description import Description
-from quorate.node.worker.session.session import Session
+from quorate.worker.outcomes import Completed, Failed
+from quorate.worker.session.actions import Ask, Joined, MoveOn, Start, Stop
+from quorate.worker.session.description import Description
+from quorate.worker.session.session import Session
 
 LEASE_MS, HEARTBEAT_MS = 3_000, 1_000
 SLOTS = 2

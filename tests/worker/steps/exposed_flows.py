@@ -9,7 +9,7 @@ from pathlib import Path
 
 from quorate import Context, StepFailed, task
 from tests.deadly_handlers import deadly
-from tests.node.worker.steps.trail import note
+from tests.worker.steps.trail import note
 
 
 async def pass_gate(trail: str) -> int:

@@ -10,7 +10,7 @@ from pathlib import Path
 from threading import Event, get_ident
 
 from quorate import Context, GiveUp, StepFailed, task
-from tests.node.worker.steps.trail import note, noted
+from tests.worker.steps.trail import note, noted
 
 
 @task("double")

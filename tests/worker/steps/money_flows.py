@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from quorate import Context, GiveUp, task
-from tests.node.worker.steps.bank import Bank
+from tests.worker.steps.bank import Bank
 
 OPTIONS = {"max_attempts": 4, "backoff": {"initial": 0.05, "max": 0.2}}
 FEE_CENTS = 7

@@ -8,8 +8,8 @@ import pytest
 from pydantic import BaseModel
 
 from quorate import task
-from tests.node.worker.steps.test_changed_code import deployed
-from tests.node.worker.steps.trail import settle, started
+from tests.worker.steps.test_changed_code import deployed
+from tests.worker.steps.trail import settle, started
 
 
 @dataclass

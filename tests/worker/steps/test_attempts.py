@@ -9,9 +9,9 @@ from datetime import timedelta
 import pytest
 
 from quorate import Context, Retry, middleware, task
-from tests.node.worker.steps.flows import double
-from tests.node.worker.steps.trail import settle, started, statuses
 from tests.waiting import until
+from tests.worker.steps.flows import double
+from tests.worker.steps.trail import settle, started, statuses
 
 
 def offline():

@@ -12,9 +12,9 @@ from quorate import (
     Context,
     StepFailed,
 )
-from tests.node.worker.steps import flows
-from tests.node.worker.steps.flows import double
-from tests.node.worker.steps.trail import noted
+from tests.worker.steps import flows
+from tests.worker.steps.flows import double
+from tests.worker.steps.trail import noted
 
 
 def test_a_plain_handler_runs_all_its_steps(tmp_path):

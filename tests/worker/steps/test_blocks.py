@@ -7,7 +7,7 @@ import contextlib
 
 import pytest
 
-from quorate.node.worker.steps.interpreter import blocks
+from quorate.worker.steps.interpreter import blocks
 
 seen = []
 

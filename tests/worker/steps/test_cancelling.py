@@ -10,9 +10,9 @@ import pytest
 from quorate import (
     task,
 )
-from tests.node.worker.steps.flows import double
-from tests.node.worker.steps.trail import settle, started, statuses
 from tests.waiting import until
+from tests.worker.steps.flows import double
+from tests.worker.steps.trail import settle, started, statuses
 
 
 @contextlib.asynccontextmanager

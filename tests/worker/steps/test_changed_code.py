@@ -9,9 +9,9 @@ import pytest
 
 from quorate import BlockingClient, Context, GiveUp, StepFailed, task
 from quorate.cluster.errors import ConfigurationError
-from quorate.node.worker.loading.handlers import by_type
-from tests.node.worker.steps.flows import double, renamed_in_process
-from tests.node.worker.steps.trail import settle, started, statuses
+from quorate.worker.loading.handlers import by_type
+from tests.worker.steps.flows import double, renamed_in_process
+from tests.worker.steps.trail import settle, started, statuses
 
 
 def deployed(cluster, *handlers, **options):

@@ -15,8 +15,8 @@ from quorate import (
     Submission,
     task,
 )
-from tests.node.worker.steps.flows import double, mistyped, mistyped_in_process
-from tests.node.worker.steps.trail import started
+from tests.worker.steps.flows import double, mistyped, mistyped_in_process
+from tests.worker.steps.trail import started
 
 
 @task("fan")

@@ -8,9 +8,9 @@ import contextlib
 import pytest
 
 from quorate import Context, StepFailed, task
-from tests.node.worker.steps.flows import double
-from tests.node.worker.steps.test_compensation import refuse
-from tests.node.worker.steps.trail import settle, started, statuses
+from tests.worker.steps.flows import double
+from tests.worker.steps.test_compensation import refuse
+from tests.worker.steps.trail import settle, started, statuses
 
 pytestmark = pytest.mark.slow
 

@@ -9,10 +9,10 @@ import threading
 import pytest
 
 from quorate import BlockingClient, GiveUp, StepFailed, middleware, task
-from tests.node.worker.steps import flows
-from tests.node.worker.steps.flows import double
-from tests.node.worker.steps.trail import noted, settle, started, statuses
 from tests.waiting import until
+from tests.worker.steps import flows
+from tests.worker.steps.flows import double
+from tests.worker.steps.trail import noted, settle, started, statuses
 
 
 def refuse():

@@ -10,8 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from quorate import GiveUp, StepFailed, task
-from tests.node.worker.steps.test_compensation import refuse
-from tests.node.worker.steps.trail import settle, started, statuses
+from tests.worker.steps.test_compensation import refuse
+from tests.worker.steps.trail import settle, started, statuses
 
 pytestmark = pytest.mark.slow
 

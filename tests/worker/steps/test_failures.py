@@ -15,8 +15,8 @@ from quorate import (
     StepFailed,
     task,
 )
-from tests.node.worker.steps.flows import double
-from tests.node.worker.steps.trail import settle, started
+from tests.worker.steps.flows import double
+from tests.worker.steps.trail import settle, started
 
 
 @pytest.mark.slow

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from quorate import Client, Worker, WorkerSettings, webhook
-from tests.node.worker.steps import exposed_flows as flows
-from tests.node.worker.steps.trail import noted
-from tests.node.worker.webhook_receiver import receiving
 from tests.test_deadly_tasks import supervised
 from tests.waiting import until
+from tests.worker.steps import exposed_flows as flows
+from tests.worker.steps.trail import noted
+from tests.worker.webhook_receiver import receiving
 
 pytestmark = pytest.mark.faults
 

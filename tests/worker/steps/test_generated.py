@@ -9,7 +9,7 @@ import random
 import pytest
 
 from quorate import GiveUp, RequestRefused, Step, StepFailed, TaskEnded, task
-from tests.node.worker.steps.flows import double
+from tests.worker.steps.flows import double
 
 WORKFLOWS = 12
 

@@ -3,7 +3,7 @@
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-from quorate.node.worker.steps.matching.hash_order import set_iterators
+from quorate.worker.steps.matching.hash_order import set_iterators
 
 
 def test_another_thread_can_build_tuples_during_the_search(request):

@@ -11,8 +11,8 @@ from functools import partial
 import pytest
 
 from quorate import BlockingClient, GiveUp, task
-from tests.node.worker.steps.flows import double
-from tests.node.worker.steps.trail import settle, started
+from tests.worker.steps.flows import double
+from tests.worker.steps.trail import settle, started
 
 hash_seed = [0]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.node.worker.steps.core.journal import Journal, JournalCache
+from quorate.worker.steps.core.journal import Journal, JournalCache
 
 
 def page(name, after, size=5_000):

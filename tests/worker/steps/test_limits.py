@@ -9,7 +9,7 @@ import pytest
 from quorate import BlockingClient, Limit, Retry, task
 from quorate.cluster.state_machine.tasks import step_limits
 from tests.cluster.state_machine.forms import sources_only
-from tests.node.worker.steps.trail import settle, started, statuses
+from tests.worker.steps.trail import settle, started, statuses
 
 MODEL = Limit("model", rate="6/minute", per="tenant")
 

@@ -11,9 +11,9 @@ from types import ModuleType, SimpleNamespace
 import pytest
 
 from quorate import BlockingClient
-from tests.node.worker.steps.trail import settle
+from tests.worker.steps.trail import settle
 
-PAGES = [Path(__file__).parents[4] / f"docs/{each}/workflows.md" for each in ("guide", "reference")]
+PAGES = [Path(__file__).parents[3] / f"docs/{each}/workflows.md" for each in ("guide", "reference")]
 DECLINED = 13
 
 

@@ -6,8 +6,8 @@ import re
 import pytest
 
 from quorate import BlockingClient, GiveUp, InvalidRequest, StepFailed, task
-from tests.node.worker.steps.trail import settle
 from tests.waiting import until
+from tests.worker.steps.trail import settle
 
 pytestmark = pytest.mark.slow
 

@@ -9,13 +9,13 @@ import threading
 import pytest
 
 from quorate import BlockingClient, Client, GiveUp, Worker, WorkerSettings, task
-from quorate.gateway.client.read_only import read_only
+from quorate.client.read_only import read_only
 from quorate.node.checking.judging import judge_steps
 from quorate.node.checking.local_run import Program
 from quorate.node.checking.saved_tasks import read_task
-from tests.node.worker.steps.test_changed_code import answers, deployed
-from tests.node.worker.steps.trail import settle, started, statuses
 from tests.waiting import until
+from tests.worker.steps.test_changed_code import answers, deployed
+from tests.worker.steps.trail import settle, started, statuses
 
 pytestmark = pytest.mark.slow
 
@@ -245,7 +245,7 @@ def test_code_that_has_lost_its_patch_can_go_on_after_its_crash(quorate_cluster)
 async def test_a_crash_makes_a_patch_false_unless_the_code_is_the_same(
     quorate_cluster, version, monkeypatch
 ):
-    monkeypatch.setattr("quorate.node.worker.steps.patches.CUT_OFF_STARTS_MAX", 1)
+    monkeypatch.setattr("quorate.worker.steps.patches.CUT_OFF_STARTS_MAX", 1)
 
     @task("flow", backoff={"initial": 0.01})
     def flow(context):

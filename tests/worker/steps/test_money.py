@@ -16,9 +16,9 @@ import pytest
 
 from quorate import Client, OutcomeUnknown, RequestRefused
 from quorate.node.local.cluster import wait_until
-from tests.node.worker.steps import money_flows as flows
-from tests.node.worker.steps.bank import Bank
 from tests.seeds import SEED
+from tests.worker.steps import money_flows as flows
+from tests.worker.steps.bank import Bank
 
 pytestmark = pytest.mark.faults
 

@@ -11,8 +11,8 @@ import pytest
 import uvloop
 
 from quorate import GiveUp, StepFailed, Worker, WorkerSettings, task
-from tests.node.worker.steps.flows import double
-from tests.node.worker.steps.trail import settle, started, statuses
+from tests.worker.steps.flows import double
+from tests.worker.steps.trail import settle, started, statuses
 
 
 def refuse():

@@ -4,9 +4,9 @@ import re
 from pathlib import Path
 from typing import get_args
 
-from quorate.node.worker.steps.core.phases import TABLE, Event, Phase, Phases
+from quorate.worker.steps.core.phases import TABLE, Event, Phase, Phases
 
-ROOT = Path(__file__).parents[4]
+ROOT = Path(__file__).parents[3]
 
 
 def test_an_event_moves_each_track_that_takes_it():
@@ -32,7 +32,7 @@ def test_the_table_has_all_phases_and_events():
 
 
 def test_the_source_asks_only_for_phases_that_exist():
-    source = "".join(each.read_text() for each in (ROOT / "node/worker/steps").rglob("*.py"))
+    source = "".join(each.read_text() for each in (ROOT / "quorate/worker/steps").rglob("*.py"))
 
     assert set(re.findall(r'"([\w ]+)" (?:not )?in [\w.]*phases', source)) <= set(TABLE)
 

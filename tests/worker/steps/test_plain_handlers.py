@@ -8,10 +8,10 @@ import threading
 import pytest
 
 from quorate import task
-from quorate.node.testing import MemoryCluster
-from tests.node.worker.steps import flows
-from tests.node.worker.steps.trail import noted, settle, started, statuses
+from quorate.testing import MemoryCluster
 from tests.waiting import until
+from tests.worker.steps import flows
+from tests.worker.steps.trail import noted, settle, started, statuses
 
 
 @pytest.fixture(scope="module", params=["thread", pytest.param("process", marks=pytest.mark.slow)])

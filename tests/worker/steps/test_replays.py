@@ -20,9 +20,9 @@ from quorate import (
     middleware,
     task,
 )
-from tests.node.worker.steps.flows import double
-from tests.node.worker.steps.trail import settle, started
 from tests.waiting import until
+from tests.worker.steps.flows import double
+from tests.worker.steps.trail import settle, started
 
 
 @dataclass

@@ -11,8 +11,8 @@ import pytest
 
 from quorate import BlockingClient, GiveUp, RequestRefused, StepFailed, task
 from quorate.cluster.state_machine.workflows import resuming
-from tests.node.worker.steps.test_changed_code import deployed
-from tests.node.worker.steps.trail import settle, started
+from tests.worker.steps.test_changed_code import deployed
+from tests.worker.steps.trail import settle, started
 
 pytestmark = pytest.mark.slow
 

@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 
 from quorate import BlockingClient, Client, GiveUp, task
-from quorate.gateway.client.read_only import read_only
+from quorate.client.read_only import read_only
 from quorate.node.checking.local_run import LocalRun, Program
 from quorate.node.checking.saved_tasks import read_task
-from tests.node.worker.steps.test_changed_code import answers, deployed
-from tests.node.worker.steps.trail import settle, started
+from tests.worker.steps.test_changed_code import answers, deployed
+from tests.worker.steps.trail import settle, started
 
-DOCS = Path(__file__).parents[4] / "docs"
+DOCS = Path(__file__).parents[3] / "docs"
 
 
 def decline():

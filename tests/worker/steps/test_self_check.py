@@ -7,7 +7,7 @@ import pytest
 import uvloop
 
 from quorate import Context, task
-from quorate.node.worker.steps.interpreter import blocks, self_check
+from quorate.worker.steps.interpreter import blocks, self_check
 
 effects = []
 

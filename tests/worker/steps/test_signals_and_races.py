@@ -12,9 +12,9 @@ from quorate import (
     GiveUp,
     task,
 )
-from tests.node.worker.steps.flows import double
-from tests.node.worker.steps.trail import settle, started, statuses
 from tests.waiting import until
+from tests.worker.steps.flows import double
+from tests.worker.steps.trail import settle, started, statuses
 
 
 @task("reader")

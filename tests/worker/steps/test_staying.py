@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from quorate import BlockingClient, Context, TaskCancelled, task
-from quorate.node.worker.steps.running import staying
+from quorate.worker.steps.running import staying
 
 
 @pytest.fixture

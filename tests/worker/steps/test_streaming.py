@@ -6,9 +6,9 @@ from itertools import islice
 import pytest
 
 from quorate import Context, QuorateError, task
-from quorate.gateway.client.following import _Received
-from tests.node.worker.steps import streaming
-from tests.node.worker.steps.trail import settle, started
+from quorate.client.following import _Received
+from tests.worker.steps import streaming
+from tests.worker.steps.trail import settle, started
 
 TEXT = ["hello", *(f"{turn}{part}" for turn in range(100) for part in "ab"), "bye"]
 

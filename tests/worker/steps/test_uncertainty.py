@@ -13,8 +13,8 @@ from types import SimpleNamespace
 import pytest
 
 from quorate import GiveUp, StepFailed, middleware, task
-from quorate.node.worker.steps.running.uncertainty import is_uncertain
-from tests.node.worker.steps.trail import settle, started
+from quorate.worker.steps.running.uncertainty import is_uncertain
+from tests.worker.steps.trail import settle, started
 
 PATIENCE = {"silent": 0.05}  # The timeout in seconds, if it is not a long one.
 

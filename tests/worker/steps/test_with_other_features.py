@@ -11,8 +11,8 @@ import pytest
 
 from quorate import BlockingClient, GiveUp, StepFailed, task
 from quorate.cluster.settings import ReplicaSettings
-from tests.node.worker.steps.trail import settle, started
 from tests.waiting import until
+from tests.worker.steps.trail import settle, started
 
 
 @pytest.fixture
@@ -137,7 +137,7 @@ def test_twenty_results_just_below_the_size_of_large_ones_fit(quorate_cluster, k
 @pytest.fixture
 def small_disk(monkeypatch):
     settings = partial(ReplicaSettings, disk_bytes_max=16 << 20)
-    monkeypatch.setattr("quorate.node.testing.cluster.ReplicaSettings", settings)
+    monkeypatch.setattr("quorate.testing.cluster.ReplicaSettings", settings)
 
 
 @pytest.mark.slow

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import ExitStack
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace
-from quorate.node.worker.session.session import Session
+from quorate.worker.session.session import Session
 
 PROFILE = "far-workers"
 

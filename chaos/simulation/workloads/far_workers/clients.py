@@ -24,11 +24,11 @@ from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.gateway.delivery import lease_reads
 from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.delivery.worker_push import Pusher
-from quorate.gateway.wire import frames
-from quorate.gateway.wire.send_buffer import SendBuffer
-from quorate.node.worker.session.actions import Ask
-from quorate.node.worker.session.description import Description
-from quorate.node.worker.session.session import Session
+from quorate.protocol.wire import frames
+from quorate.protocol.wire.send_buffer import SendBuffer
+from quorate.worker.session.actions import Ask
+from quorate.worker.session.description import Description
+from quorate.worker.session.session import Session
 
 TASKS = 3
 TASK_BYTES = 3_000

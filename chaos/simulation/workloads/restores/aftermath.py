@@ -15,6 +15,7 @@ from quorate.chaos.simulation.hosts.clock import World, dice
 from quorate.chaos.simulation.hosts.disk import Disk, SimulatedStorage
 from quorate.chaos.simulation.hosts.network import Link, Network
 from quorate.chaos.simulation.hosts.node import RAFT_PORT, NodeHost, SimulatedNode
+from quorate.client.known_cluster import KnownCluster, OtherCluster
 from quorate.cluster.errors import ClusterReplaced, QuorateError
 from quorate.cluster.lineage import successor_id
 from quorate.cluster.replica import Replica
@@ -22,7 +23,6 @@ from quorate.cluster.snapshots.offline import read_files
 from quorate.cluster.snapshots.restore import restore_to
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.tasks.commands import Submit
-from quorate.gateway.client.known_cluster import KnownCluster, OtherCluster
 
 if TYPE_CHECKING:
     from quorate.chaos.simulation.invariants.entries import Finding

@@ -6,11 +6,11 @@ from contextlib import ExitStack
 from typing import Any
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap
+from quorate.client.known_cluster import KnownCluster
 from quorate.cluster.snapshots import recovery
 from quorate.cluster.transport import mesh
 from quorate.cluster.transport.mesh import Mesh
 from quorate.cluster.transport.wire import Greeting
-from quorate.gateway.client.known_cluster import KnownCluster
 
 PROFILE = "restored"
 

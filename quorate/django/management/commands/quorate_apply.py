@@ -10,11 +10,11 @@ from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError
 
+from quorate.client.client import Client
 from quorate.cluster.errors import QuorateError
 from quorate.django.backend import QuorateBackend
 from quorate.django.handlers import handler_of, project_modules, project_tasks
 from quorate.django.management.backends import add_backend_option, backend_of
-from quorate.gateway.client.client import Client
 from quorate.node.applying import ApplyOptions
 from quorate.node.commands.apply import apply_and_print
 

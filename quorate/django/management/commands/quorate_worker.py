@@ -25,14 +25,14 @@ from quorate.django.handlers import (
 from quorate.django.interface import Task
 from quorate.django.management.backends import add_backend_option, backend_of
 from quorate.django.reuse import begin_reuse
+from quorate.logs import configure_logging, is_on_terminal
 from quorate.node.commands.worker import ProcessOptions, serve, settings_of, start_processes, worker
-from quorate.node.logs import configure_logging, is_on_terminal
-from quorate.node.worker.loading.deferred import Home
-from quorate.node.worker.loading.handlers import by_type, handlers_in, queue_of, surroundings_in
-from quorate.node.worker.loading.unserved import listed, log
-from quorate.node.worker.processes.process_exit import end_process
-from quorate.node.worker.tasks import queues_of
-from quorate.node.worker.worker import WorkerSettings
+from quorate.worker.loading.deferred import Home
+from quorate.worker.loading.handlers import by_type, handlers_in, queue_of, surroundings_in
+from quorate.worker.loading.unserved import listed, log
+from quorate.worker.processes.process_exit import end_process
+from quorate.worker.tasks import queues_of
+from quorate.worker.worker import WorkerSettings
 
 # The options of `quorate worker`. The URL comes from the settings, and Django has its own checks.
 OPTIONS = [

@@ -19,8 +19,8 @@ from quorate.cluster.state_machine.step_values import (
     SIGNAL_PREFIX,
     TIMER_PREFIX,
 )
-from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.errors import INVALID_PREFIX, StepFailed
+from quorate.worker.session.actions import Object
+from quorate.worker.steps.errors import INVALID_PREFIX, StepFailed
 
 CACHE_BYTES_MAX = 64 << 20
 _STEP_BYTES = 400  # A step without its outcome.

@@ -13,16 +13,16 @@ from typing import Any
 
 from quorate.cluster.errors import EncryptionError
 from quorate.cluster.state_machine.step_values import AFTER_FAILURE, CANCEL, STEPS_MAX
-from quorate.gateway.conversion.results import ResultType
-from quorate.gateway.conversion.scrubbing import NO_RUN
-from quorate.gateway.conversion.sorted_sets import with_sorted_sets
-from quorate.node.worker.context import GiveUp, NotStarted
-from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.core.journal import Journal
-from quorate.node.worker.steps.core.phases import Event, Phases
-from quorate.node.worker.steps.core.unsaved import Backlog, Unsaved
-from quorate.node.worker.steps.errors import SavedError
-from quorate.node.worker.steps.kinds import (
+from quorate.conversion.results import ResultType
+from quorate.conversion.scrubbing import NO_RUN
+from quorate.conversion.sorted_sets import with_sorted_sets
+from quorate.worker.context import GiveUp, NotStarted
+from quorate.worker.session.actions import Object
+from quorate.worker.steps.core.journal import Journal
+from quorate.worker.steps.core.phases import Event, Phases
+from quorate.worker.steps.core.unsaved import Backlog, Unsaved
+from quorate.worker.steps.errors import SavedError
+from quorate.worker.steps.kinds import (
     Group,
     Loading,
     Part,
@@ -33,9 +33,9 @@ from quorate.node.worker.steps.kinds import (
     Until,
     Wait,
 )
-from quorate.node.worker.steps.matching.matching import Matching, base_of
-from quorate.node.worker.steps.step import Step
-from quorate.node.worker.steps.versions import rules_of
+from quorate.worker.steps.matching.matching import Matching, base_of
+from quorate.worker.steps.step import Step
+from quorate.worker.steps.versions import rules_of
 
 AT_ONCE: Until = [[]]
 _IF_FALLBACK = ". If that block undoes nothing, put it inside `with context.compensating(False):`"

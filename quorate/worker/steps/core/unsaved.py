@@ -9,10 +9,10 @@ from quorate.cluster.state_machine.step_values import (
     WARNING_CHARACTERS_MAX,
     WARNINGS_MAX,
 )
-from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.core.journal import Journal
-from quorate.node.worker.steps.errors import INVALID_PREFIX
-from quorate.node.worker.steps.kinds import Single, Wait
+from quorate.worker.session.actions import Object
+from quorate.worker.steps.core.journal import Journal
+from quorate.worker.steps.errors import INVALID_PREFIX
+from quorate.worker.steps.kinds import Single, Wait
 
 BATCH_BYTES_MAX = 1 << 20  # A larger step is sent alone.
 

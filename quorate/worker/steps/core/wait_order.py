@@ -11,9 +11,9 @@ import math
 from functools import cached_property
 
 from quorate.cluster.state_machine.step_values import CANCEL
-from quorate.node.worker.steps.core.journal import SKIPPED_PREFIX, is_asked_for
-from quorate.node.worker.steps.core.replay import Replay
-from quorate.node.worker.steps.kinds import Wait
+from quorate.worker.steps.core.journal import SKIPPED_PREFIX, is_asked_for
+from quorate.worker.steps.core.replay import Replay
+from quorate.worker.steps.kinds import Wait
 
 
 class Order:

@@ -14,11 +14,11 @@ import weakref
 from collections.abc import Callable
 from typing import Any, Protocol
 
-from quorate.gateway.client.current_run import current_run
-from quorate.node.worker.steps.interpreter import compensation, task_groups
-from quorate.node.worker.steps.interpreter.generators import Generators
-from quorate.node.worker.steps.running.functions import running_step
-from quorate.node.worker.steps.versions import Rules
+from quorate.client.current_run import current_run
+from quorate.worker.steps.interpreter import compensation, task_groups
+from quorate.worker.steps.interpreter.generators import Generators
+from quorate.worker.steps.running.functions import running_step
+from quorate.worker.steps.versions import Rules
 
 Task = asyncio.Task[Any]
 

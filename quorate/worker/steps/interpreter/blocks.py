@@ -15,10 +15,10 @@ from collections.abc import Iterable, Iterator
 from types import CodeType, FrameType
 from typing import Any
 
-_CALLER = "quorate.node.worker.runs.calling"  # The module that calls handlers.
+_CALLER = "quorate.worker.runs.calling"  # The module that calls handlers.
 _CATCHES = dis.opmap.get("PUSH_EXC_INFO", 0)  # Each `try` and each `with` compiles to this.
 _EXITS = ("__exit__", "__aexit__")
-_OWN = "quorate.node.worker."
+_OWN = "quorate.worker."
 _CODES_MAX = 4_096
 
 # The packages whose generators do ordinary work when a `with` block ends. Adapters add theirs.

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextvars import ContextVar
 from typing import Any, NamedTuple
 
-from quorate.node.worker.steps.interpreter import blocks
+from quorate.worker.steps.interpreter import blocks
 
 
 class Scope(NamedTuple):

@@ -15,8 +15,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from types import AsyncGeneratorType
 from typing import Any, NamedTuple
 
-from quorate.node.worker.steps.interpreter import blocks
-from quorate.node.worker.steps.kinds import Wait, next_rank
+from quorate.worker.steps.interpreter import blocks
+from quorate.worker.steps.kinds import Wait, next_rank
 
 Task = asyncio.Task[Any]
 AsyncGenerator = AsyncGeneratorType[Any, Any]

@@ -10,11 +10,11 @@ import contextvars
 import platform
 from asyncio import sleep  # A user's test may replace `asyncio.sleep`.
 
-from quorate.gateway.client.current_run import current_run
-from quorate.node.worker.context import Context
-from quorate.node.worker.steps.interpreter import blocks
-from quorate.node.worker.steps.interpreter.activity import Activity
-from quorate.node.worker.steps.versions import NEWEST
+from quorate.client.current_run import current_run
+from quorate.worker.context import Context
+from quorate.worker.steps.interpreter import blocks
+from quorate.worker.steps.interpreter.activity import Activity
+from quorate.worker.steps.versions import NEWEST
 
 _LONG_SECONDS = 3_600
 

@@ -10,9 +10,9 @@ import threading
 from contextvars import ContextVar
 from typing import Any
 
-from quorate.gateway.conversion.annotations import shown
-from quorate.node.worker.context import GiveUp
-from quorate.node.worker.renames import check_step_name
+from quorate.conversion.annotations import shown
+from quorate.worker.context import GiveUp
+from quorate.worker.renames import check_step_name
 
 _DEPTH_MAX = 32  # The thread of a pool is a new branch in each run that it serves.
 

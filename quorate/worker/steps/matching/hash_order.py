@@ -15,10 +15,10 @@ from operator import is_, methodcaller
 from typing import Any
 from uuid import UUID
 
-from quorate.node.worker.context import GiveUp
-from quorate.node.worker.steps.kinds import Single
-from quorate.node.worker.steps.matching.inputs import values_of
-from quorate.node.worker.steps.matching.matching import REMEDIES, base_of
+from quorate.worker.context import GiveUp
+from quorate.worker.steps.kinds import Single
+from quorate.worker.steps.matching.inputs import values_of
+from quorate.worker.steps.matching.matching import REMEDIES, base_of
 
 _ITERATOR: type = type(iter({0}))
 

@@ -26,16 +26,16 @@ from types import FunctionType, MethodType, NoneType
 from typing import Any
 from uuid import UUID
 
-from quorate.gateway.client.submissions import Submission
-from quorate.gateway.conversion.annotations import signature_of
-from quorate.gateway.conversion.encryption.envelopes import decrypt, is_marked, unmarked
-from quorate.gateway.conversion.encryption.keys import Key, first_key
-from quorate.gateway.conversion.results import encrypted_parameters
-from quorate.gateway.conversion.scrubbing import RunSecrets, remember
-from quorate.node.worker.context import Context
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.steps.core.journal import KEY_SEPARATOR
-from quorate.node.worker.steps.kinds import Call, Single
+from quorate.client.submissions import Submission
+from quorate.conversion.annotations import signature_of
+from quorate.conversion.encryption.envelopes import decrypt, is_marked, unmarked
+from quorate.conversion.encryption.keys import Key, first_key
+from quorate.conversion.results import encrypted_parameters
+from quorate.conversion.scrubbing import RunSecrets, remember
+from quorate.worker.context import Context
+from quorate.worker.handler import Handler
+from quorate.worker.steps.core.journal import KEY_SEPARATOR
+from quorate.worker.steps.kinds import Call, Single
 
 VALUES_MAX = 128  # For each argument.
 CHARACTERS_MAX = 16_384  # From each end of a text.

@@ -14,16 +14,16 @@ from functools import cached_property
 from itertools import chain
 
 from quorate.cluster.state_machine.step_values import AFTER_EXCEPTION, BEGUN_PREFIX, CLEANUP
-from quorate.gateway.conversion.encryption.keys import Key, key_of
-from quorate.node.worker.context import GiveUp
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.core.journal import Journal, is_asked_for, is_of_code
-from quorate.node.worker.steps.kinds import Call, Single, StepsChanged
-from quorate.node.worker.steps.matching import inputs
-from quorate.node.worker.steps.matching.inputs import keyed
-from quorate.node.worker.steps.patches import Answers
-from quorate.node.worker.steps.versions import Rules
+from quorate.conversion.encryption.keys import Key, key_of
+from quorate.worker.context import GiveUp
+from quorate.worker.handler import Handler
+from quorate.worker.session.actions import Object
+from quorate.worker.steps.core.journal import Journal, is_asked_for, is_of_code
+from quorate.worker.steps.kinds import Call, Single, StepsChanged
+from quorate.worker.steps.matching import inputs
+from quorate.worker.steps.matching.inputs import keyed
+from quorate.worker.steps.patches import Answers
+from quorate.worker.steps.versions import Rules
 
 REMEDIES = (
     "Loop over sorted(…), give each item a step name of its own, or pass the item as an argument"

@@ -13,24 +13,24 @@ import logging
 from typing import TYPE_CHECKING, Any, cast
 
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
-from quorate.node.worker.context import GiveUp
-from quorate.node.worker.exceptions import frames_of_handler
-from quorate.node.worker.outcomes import Completed, HandlerCancelledError
-from quorate.node.worker.retry import Retry
-from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.interpreter import blocks
-from quorate.node.worker.steps.kinds import Part, Single
-from quorate.node.worker.steps.matching.matching import base_of
-from quorate.node.worker.steps.running.functions import Ended, FunctionRun, call_on, failure_fields
-from quorate.node.worker.steps.running.uncertainty import is_uncertain
-from quorate.node.worker.steps.running.waiters import Waiter
+from quorate.worker.context import GiveUp
+from quorate.worker.exceptions import frames_of_handler
+from quorate.worker.outcomes import Completed, HandlerCancelledError
+from quorate.worker.retry import Retry
+from quorate.worker.session.actions import Object
+from quorate.worker.steps.interpreter import blocks
+from quorate.worker.steps.kinds import Part, Single
+from quorate.worker.steps.matching.matching import base_of
+from quorate.worker.steps.running.functions import Ended, FunctionRun, call_on, failure_fields
+from quorate.worker.steps.running.uncertainty import is_uncertain
+from quorate.worker.steps.running.waiters import Waiter
 
 if TYPE_CHECKING:
-    from quorate.node.worker.steps.running.engine import Engine
+    from quorate.worker.steps.running.engine import Engine
 
 THREADS_MAX = 32  # How many plain functions of one run may run at the same time.
 
-log = logging.getLogger("quorate.node.worker.steps.attempts")
+log = logging.getLogger("quorate.worker.steps.attempts")
 
 
 class Attempts:

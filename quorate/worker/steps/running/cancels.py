@@ -13,12 +13,12 @@ from types import FrameType
 from typing import cast
 
 from quorate.cluster.state_machine.step_values import CLEANUP
-from quorate.node.worker.steps.core.replay import Replay
-from quorate.node.worker.steps.interpreter import blocks, compensation
-from quorate.node.worker.steps.interpreter.activity import Activity, Task
-from quorate.node.worker.steps.kinds import Part, Single, Wait
-from quorate.node.worker.steps.matching.matching import base_of
-from quorate.node.worker.steps.running.waiters import OrderedWaiter, Waiter
+from quorate.worker.steps.core.replay import Replay
+from quorate.worker.steps.interpreter import blocks, compensation
+from quorate.worker.steps.interpreter.activity import Activity, Task
+from quorate.worker.steps.kinds import Part, Single, Wait
+from quorate.worker.steps.matching.matching import base_of
+from quorate.worker.steps.running.waiters import OrderedWaiter, Waiter
 
 
 class Cancels:

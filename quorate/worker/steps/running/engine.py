@@ -16,27 +16,27 @@ from functools import partial
 from typing import Any, Literal, NoReturn, Protocol, cast
 
 from quorate.cluster.state_machine.step_values import CANCEL, CLEANUP
-from quorate.node.worker.context import Context, GiveUp, NotStarted
-from quorate.node.worker.kept_values import kept, kept_checkpoint
-from quorate.node.worker.outcomes import Suspended
-from quorate.node.worker.session.actions import Object
-from quorate.node.worker.session.output import OfStep
-from quorate.node.worker.steps.core.journal import Journal, is_resumed
-from quorate.node.worker.steps.core.replay import AT_ONCE
-from quorate.node.worker.steps.interpreter import blocks
-from quorate.node.worker.steps.kinds import Part, StepsChanged
-from quorate.node.worker.steps.matching.branches import Branches, Owner
-from quorate.node.worker.steps.matching.matching import base_of
-from quorate.node.worker.steps.patches import OtherPath
-from quorate.node.worker.steps.running.attempts import Attempts
-from quorate.node.worker.steps.running.cancels import Cancels
-from quorate.node.worker.steps.running.functions import call_on, calling_step, check_caller
-from quorate.node.worker.steps.running.saving import Link, Saver, Shared
-from quorate.node.worker.steps.running.staying import Stay
-from quorate.node.worker.steps.running.timeouts import Timeouts
-from quorate.node.worker.steps.running.waiters import TaskWaiter, ThreadWaiter, Waiter
-from quorate.node.worker.steps.step import Step
-from quorate.node.worker.steps.versions import rules_of
+from quorate.worker.context import Context, GiveUp, NotStarted
+from quorate.worker.kept_values import kept, kept_checkpoint
+from quorate.worker.outcomes import Suspended
+from quorate.worker.session.actions import Object
+from quorate.worker.session.output import OfStep
+from quorate.worker.steps.core.journal import Journal, is_resumed
+from quorate.worker.steps.core.replay import AT_ONCE
+from quorate.worker.steps.interpreter import blocks
+from quorate.worker.steps.kinds import Part, StepsChanged
+from quorate.worker.steps.matching.branches import Branches, Owner
+from quorate.worker.steps.matching.matching import base_of
+from quorate.worker.steps.patches import OtherPath
+from quorate.worker.steps.running.attempts import Attempts
+from quorate.worker.steps.running.cancels import Cancels
+from quorate.worker.steps.running.functions import call_on, calling_step, check_caller
+from quorate.worker.steps.running.saving import Link, Saver, Shared
+from quorate.worker.steps.running.staying import Stay
+from quorate.worker.steps.running.timeouts import Timeouts
+from quorate.worker.steps.running.waiters import TaskWaiter, ThreadWaiter, Waiter
+from quorate.worker.steps.step import Step
+from quorate.worker.steps.versions import rules_of
 
 # If a branch waits for something else than a step, such as `gather`, it gets this long to go on.
 QUIET_SECONDS = 0.05

@@ -13,12 +13,12 @@ from functools import partial
 from typing import Any, Protocol
 
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
-from quorate.node.worker.context import Cancellation, Context, GiveUp, StopReason
-from quorate.node.worker.kept_values import kept_result
-from quorate.node.worker.outcomes import Completed, UnreportableError, exited, failure
-from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.core.replay import Replay
-from quorate.node.worker.steps.kinds import Single
+from quorate.worker.context import Cancellation, Context, GiveUp, StopReason
+from quorate.worker.kept_values import kept_result
+from quorate.worker.outcomes import Completed, UnreportableError, exited, failure
+from quorate.worker.session.actions import Object
+from quorate.worker.steps.core.replay import Replay
+from quorate.worker.steps.kinds import Single
 
 # The step whose function is calling, also on its thread and in a handler's process.
 running_step: ContextVar[Single | None] = ContextVar("quorate.running_step", default=None)

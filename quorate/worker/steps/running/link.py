@@ -10,11 +10,11 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.step_values import CANCEL
-from quorate.node.worker.context import StopReason
-from quorate.node.worker.session.actions import Object, OnAnswer
-from quorate.node.worker.session.output import RunOutput
-from quorate.node.worker.steps.running.engine import Notice
-from quorate.node.worker.steps.running.saving import News, Pending, Shared, StartCall, answer_to
+from quorate.worker.context import StopReason
+from quorate.worker.session.actions import Object, OnAnswer
+from quorate.worker.session.output import RunOutput
+from quorate.worker.steps.running.engine import Notice
+from quorate.worker.steps.running.saving import News, Pending, Shared, StartCall, answer_to
 
 _LEASE_OVER = frozenset({"lease_lost", "task_unknown"})
 

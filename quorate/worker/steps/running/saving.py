@@ -14,17 +14,17 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, Protocol
 
 from quorate.cluster.state_machine.step_values import CLEANUP
-from quorate.gateway.tracing.active import carried
-from quorate.node.worker.context import GiveUp
-from quorate.node.worker.retry import Retry
-from quorate.node.worker.session.actions import Object, OnAnswer
-from quorate.node.worker.steps.core.journal import JournalCache
-from quorate.node.worker.steps.core.replay import Replay
-from quorate.node.worker.steps.core.unsaved import Unsaved
-from quorate.node.worker.steps.errors import REJECTED
+from quorate.tracing.active import carried
+from quorate.worker.context import GiveUp
+from quorate.worker.retry import Retry
+from quorate.worker.session.actions import Object, OnAnswer
+from quorate.worker.steps.core.journal import JournalCache
+from quorate.worker.steps.core.replay import Replay
+from quorate.worker.steps.core.unsaved import Unsaved
+from quorate.worker.steps.errors import REJECTED
 
 if TYPE_CHECKING:
-    from quorate.node.worker.steps.running.engine import Engine
+    from quorate.worker.steps.running.engine import Engine
 
 POLL_SECONDS = 20
 AGAIN_SECONDS = 0.5  # The pause after the cluster had no room for a request.
@@ -37,7 +37,7 @@ Answer = tuple[int, Object]
 # end with the run. `blame`: the run fails because of a function; the value has fields for `fail`.
 News = Literal["use", "spare", "retire", "blame", "read"]
 
-log = logging.getLogger("quorate.node.worker.steps.saving")
+log = logging.getLogger("quorate.worker.steps.saving")
 
 
 class Pending(Protocol):

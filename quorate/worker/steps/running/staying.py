@@ -10,12 +10,12 @@ import threading
 import time
 from typing import TYPE_CHECKING
 
-from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.core.replay import Replay
-from quorate.node.worker.steps.kinds import Single, Wait
+from quorate.worker.session.actions import Object
+from quorate.worker.steps.core.replay import Replay
+from quorate.worker.steps.kinds import Single, Wait
 
 if TYPE_CHECKING:
-    from quorate.node.worker.steps.running.saving import Shared
+    from quorate.worker.steps.running.saving import Shared
 
 COSTLY_SECONDS = 0.025  # A shorter replay is not worth a slot.
 

@@ -10,12 +10,12 @@ from collections.abc import Iterable
 from typing import cast
 
 from quorate.cluster.state_machine.step_values import STEPS_MAX, TIMER_PREFIX
-from quorate.node.worker.retry import SECONDS_MAX
-from quorate.node.worker.steps.core.replay import Replay
-from quorate.node.worker.steps.core.wait_order import Order
-from quorate.node.worker.steps.interpreter.activity import Activity, Task, Timer
-from quorate.node.worker.steps.kinds import Note, Single, Until, Wait
-from quorate.node.worker.steps.running.waiters import Waiter
+from quorate.worker.retry import SECONDS_MAX
+from quorate.worker.steps.core.replay import Replay
+from quorate.worker.steps.core.wait_order import Order
+from quorate.worker.steps.interpreter.activity import Activity, Task, Timer
+from quorate.worker.steps.kinds import Note, Single, Until, Wait
+from quorate.worker.steps.running.waiters import Waiter
 
 FIRED_MAX = 1_000  # A loop that polls with a timeout must not use up the task's steps.
 _STEPS_MAX = STEPS_MAX // 2  # Neither must a timeout around each step.

@@ -10,7 +10,7 @@ import contextlib
 import re
 from typing import Any
 
-from quorate.node.worker.steps.errors import related
+from quorate.worker.steps.errors import related
 
 GATEWAY_STATUSES = (502, 503, 504)
 

@@ -10,10 +10,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from quorate.node.worker.steps.interpreter import compensation
-from quorate.node.worker.steps.kinds import Part, Wait
-from quorate.node.worker.steps.matching.branches import Owner
-from quorate.node.worker.steps.running.functions import FunctionRun, call_on
+from quorate.worker.steps.interpreter import compensation
+from quorate.worker.steps.kinds import Part, Wait
+from quorate.worker.steps.matching.branches import Owner
+from quorate.worker.steps.running.functions import FunctionRun, call_on
 
 
 class Waiter(Wait, ABC):

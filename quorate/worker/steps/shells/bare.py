@@ -11,16 +11,16 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any, NoReturn
 
+from quorate.client.signals import as_sent
 from quorate.cluster.state_machine.step_values import signal_step
-from quorate.gateway.client.signals import as_sent
-from quorate.node.worker.context import Context, as_current
-from quorate.node.worker.handler import Handler
-from quorate.node.worker.kept_values import kept, kept_checkpoint
-from quorate.node.worker.outcomes import Completed
-from quorate.node.worker.steps.core.journal import Journal, Saved
-from quorate.node.worker.steps.core.replay import Replay
-from quorate.node.worker.steps.kinds import Part, Signal, Single
-from quorate.node.worker.steps.running.functions import (
+from quorate.worker.context import Context, as_current
+from quorate.worker.handler import Handler
+from quorate.worker.kept_values import kept, kept_checkpoint
+from quorate.worker.outcomes import Completed
+from quorate.worker.steps.core.journal import Journal, Saved
+from quorate.worker.steps.core.replay import Replay
+from quorate.worker.steps.kinds import Part, Signal, Single
+from quorate.worker.steps.running.functions import (
     Ended,
     awaited,
     called,
@@ -28,8 +28,8 @@ from quorate.node.worker.steps.running.functions import (
     moved,
     running_step,
 )
-from quorate.node.worker.steps.versions import NEWEST
-from quorate.node.worker.steps.workflow import Workflow
+from quorate.worker.steps.versions import NEWEST
+from quorate.worker.steps.workflow import Workflow
 
 
 class BareShell:

@@ -13,21 +13,21 @@ from collections.abc import Generator
 from typing import Any, NoReturn, cast
 
 from quorate.cluster.state_machine.step_values import CLEANUP
-from quorate.node.worker.context import GiveUp, NotStarted
-from quorate.node.worker.retry import Retry
-from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.core.wait_order import Order
-from quorate.node.worker.steps.errors import is_saved
-from quorate.node.worker.steps.interpreter import blocks, compensation
-from quorate.node.worker.steps.interpreter.activity import Activity, Task, Timer
-from quorate.node.worker.steps.interpreter.generators import Generators
-from quorate.node.worker.steps.kinds import Note, Part, Patch, Wait
-from quorate.node.worker.steps.matching.matching import base_of
-from quorate.node.worker.steps.running.cancels import Cancels
-from quorate.node.worker.steps.running.engine import Engine
-from quorate.node.worker.steps.running.timeouts import Timeout, Timeouts
-from quorate.node.worker.steps.running.waiters import Asking, OrderedWaiter, Waiter
-from quorate.node.worker.steps.shells.threads import UNORDERED_WARNING
+from quorate.worker.context import GiveUp, NotStarted
+from quorate.worker.retry import Retry
+from quorate.worker.session.actions import Object
+from quorate.worker.steps.core.wait_order import Order
+from quorate.worker.steps.errors import is_saved
+from quorate.worker.steps.interpreter import blocks, compensation
+from quorate.worker.steps.interpreter.activity import Activity, Task, Timer
+from quorate.worker.steps.interpreter.generators import Generators
+from quorate.worker.steps.kinds import Note, Part, Patch, Wait
+from quorate.worker.steps.matching.matching import base_of
+from quorate.worker.steps.running.cancels import Cancels
+from quorate.worker.steps.running.engine import Engine
+from quorate.worker.steps.running.timeouts import Timeout, Timeouts
+from quorate.worker.steps.running.waiters import Asking, OrderedWaiter, Waiter
+from quorate.worker.steps.shells.threads import UNORDERED_WARNING
 
 MISSING_SECONDS = 2.0  # How long a branch that waits for I/O gets to come to a saved step.
 

@@ -18,15 +18,15 @@ from typing import Any
 import msgpack
 
 from quorate.cluster.constants import LARGE_BYTES_MAX
-from quorate.node.worker.context import Context
-from quorate.node.worker.session.actions import Object, OnAnswer
-from quorate.node.worker.steps.core.journal import is_resumed
-from quorate.node.worker.steps.running.engine import Engine
-from quorate.node.worker.steps.running.link import RunLink
-from quorate.node.worker.steps.running.saving import Answer, News, Pending, Shared, answer_to
-from quorate.node.worker.steps.shells.threads import ThreadShell
-from quorate.node.worker.steps.versions import rules_of
-from quorate.node.worker.steps.workflow import Workflow
+from quorate.worker.context import Context
+from quorate.worker.session.actions import Object, OnAnswer
+from quorate.worker.steps.core.journal import is_resumed
+from quorate.worker.steps.running.engine import Engine
+from quorate.worker.steps.running.link import RunLink
+from quorate.worker.steps.running.saving import Answer, News, Pending, Shared, answer_to
+from quorate.worker.steps.shells.threads import ThreadShell
+from quorate.worker.steps.versions import rules_of
+from quorate.worker.steps.workflow import Workflow
 
 _CHUNK_BYTES = 256 * 1024
 

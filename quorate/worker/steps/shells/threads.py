@@ -8,10 +8,10 @@ from __future__ import annotations
 import sys
 import threading
 
-from quorate.node.worker.steps.interpreter import blocks, compensation
-from quorate.node.worker.steps.matching.matching import base_of
-from quorate.node.worker.steps.running.engine import Engine
-from quorate.node.worker.steps.running.waiters import Waiter
+from quorate.worker.steps.interpreter import blocks, compensation
+from quorate.worker.steps.matching.matching import base_of
+from quorate.worker.steps.running.engine import Engine
+from quorate.worker.steps.running.waiters import Waiter
 
 UNORDERED_WARNING = (
     "branches outside the worker's event loop wait for steps, so a replay may order them"

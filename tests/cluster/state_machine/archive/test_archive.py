@@ -40,7 +40,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     SetKeyRetention,
     Submit,
 )
-from quorate.gateway.wire.ids import uuid7
+from quorate.protocol.wire.ids import uuid7
 from tests.cluster.state_machine.archive.archiving import TINY, Archiving, planned, with_rows
 from tests.cluster.state_machine.archive.test_equivalence import listed, pages
 from tests.cluster.state_machine.conftest import Driver

@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.searches.queries import CountTasks, ListTasks
-from quorate.gateway.wire.ids import uuid7
+from quorate.protocol.wire.ids import uuid7
 from tests.cluster.state_machine.archive.archiving import TINY, Archiving, planned
 
 DAMAGED = TaskFilter(is_damaged=True)

@@ -7,7 +7,7 @@ from secrets import token_urlsafe
 import httpx
 import pytest
 
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.gateway.access.providers.manual import REDIRECT_URIS, ROWS, tokens_file
 from tests.gateway.access.providers.stand_in import SECRET, challenge_of
 

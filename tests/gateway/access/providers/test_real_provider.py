@@ -10,7 +10,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from quorate.node.testing.cluster import MemoryCluster
+from quorate.testing.cluster import MemoryCluster
 from tests.gateway.access.providers.terminal import log_in
 from tests.waiting import until
 

@@ -1,4 +1,4 @@
-"""Judges generated workflows: `python -m tests.node.worker.steps.generated --workflows 10000`.
+"""Judges generated workflows: `python -m tests.worker.steps.generated --workflows 10000`.
 
 It prints each failure, and then its counts. To repeat a failure, give `--seed N --programs 1`.
 """
@@ -11,8 +11,8 @@ import sys
 import time
 from dataclasses import replace
 
-from tests.node.worker.steps.generated.programs import KINDS
-from tests.node.worker.steps.generated.trials import Report, Settings, run_trials
+from tests.worker.steps.generated.programs import KINDS
+from tests.worker.steps.generated.trials import Report, Settings, run_trials
 
 
 def freeze_survivors(phase, collection):

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from itertools import combinations, pairwise, takewhile
 
-from tests.node.worker.steps.generated import mending_rules, tree_rules
-from tests.node.worker.steps.generated.ledger import grouped
+from tests.worker.steps.generated import mending_rules, tree_rules
+from tests.worker.steps.generated.ledger import grouped
 
 _WITH_EFFECT = ("do", "child", "undo", "clean", "fallback", "alert")
 _COMPENSATIONS = ("undo", "clean", "fallback")  # These finish even if nobody waits for them.

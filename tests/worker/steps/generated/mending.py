@@ -13,9 +13,9 @@ from contextlib import suppress
 
 from quorate import RequestRefused, TaskUnknown
 from quorate.cluster import codec
-from tests.node.worker.steps.generated.ledger import Mend
-from tests.node.worker.steps.generated.mending_rules import lineage
-from tests.node.worker.steps.generated.user import Plan, User
+from tests.worker.steps.generated.ledger import Mend
+from tests.worker.steps.generated.mending_rules import lineage
+from tests.worker.steps.generated.user import Plan, User
 
 MENDS = ("child", "child", "parent", "erase", "restore", "field")
 _ADVICE = re.compile(r": quorate retry ([-\w]+)((?: --anew [-\w]+| --alone)*)")

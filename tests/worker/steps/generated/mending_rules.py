@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from itertools import combinations
 
-from tests.node.worker.steps.generated.ledger import grouped
+from tests.worker.steps.generated.ledger import grouped
 
 
 def violations(ledger):

@@ -12,7 +12,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 
 from quorate import GiveUp, StepFailed
-from tests.node.worker.steps.generated.ledger import Call, Outcome, Run, Work
+from tests.worker.steps.generated.ledger import Call, Outcome, Run, Work
 
 _paths = ContextVar("paths", default=())  # Those that this branch and its creators have entered.
 

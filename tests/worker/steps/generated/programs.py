@@ -9,8 +9,8 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass
 
-from tests.node.worker.steps.generated.statements import CONCURRENT, NESTED, SIMPLE, Scope, under
-from tests.node.worker.steps.generated.trees import ASYNC_ONLY, OF_TREES, TreeWriter
+from tests.worker.steps.generated.statements import CONCURRENT, NESTED, SIMPLE, Scope, under
+from tests.worker.steps.generated.trees import ASYNC_ONLY, OF_TREES, TreeWriter
 
 SHUFFLES = ("shuffle", "shuffle_by_inputs")  # Each is a whole program.
 BY_FILTER = "by_filter"  # No statement: the user also selects the workflow by its tenant.

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.node.worker.steps.generated.judge import violations
-from tests.node.worker.steps.generated.ledger import Call, Ending, Ledger, Outcome, Run, Work
+from tests.worker.steps.generated.judge import violations
+from tests.worker.steps.generated.ledger import Call, Ending, Ledger, Outcome, Run, Work
 
 
 def run_of(number, **fields):

@@ -7,20 +7,20 @@ import pytest
 from quorate.cluster.state_machine.operations import ancestors
 from quorate.cluster.state_machine.tasks import erased_children, reopening, step_pages, step_retries
 from quorate.cluster.state_machine.workflows import resuming
-from quorate.node.worker import handler
-from quorate.node.worker.steps import versions
-from quorate.node.worker.steps.core import replay
-from quorate.node.worker.steps.core.replay import Replay
-from quorate.node.worker.steps.core.wait_order import Order
-from quorate.node.worker.steps.interpreter.generators import Generators
-from quorate.node.worker.steps.matching.matching import Matching
-from quorate.node.worker.steps.patches import Guesses, Patches
-from quorate.node.worker.steps.running import attempts
-from quorate.node.worker.steps.running.attempts import Attempts
-from quorate.node.worker.steps.running.cancels import Cancels
-from quorate.node.worker.steps.shells.event_loop import AsyncioShell
-from tests.node.worker.steps.generated.trials import Settings, run_trials
+from quorate.worker import handler
+from quorate.worker.steps import versions
+from quorate.worker.steps.core import replay
+from quorate.worker.steps.core.replay import Replay
+from quorate.worker.steps.core.wait_order import Order
+from quorate.worker.steps.interpreter.generators import Generators
+from quorate.worker.steps.matching.matching import Matching
+from quorate.worker.steps.patches import Guesses, Patches
+from quorate.worker.steps.running import attempts
+from quorate.worker.steps.running.attempts import Attempts
+from quorate.worker.steps.running.cancels import Cancels
+from quorate.worker.steps.shells.event_loop import AsyncioShell
 from tests.seeds import SEED
+from tests.worker.steps.generated.trials import Settings, run_trials
 
 pytestmark = pytest.mark.search
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.node.worker.steps.generated.trials import Settings, run_trials
 from tests.seeds import SEED
+from tests.worker.steps.generated.trials import Settings, run_trials
 
 
 @pytest.mark.slow

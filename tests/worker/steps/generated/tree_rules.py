@@ -5,7 +5,7 @@ It imports nothing from Quorate. `judge.py` holds each child to the rules of a s
 
 from __future__ import annotations
 
-from tests.node.worker.steps.generated.ledger import grouped
+from tests.worker.steps.generated.ledger import grouped
 
 
 def violations(ledger):

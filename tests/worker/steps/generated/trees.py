@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.node.worker.steps.generated.statements import Scope, Writer, under
+from tests.worker.steps.generated.statements import Scope, Writer, under
 
 OF_TREES = {"piece": 9, "fan_out": 2, "race": 2, "cleanup": 4, "manager": 3, "patch": 14}
 ASYNC_ONLY = {"generator": 3, "exit_stack": 2, "outlasted": 2}

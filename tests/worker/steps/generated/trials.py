@@ -19,18 +19,18 @@ from dataclasses import dataclass, field, replace
 
 from quorate import Client, Context, StepFailed, middleware, task
 from quorate.node.testing import MemoryCluster
-from tests.node.worker.steps.generated import probe
-from tests.node.worker.steps.generated.judge import (
+from tests.worker.steps.generated import probe
+from tests.worker.steps.generated.judge import (
     has_unfinished_compensation,
     violations,
     violations_of_mending,
 )
-from tests.node.worker.steps.generated.ledger import ATTEMPTS
-from tests.node.worker.steps.generated.mending import MENDS, Operator, mending_plans
-from tests.node.worker.steps.generated.probe import Code, Item, LongerPlace, Place, Probe
-from tests.node.worker.steps.generated.programs import BY_FILTER, KINDS, SHUFFLES, generate
-from tests.node.worker.steps.generated.tree_rules import differences
-from tests.node.worker.steps.generated.user import Plan, User
+from tests.worker.steps.generated.ledger import ATTEMPTS
+from tests.worker.steps.generated.mending import MENDS, Operator, mending_plans
+from tests.worker.steps.generated.probe import Code, Item, LongerPlace, Place, Probe
+from tests.worker.steps.generated.programs import BY_FILTER, KINDS, SHUFFLES, generate
+from tests.worker.steps.generated.tree_rules import differences
+from tests.worker.steps.generated.user import Plan, User
 
 OPTIONS = {"max_attempts": ATTEMPTS, "backoff": {"initial": 0.005, "max": 0.02}}
 RETRIES = [(), ("plain",), ("plain",), ("fresh",), ("plain", "fresh"), ("plain", "plain")]

@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 
 from quorate import RequestRefused, TaskEnded, TaskUnknown
-from tests.node.worker.steps.generated.ledger import Ending, Ledger
+from tests.worker.steps.generated.ledger import Ending, Ledger
 
 RUNS_MAX = 1_000  # No generated workflow needs this many.
 REFUSALS_MAX = 2  # After so many refused runs, the deployment is over. Each costs a backoff.

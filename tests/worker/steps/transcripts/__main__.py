@@ -1,9 +1,10 @@
 """Prints the transcripts of generated workflows: a line for each seed, with a digest per version.
 
-    python -m tests.node.worker.steps.transcripts --released        # the content of recorded.txt
-    python -m tests.node.worker.steps.transcripts --seeds 7 7 --full
+    python -m tests.worker.steps.transcripts --released        # the content of recorded.txt
+    python -m tests.worker.steps.transcripts --seeds 7 7 --full
 
 To see what has changed, compare the output of `--full` with and without `--released`.
+For that option, the modules here and `generated/trials.py` import ours by their released names.
 """
 
 from __future__ import annotations
@@ -18,8 +19,8 @@ import tempfile
 import warnings
 from pathlib import Path
 
-from tests.node.worker.steps.transcripts.virtual_time import serialize_threads
 from tests.upgrade.released import unpack
+from tests.worker.steps.transcripts.virtual_time import serialize_threads
 
 RELEASE = "0.5.0"
 VERSIONS = (1, 2, 3)
@@ -27,7 +28,7 @@ VERSIONS = (1, 2, 3)
 
 def print_transcripts(first, last, *, is_full):
     serialize_threads()
-    from tests.node.worker.steps.transcripts.playing import Player  # noqa: PLC0415 - After that.
+    from tests.worker.steps.transcripts.playing import Player  # noqa: PLC0415 - After that.
 
     logging.disable()
     warnings.simplefilter("ignore")

@@ -11,6 +11,8 @@ import uuid
 from types import SimpleNamespace
 
 import msgpack
+from quorate.gateway.wire.encoding import Format, encode
+from quorate.node.worker.outcomes import Completed, Failed
 
 from quorate.cluster.state_machine.commands import RaiseVersion, Refused, Tick
 from quorate.cluster.state_machine.machine import StateMachine
@@ -24,8 +26,6 @@ from quorate.gateway.resources import new_steps
 from quorate.gateway.responses.steps import cursor_of, shown_page
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting import submissions
-from quorate.gateway.wire.encoding import Format, encode
-from quorate.node.worker.outcomes import Completed, Failed
 
 RULES = 6  # Those of 0.5.0. Released rules never change.
 PACKED = Format.MSGPACK

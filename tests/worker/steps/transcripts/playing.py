@@ -15,26 +15,27 @@ import sys
 from contextlib import closing, suppress
 from types import SimpleNamespace
 
-from quorate import Context
-from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Release, Retry
-from quorate.cluster.state_machine.workflows.commands import Signal
 from quorate.gateway.wire.encoding import encode
 from quorate.node.worker.executor import HandlerRun
 from quorate.node.worker.runs.large_values import without_steps
 from quorate.node.worker.worker import Shared, WorkerSteps
-from tests.node.worker.steps.generated.probe import Code, Item
-from tests.node.worker.steps.generated.programs import generate
-from tests.node.worker.steps.generated.trials import RETRIES, Settings, Trials
-from tests.node.worker.steps.generated.user import Plan, User
-from tests.node.worker.steps.transcripts.direct_cluster import PACKED, DirectCluster, as_sent
-from tests.node.worker.steps.transcripts.virtual_time import VirtualLoop
+
+from quorate import Context
+from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Release, Retry
+from quorate.cluster.state_machine.workflows.commands import Signal
+from tests.worker.steps.generated.probe import Code, Item
+from tests.worker.steps.generated.programs import generate
+from tests.worker.steps.generated.trials import RETRIES, Settings, Trials
+from tests.worker.steps.generated.user import Plan, User
+from tests.worker.steps.transcripts.direct_cluster import PACKED, DirectCluster, as_sent
+from tests.worker.steps.transcripts.virtual_time import VirtualLoop
 
 SECONDS_MAX = 100
 RUNS_MAX = 100  # Under the earlier versions, some programs never end.
 _OF_OUTCOMES = ("result", "error", "retry", "started", "exception", "choice", "cause", "fields")
 _TRACEBACK = re.compile(r'"traceback": "(\\.|[^"\\])*"')  # It has the paths of files.
 _RESUMABLE = re.compile(r'"resumable": \{[^}]*\}, ')  # The pages of 0.5.0 lack this field.
-_MENDS_GROUPS = "quorate.node.worker.steps.interpreter.task_groups" in sys.modules
+_MENDS_GROUPS = any(name.endswith(".steps.interpreter.task_groups") for name in sys.modules)
 
 
 class MendedTaskGroup(asyncio.TaskGroup):

@@ -19,7 +19,7 @@ RECORDED = Path(__file__).with_name("recorded.txt")
     [pytest.param(1, 40, marks=pytest.mark.slow), pytest.param(41, 300, marks=pytest.mark.search)],
 )
 def test_generated_workflows_start_and_save_what_they_did_in_the_release(first, last):
-    command = ["-m", "tests.node.worker.steps.transcripts", "--seeds", str(first), str(last)]
+    command = ["-m", "tests.worker.steps.transcripts", "--seeds", str(first), str(last)]
 
     printed = subprocess.check_output([sys.executable, *command], cwd=REPOSITORY, text=True)
 

@@ -1,0 +1,1 @@
+"""What both sides of the HTTP API share: its bytes, its types, and the rules for its fields."""

@@ -1,0 +1,38 @@
+"""A workflow whose steps fail with Quorate's own exceptions. It runs with releases too."""
+
+import quorate
+from quorate import Context, GiveUp, StepFailed, task
+
+
+def give_up():
+    raise GiveUp("no such card")
+
+
+@task("fails_at_once", max_attempts=1)
+def fails_at_once():
+    give_up()
+
+
+@task("fails_in_step", max_attempts=1)
+def fails_in_step(context: Context):
+    context.step("charge", give_up)
+
+
+@task("waits_for_failure", max_attempts=1)
+def waits_for_failure():
+    fails_at_once.submit().result(timeout=60)
+
+
+@task("own_exceptions")
+def own_exceptions(context: Context):
+    def failures():
+        for work in (give_up, fails_in_step, waits_for_failure):
+            try:
+                context.step("work", work)
+            except StepFailed as failed:
+                yield failed.exception_type
+        yield context.step("where", lambda: quorate.__file__)
+
+    before = list(failures())
+    context.signal("go")
+    return before, list(failures())
