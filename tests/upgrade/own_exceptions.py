@@ -28,11 +28,11 @@ def own_exceptions(context: Context):
     def failures():
         for work in (give_up, fails_in_step, waits_for_failure):
             try:
-                context.step("work", work)
+                context.step("work", work).result()
             except StepFailed as failed:
                 yield failed.exception_type
-        yield context.step("where", lambda: quorate.__file__)
+        yield context.step("where", lambda: quorate.__file__).result()
 
     before = list(failures())
-    context.signal("go")
+    context.signal("go").result()
     return before, list(failures())
