@@ -1,30 +1,46 @@
 """Ports for tests that must know a port before they listen on it.
 
 Do not bind port 0 and close the socket for this: the kernel may give the port to another socket.
-The ports of this module are below the range that the kernel assigns. Tests run in up to four
-processes at once (see the Makefile), and each process has its own range.
+The ports of this module are below the range that the kernel assigns. Each process that imports
+it claims a range of its own, so several test runs can go on at the same time.
 """
 
 from __future__ import annotations
 
 import itertools
 import os
+import socket
 from collections.abc import Iterator
+from contextlib import suppress
 
 from quorate.node.config import is_free
 
 HOST = "127.0.0.1"
-_PROCESS = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % 4
+RANGES = 10
+
+
+def claim_range(first_lock: int) -> int:
+    """Return the number of a range, which is shared only if all are taken.
+
+    The lock of a range is a UDP port, which stays bound until this process ends.
+    """
+    for number in range(RANGES):
+        with socket.socket(type=socket.SOCK_DGRAM) as lock, suppress(OSError):
+            lock.bind((HOST, first_lock + number))
+            lock.detach()
+            return number
+    return os.getpid() % RANGES
 
 
 def _cycle(first: int, count: int, step: int) -> Iterator[int]:
-    """Cycle through this process's ports. Two test runs rarely start at the same port."""
-    ports = range(first + _PROCESS * count, first + (_PROCESS + 1) * count, step)
+    """Cycle through this process's ports. Two processes rarely start at the same port."""
+    ports = range(first + _RANGE * count, first + (_RANGE + 1) * count, step)
     return itertools.islice(itertools.cycle(ports), os.getpid() * 37 % len(ports), None)
 
 
-_ports = _cycle(12_000, 2_000, 1)
-_bases = _cycle(20_000, 3_000, 10)
+_RANGE = claim_range(11_990)
+_ports = _cycle(12_000, 800, 1)
+_bases = _cycle(22_000, 1_000, 10)  # Fixtures and a benchmark have fixed ports below these.
 
 
 def next_port() -> int:
