@@ -7,7 +7,6 @@ that fails is kept in a folder, with its output, its logs and a script `replay` 
 from __future__ import annotations
 
 import argparse
-import ctypes
 import json
 import os
 import random
@@ -28,6 +27,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from quorate.chaos.simulation.plan import draw
+from tests.orphans import adopt_orphans, end_orphans
 
 ROOT = Path(__file__).resolve().parents[1]
 QUORATE = str(Path(sys.executable).with_name("quorate"))
@@ -37,7 +37,6 @@ SEEDS = 10**9
 SIMULATED_SEEDS = 40  # In one job.
 SOAK_MINUTES = 2
 ENDING_SECONDS = 20.0  # An interrupted job has this long to undo its faults and stop its clusters.
-PR_SET_CHILD_SUBREAPER = 36
 # The files of crash tests, and the sizes of their long runs.
 CRASHES = {
     "kills": {"QUORATE_TEST_KILLS": "40"},
@@ -218,7 +217,7 @@ def _execute(job: Job, folder: Path, until: float, ending_seconds: float) -> int
             process.wait(ending_seconds)
         process.kill()
         process.wait()
-        _end_orphans()
+        end_orphans()
 
 
 def _keep_logs(scratch: Path, target: Path) -> None:
@@ -243,15 +242,6 @@ def _keep_plans(folder: Path) -> list[str]:
     return commands
 
 
-def _end_orphans() -> None:
-    """Kill what a job has left. Linux has made these processes our children: see `main`."""
-    children = Path(f"/proc/self/task/{os.getpid()}/children")
-    while children.exists() and (pids := children.read_text().split()):
-        for pid in map(int, pids):
-            os.kill(pid, signal.SIGKILL)
-            os.waitpid(pid, 0)
-
-
 def _say(line: str) -> None:
     print(line, flush=True)  # noqa: T201 - This is a program.
 
@@ -267,8 +257,7 @@ def main(kinds: Mapping[str, Kind] = KINDS) -> int:
     if not 0 < options.minutes < float("inf"):
         parser.error(f"--minutes must be a number above 0, not {options.minutes:g}")
 
-    if sys.platform == "linux":
-        ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    adopt_orphans()
     for ending in (signal.SIGINT, signal.SIGTERM):
         signal.signal(ending, signal.default_int_handler)
     directory = options.keep_in.resolve() / time.strftime(f"%Y%m%d-%H%M%S-{options.seed}")
