@@ -2,10 +2,13 @@
 
 The closest marker decides: that of the case, the function, the module, and then the folder. So the
 quick test of an integration is marked `slow`, in a module or folder of the suite `integration`.
+
+With `QUORATE_TEST_SHARD=2/3`, pytest runs only the second of every three selected tests.
 """
 
 from __future__ import annotations
 
+import os
 import re
 
 import pytest
@@ -26,6 +29,7 @@ FOLDERS = {
     "docker": "integration",
 }
 MARKED_MODULE = re.compile(rf"^pytestmark = .*\bmark\.({'|'.join(MARKERS)})\b", re.MULTILINE)
+SHARD = os.environ.pop("QUORATE_TEST_SHARD", "1/1")  # Tests that run pytest must not inherit it.
 
 
 def others_in_search(first, *others):
@@ -69,9 +73,18 @@ def pytest_collection_modifyitems(config, items):
         if suite != QUICK:
             item.add_marker(suite)  # For `-m`, if the suite comes from the folder.
         (kept if suite in wanted else deselected).append(item)
+    shard = shard_of(kept)
+    deselected += [item for item in kept if item not in shard]
+    kept = [item for item in kept if item in shard]
     config.hook.pytest_deselected(items=deselected)
     # The containers of `tests/docker` run until pytest ends, and would slow all later tests.
     items[:] = sorted(kept, key=lambda item: item.path.parent.name == "docker")
+
+
+def shard_of(items):
+    """Those of *items* that this run takes."""
+    number, count = map(int, SHARD.split("/"))
+    return set(sorted(items, key=lambda item: item.nodeid)[number - 1 :: count])
 
 
 def suite_of(item):

@@ -18,7 +18,7 @@ FILES = {
 }
 
 
-def collect(directory, *options):
+def collect(directory, *options, **variables):
     for name, text in FILES.items():
         (directory / name).parent.mkdir(exist_ok=True)
         (directory / name).write_text(f"import pytest\n{text}\n")
@@ -26,7 +26,7 @@ def collect(directory, *options):
     return subprocess.run(
         [*command, "--rootdir", directory, *options, directory],
         cwd=ROOT,
-        env={"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
+        env={"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", **variables},
         capture_output=True,
         text=True,
         check=False,
@@ -59,6 +59,13 @@ def test_the_quick_suite_imports_no_module_of_another_suite(tmp_path, name, mark
 
     assert collect(tmp_path, "--suite=quick").returncode == 0
     assert "missing_library" in collect(tmp_path, "--suite=slow").stdout
+
+
+@pytest.mark.parametrize(("shard", "tests"), [("1/2", {"bring_up", "slow"}), ("2/2", {"case[1]"})])
+def test_shards_take_the_selected_tests_in_turn(tmp_path, shard, tests):
+    lines = collect(tmp_path, "--suite=slow", QUORATE_TEST_SHARD=shard).stdout.splitlines()
+
+    assert {line.partition("::test_")[2] for line in lines if "::" in line} == tests
 
 
 def test_an_unknown_suite_is_refused(tmp_path):
