@@ -60,7 +60,11 @@ def _try(extra: str) -> tuple[str, list[str]]:
 
 
 def _succeeds(*command: str) -> bool:
-    return subprocess.call(command, cwd=ROOT) == 0  # noqa: S603 - These are our own programs.
+    process = subprocess.Popen(command, cwd=ROOT)  # noqa: S603 - These are our own programs.
+    try:
+        return process.wait() == 0
+    finally:
+        process.wait()  # After Ctrl-C, the tests must still remove their containers.
 
 
 def _versions(directory: str) -> dict[str, Version]:
