@@ -10,6 +10,7 @@ MINUTES ?= 30
 comma := ,
 SUITE = $(if $(SLOW),quick$(comma)slow$(comma)faults,quick)
 bin := $(VENV)/bin
+run_parts = $(bin)/python -m tests.integrations --processes $(PROCESSES) $(if $(RESUME),--resume)
 
 # Tests and the demo start many processes. Without saved bytecode, each would compile all sources.
 unexport PYTHONDONTWRITEBYTECODE
@@ -30,27 +31,19 @@ test: $(VENV)/.for-development ## Run the tests on all processors; SLOW=1 adds t
 	@scripts/timed 'make test' $(bin)/python -m pytest --suite=$(SUITE) \
 		--numprocesses $(PROCESSES) --maxprocesses 4 --dist worksteal $(TEST_FLAGS)
 
-integrations: $(VENV)/.for-development ## Run the long tests with Docker, Kubernetes, Django, Prometheus and others
+integrations: $(VENV)/.for-development ## Run the long tests with other products, or PARTS='celery docker'; RESUME=1 skips what has passed
 	@scripts/install-programs '$(VENV)' integrations
 	@$(bin)/python -m pip install --quiet --disable-pip-version-check kubernetes-validate 'pyright[nodejs]'
 	@PATH="$$PATH:$(abspath $(VENV))/programs" QUORATE_TEST_DOCKER=1 QUORATE_TEST_BROWSER=1 \
-		scripts/timed 'make integrations' \
-		scripts/docker-engine $(bin)/python -m pytest --suite=integration $(TEST_FLAGS)
-	@scripts/timed 'Airflow' scripts/test-airflow '$(VENV)'
-	@scripts/timed 'Wagtail' scripts/test-wagtail '$(VENV)'
-	@scripts/timed 'The oldest Celery' scripts/test-with '$(VENV)' celery==5.5.0 tests/celery
-	@scripts/timed 'The oldest asgiref' scripts/test-with '$(VENV)' asgiref==3.9.1 tests/django
-	@$(MAKE) --no-print-directory newest cover pythons
+		scripts/docker-engine $(run_parts) $(PARTS)
 
 newest: $(VENV)/.for-development ## Test each extra, or EXTRAS='celery s3', with the versions that pip gives today
 	@scripts/install-programs '$(VENV)' integrations
 	@PATH="$$PATH:$(abspath $(VENV))/programs" QUORATE_TEST_DOCKER=1 scripts/timed 'make newest' \
 		scripts/docker-engine $(bin)/python -m scripts.extras $(EXTRAS)
 
-# 3.14 is the newest Python for which releases have compiled wheels.
-pythons: ## Run the worker's and the end-to-end tests on Python 3.15, and compiled on 3.14
-	@scripts/timed 'Python 3.15' scripts/test-python 3.15
-	@scripts/timed 'Python 3.14, compiled' scripts/test-python 3.14 compiled
+pythons: $(VENV)/.for-development ## Run the worker's and the end-to-end tests on Python 3.15, and compiled on 3.14
+	@$(run_parts) python
 
 search: $(VENV)/.for-development ## Look for bugs with new seeds for MINUTES=30, and keep each failure for replay
 	@scripts/install-programs '$(VENV)'

@@ -1,0 +1,98 @@
+"""The parts of `make integrations`, which are also the jobs of the nightly workflow.
+
+On two cores, a part must take less than 20 minutes beside two others. Divide one that takes longer.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+from scripts import extras
+
+# The suite `integration`. A test belongs to the part with the longest path that contains it.
+PATHS = {
+    "kubelet": ["tests/runbooks/test_kubelet.py"],
+    "experiments": ["tests/docker/test_experiments.py"],
+    "docker": ["tests/docker", "tests/runbooks/test_docker.py"],
+    "upgrade": ["tests/upgrade"],
+    "fixtures": ["tests/fixtures"],
+    "runbooks": ["tests/runbooks"],
+    "deploy": ["tests/deploy"],
+    "systems": ["tests/systems"],
+    "typescript": ["tests/typescript"],
+    "browser": ["tests/browser"],
+    "benchmarks": ["tests/benchmarks"],
+    "celery": ["tests/celery"],
+    "django": ["tests/django"],
+    "libraries": ["tests/pydantic_ai", "tests/sqlalchemy"],
+    "server": ["tests/gateway", "tests/node"],
+    "airflow": ["tests/celery/test_airflow.py"],
+    "wagtail": ["tests/django/test_wagtail.py"],
+    "rest": ["tests", "examples"],
+}
+# These parts need other environments, or run tests of other suites too.
+COMMANDS = {
+    "airflow": ["scripts/test-airflow", sys.prefix],
+    "wagtail": ["scripts/test-wagtail", sys.prefix],
+    "cover": ["make", "--no-print-directory", "cover", f"VENV={sys.prefix}"],
+    "python-3.15": ["scripts/test-python", "3.15"],
+    # 3.14 is the newest Python for which releases have compiled wheels.
+    "python-3.14-compiled": ["scripts/test-python", "3.14", "compiled"],
+    "oldest-celery": ["scripts/test-with", sys.prefix, "celery==5.5.0", "tests/celery"],
+    "oldest-asgiref": ["scripts/test-with", sys.prefix, "asgiref==3.9.1", "tests/django"],
+    **{f"newest-{each}": [sys.executable, "-m", "scripts.extras", each] for each in extras.TESTS},
+}
+# With 2 shards, `celery` becomes `celery-1` and `celery-2`, and each runs every second test.
+SHARDS = {
+    "kubelet": 3,
+    "experiments": 3,
+    "systems": 3,
+    "celery": 2,
+    "python-3.15": 3,
+    "python-3.14-compiled": 2,
+    "oldest-celery": 2,
+    "newest-celery": 2,
+}
+# These share the engine's images and fixed ports, so only one of them runs at a time.
+WITH_DOCKER = {"kubelet", "experiments", "docker", "newest-chaos"}
+
+
+class Part(NamedTuple):
+    """A command that exits with 0 if its tests pass."""
+
+    name: str
+    command: list[str]
+    uses_docker: bool = False
+
+
+def all_parts() -> list[Part]:
+    """The parts, in the order in which they start."""
+    flags = shlex.split(os.environ.get("TEST_FLAGS", ""))
+    commands = {name: [*pytest_command(name), *flags] for name in PATHS} | COMMANDS
+    return [part for name, command in commands.items() for part in shards(name, command)]
+
+
+def pytest_command(name: str) -> list[str]:
+    """The command that runs the tests in `PATHS[name]`, except those of other parts."""
+    ignored = [
+        f"--ignore={path}"
+        for paths in PATHS.values()
+        for path in paths
+        if any(Path(own) in Path(path).parents for own in PATHS[name])
+    ]
+    return [sys.executable, "-m", "pytest", "--suite=integration", *PATHS[name], *ignored]
+
+
+def shards(name: str, command: list[str]) -> list[Part]:
+    """The parts that share the tests of *command*. `tests/suites.py` reads their variable."""
+    uses_docker = name in WITH_DOCKER
+    if (count := SHARDS.get(name)) is None:
+        return [Part(name, command, uses_docker)]
+    return [
+        Part(f"{name}-{n}", ["env", f"QUORATE_TEST_SHARD={n}/{count}", *command], uses_docker)
+        for n in range(1, count + 1)
+    ]

@@ -1,0 +1,215 @@
+"""`make integrations`: runs the parts of the long tests side by side, and ends with a table.
+
+A part that fails does not stop the others. `tests/integration_parts.py` lists the parts.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.integration_parts import Part, all_parts
+from tests.orphans import adopt_orphans, end_orphans
+
+LOGS = Path("build/integrations")
+ENDING_SECONDS = 60.0  # Interrupted parts have this long to remove their containers and clusters.
+SUMMARY = re.compile(r"^(?:=+ )?(\d+ \w+(?:, \d+ \w+)*) in \d+\.\d+s\b", re.MULTILINE)
+PASSED, PASSED_BEFORE, FAILED = "passed", "passed before", "FAILED"
+
+
+class Outcome(NamedTuple):
+    """A row of the table."""
+
+    result: str
+    seconds: float = 0.0
+    counts: str = ""
+
+
+class Started(NamedTuple):
+    """A part that is running."""
+
+    part: Part
+    process: subprocess.Popen[bytes]
+    began: float
+    scratch: str
+
+
+class Run:
+    """Runs parts. Each leaves `NAME.log`, and `NAME.passed` if it has passed on a commit."""
+
+    def __init__(self, parts: list[Part]) -> None:
+        self.outcomes = {part.name: Outcome("not run") for part in parts}
+        self._waiting = list(parts)
+        self._running: dict[int, Started] = {}
+        self._commit = _tested_commit()
+
+    def skip_passed(self) -> None:
+        """Skip the parts whose last run was on this commit, and passed."""
+        if self._commit is None:
+            _say("No part is skipped: that needs a clean checkout, and no options for pytest.")
+        for part in list(self._waiting):
+            with suppress(FileNotFoundError, ValueError):
+                commit, seconds, counts = json.loads(_record(part.name).read_text())
+                if commit == self._commit:
+                    self.outcomes[part.name] = Outcome(PASSED_BEFORE, seconds, counts)
+                    self._waiting.remove(part)
+
+    def run(self, processes: int) -> None:
+        """Run all waiting parts, at most *processes* at a time."""
+        while self._waiting or self._running:
+            if len(self._running) < processes and (part := self._next()):
+                self._start(part)
+                continue
+            # This also reaps adopted orphans, which tests would otherwise see as still alive.
+            pid, status = os.wait()
+            if started := self._running.pop(pid, None):
+                started.process.returncode = os.waitstatus_to_exitcode(status)
+                self._finish(started, PASSED if status == 0 else FAILED)
+
+    def stop(self) -> None:
+        """Interrupt the running parts. Kill what is left after a while, or at the next Ctrl-C."""
+        until = time.monotonic() + ENDING_SECONDS
+        with suppress(KeyboardInterrupt, subprocess.TimeoutExpired):
+            self._signal(signal.SIGINT)
+            for started in self._running.values():
+                started.process.wait(until - time.monotonic())
+        self._signal(signal.SIGKILL)
+        end_orphans()
+        for started in self._running.values():
+            self._finish(started, "interrupted")
+
+    def _signal(self, number: int) -> None:
+        for pid in self._running:
+            with suppress(ProcessLookupError):
+                os.killpg(pid, number)
+
+    def _next(self) -> Part | None:
+        is_docker_free = not any(each.part.uses_docker for each in self._running.values())
+        ready = (part for part in self._waiting if is_docker_free or not part.uses_docker)
+        return next(ready, None)
+
+    def _start(self, part: Part) -> None:
+        self._waiting.remove(part)
+        _record(part.name).unlink(missing_ok=True)
+        # In a shared folder, each run of pytest would delete the files of earlier runs.
+        scratch = tempfile.mkdtemp()
+        with _log(part.name).open("wb") as log:
+            process = subprocess.Popen(
+                ["env", f"PYTEST_DEBUG_TEMPROOT={scratch}", *part.command],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=subprocess.STDOUT,
+                start_new_session=True,
+            )
+        self._running[process.pid] = Started(part, process, time.monotonic(), scratch)
+        _say(_row(part.name, Outcome("started")))
+
+    def _finish(self, started: Started, result: str) -> None:
+        name = started.part.name
+        outcome = Outcome(result, time.monotonic() - started.began, _counts(_log(name)))
+        self.outcomes[name] = outcome
+        if result == PASSED and self._commit and self._commit == _tested_commit():
+            _record(name).write_text(json.dumps([self._commit, outcome.seconds, outcome.counts]))
+        _say(_row(name, outcome))
+        if result == FAILED:
+            _say(f"  See {_log(name)}. The tests' files are in {started.scratch}.")
+        else:
+            shutil.rmtree(started.scratch, ignore_errors=True)
+
+
+def _tested_commit() -> str | None:
+    """The commit, unless the files differ from it, or options may leave tests out."""
+    if os.environ.get("TEST_FLAGS") or os.environ.get("PYTEST_ADDOPTS"):
+        return None
+    try:
+        changes = subprocess.check_output(["git", "status", "--porcelain", "--untracked-files"])
+        commit = subprocess.check_output(["git", "rev-parse", "HEAD"], text=True)
+    except (FileNotFoundError, subprocess.CalledProcessError):
+        return None
+    return None if changes else commit.strip()
+
+
+def _counts(log: Path) -> str:
+    """The last summary of pytest in *log*. Deselected tests belong to other suites or shards."""
+    last = ["", *SUMMARY.findall(log.read_text(errors="replace"))][-1]
+    return ", ".join(count for count in last.split(", ") if "deselected" not in count)
+
+
+def _log(name: str) -> Path:
+    return LOGS / f"{name}.log"
+
+
+def _record(name: str) -> Path:
+    return LOGS / f"{name}.passed"
+
+
+def _row(name: str, outcome: Outcome) -> str:
+    minutes, seconds = divmod(round(outcome.seconds), 60)
+    took = f"{minutes}:{seconds:02}" if outcome.seconds else ""
+    return f"{name:24} {outcome.result:13} {took:>6}  {outcome.counts}".rstrip()
+
+
+def _say(line: str) -> None:
+    print(line, flush=True)  # noqa: T201 - This is a program.
+
+
+def _choose(parts: list[Part], words: list[str]) -> list[Part]:
+    """The parts that *words* name. `newest` stands for all whose names begin with `newest-`."""
+    chosen = []
+    for word in words:
+        if not (named := [part for part in parts if f"{part.name}-".startswith(f"{word}-")]):
+            sys.exit(f"unknown part {word!r}; choose from {', '.join(part.name for part in parts)}")
+        chosen += named
+    return [part for part in parts if part in chosen or not words]
+
+
+def main(parts: list[Part]) -> int:
+    """Run parts as the command line says. The exit status is 0 only if all of them have passed."""
+    parser = argparse.ArgumentParser(prog="python -m tests.integrations", description=__doc__)
+    parser.add_argument("parts", nargs="*", help="the parts to run; by default, all")
+    parser.add_argument("--processes", type=int, default=3, help="how many parts run at a time")
+    parser.add_argument("--resume", action="store_true", help="skip what passed on this commit")
+    parser.add_argument("--list", action="store_true", help="only print the names, as JSON")
+    options = parser.parse_args()
+    parts = _choose(parts, options.parts)
+    if options.list:
+        _say(json.dumps([part.name for part in parts]))
+        return 0
+
+    adopt_orphans()
+    for ending in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(ending, signal.default_int_handler)
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # `nohup` ignores it.
+        signal.signal(signal.SIGHUP, signal.default_int_handler)
+    LOGS.mkdir(parents=True, exist_ok=True)
+    run, began = Run(parts), time.monotonic()
+    if options.resume:
+        run.skip_passed()
+    try:
+        with suppress(KeyboardInterrupt):
+            run.run(max(1, options.processes))
+    finally:
+        run.stop()
+
+    _say(f"\n{'part':24} {'result':13} {'time':>6}  tests")
+    for name, outcome in run.outcomes.items():
+        _say(_row(name, outcome))
+    passed = sum(each.result in {PASSED, PASSED_BEFORE} for each in run.outcomes.values())
+    minutes = (time.monotonic() - began) / 60
+    _say(f"\n{passed} of {len(parts)} parts passed, in {minutes:.0f} min. The logs are in {LOGS}.")
+    return 0 if passed == len(parts) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main(all_parts()))
