@@ -9,7 +9,6 @@ from __future__ import annotations
 import _thread
 import asyncio
 import atexit
-import os
 import time
 from collections import deque
 from collections.abc import Iterator
@@ -20,6 +19,7 @@ from typing import Any
 
 from django.db import Error, connections
 
+from quorate.cluster.system.support import after_fork
 from quorate.django.leftovers import close_cursors
 from quorate.django.tenants import forget_tenant_of_connection
 from quorate.worker.context import Context
@@ -118,7 +118,7 @@ def _make_reusable(connection: Any) -> bool:
 @cache
 def _watch_process() -> None:
     atexit.register(_close_idle)
-    os.register_at_fork(after_in_child=_forget_in_fork)
+    after_fork(_forget_in_fork)
 
 
 def _forget_in_fork() -> None:
