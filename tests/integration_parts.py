@@ -30,6 +30,7 @@ PATHS = {
     "django": ["tests/django"],
     "libraries": ["tests/pydantic_ai", "tests/sqlalchemy"],
     "server": ["tests/gateway", "tests/node"],
+    "worker": ["tests/worker"],
     "airflow": ["tests/celery/test_airflow.py"],
     "wagtail": ["tests/django/test_wagtail.py"],
     "rest": ["tests", "examples"],
