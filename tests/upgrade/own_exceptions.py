@@ -13,9 +13,9 @@ def fails_at_once():
     give_up()
 
 
-@task("fails_in_step", max_attempts=1)
-def fails_in_step(context: Context):
-    context.step("charge", give_up)
+@task("times_out", max_attempts=1)
+def times_out(context: Context):
+    context.signal("never", timeout=0.1).result()
 
 
 @task("waits_for_failure", max_attempts=1)
@@ -26,7 +26,7 @@ def waits_for_failure():
 @task("own_exceptions")
 def own_exceptions(context: Context):
     def failures():
-        for work in (give_up, fails_in_step, waits_for_failure):
+        for work in (give_up, times_out, waits_for_failure):
             try:
                 context.step("work", work).result()
             except StepFailed as failed:

@@ -12,7 +12,7 @@ from tests.upgrade.released import program
 
 STORED = [
     "quorate.node.worker.context.GiveUp",
-    "quorate.node.worker.steps.errors.StepFailed",
+    "quorate.node.worker.steps.errors.SignalTimeout",
     "quorate.gateway.client.errors.TaskFailed",
 ]
 
