@@ -105,13 +105,13 @@ def test_a_worker_that_the_cluster_refuses_is_said_at_once() -> None:
 
 
 def test_each_cluster_is_a_new_one_and_leaves_nothing() -> None:
-    before = threading.active_count()
+    before = set(threading.enumerate())  # Those of earlier tests may still end.
     for _ in range(2):
         with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
             assert client.health()["pending_tasks"] == 0
             client.submit("nobody's")
 
-    assert threading.active_count() == before
+    assert set(threading.enumerate()) <= before
 
 
 @pytest.mark.slow

@@ -279,7 +279,7 @@ async def test_a_node_that_refuses_the_blocked_slots_gets_a_heartbeat_without_th
         TestServer(app) as server,
         HeartbeatSender((f"http://127.0.0.1:{server.port}",), ear) as sender,
     ):
-        sender.keep(Beat("w", INTERVAL_SECONDS, slots=2))
+        sender.keep(Beat("w", INTERVAL_SECONDS, slots=1))  # A late answer blocks all slots.
 
         assert await ear.heard.get() == ("orders", "w", ())
     assert bodies[:2] == [{"lease_tokens": [], "blocked_slots": 1}, {"lease_tokens": []}]
