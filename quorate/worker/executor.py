@@ -1,6 +1,7 @@
 """Runs a handler on one task: starts it, stops it, and determines the outcome.
 
-It does no network I/O: the worker's session reports the outcome.
+It does no network I/O: the worker's session reports the outcome. It has no timer for a task's
+timeout either: the cluster ends the lease (`cluster/state_machine/tasks/deadlines.py`).
 """
 
 from __future__ import annotations
