@@ -137,7 +137,7 @@ class Steps:
 
     async def load(self) -> None:
         """Wait until the worker has read all saved steps."""
-        if "loading" in self._replay.phases:
+        if self._replay.phases.steps == "loading":
             await Loading(self._workflow, "")
 
     def under(self, scope: str) -> list[str]:
@@ -168,7 +168,7 @@ class Steps:
     def later(self) -> list[str]:
         """The ordinary steps to which an earlier run went on from here. A new run has none."""
         with self._workflow.lock:
-            if "replaying" not in self._replay.phases:
+            if self._replay.phases.steps != "replaying":
                 return []
             names = filter(is_of_code, self._replay.journal.after(self._replay.shown))
             return [name for name in names if not self.saved[name].compensates]
@@ -247,7 +247,7 @@ class Steps:
     def _save(self, name: str, fields: dict[str, Any]) -> None:
         replay = self._replay
         with self._workflow.lock:
-            if self._engine is None or self.noted(name) or "ended" in replay.phases:
+            if self._engine is None or self.noted(name) or replay.phases.lease == "ended":
                 return
             if replay.failure is None and not replay.matching.conflict():
                 replay.backlog.add(Note(NOTE_PREFIX + name), fields)

@@ -69,7 +69,7 @@ class Deadline:
         finally:
             self.is_running = False
             with workflow.lock:
-                if "ended" not in workflow.replay.phases:
+                if workflow.replay.phases.lease != "ended":
                     workflow.replay.cancel(sleep)
 
     def end(self) -> float | None:
@@ -139,7 +139,7 @@ def _race(step: Part, deadlines: list[Deadline]) -> Generator[Any, None, Any]:
         # 3. Its child must stop too.
         with workflow.lock:
             has_passed = any(e.is_running and e.sleep.is_settled for e in deadlines)
-            if has_passed and not race.is_settled and "ended" not in replay.phases:
+            if has_passed and not race.is_settled and replay.phases.lease != "ended":
                 step.lose(replay)
     if winner is not step:
         raise by_rival[winner].error()

@@ -105,7 +105,7 @@ class Answers:
         seen, was_cut_off = self._journal.seen, self._lease.get("other_code_was_cut_off")
         if seen is not None and replay.shown <= seen:
             return True
-        if "live" in replay.phases or not (was_cut_off and replay.rules.keeps_one_path):
+        if replay.phases.steps == "live" or not (was_cut_off and replay.rules.keeps_one_path):
             return False
         if self._failed_starts < CUT_OFF_STARTS_MAX:
             how = "has no answer yet, and a run that may have had other code was cut off there"

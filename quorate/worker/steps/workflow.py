@@ -157,7 +157,7 @@ class Workflow:
         check_caller(self.replay, PATCH_PREFIX + name)
         with self.lock:
             patch = self._patches.setdefault(name, Patch(self, PATCH_PREFIX + name))
-            if "loading" not in self.replay.phases and not patch.is_settled:
+            if self.replay.phases.steps != "loading" and not patch.is_settled:
                 patch.settle(self.replay)  # Waiting for it would let other branches overtake.
             if self.engine is not None:
                 self.engine.on_patch()
@@ -268,7 +268,7 @@ class Workflow:
         if not (scope.compensates and replay.rules.protects_compensations):
             return CLEANUP if scope.cleanup else None
         if isinstance(scope.error, asyncio.CancelledError) and replay.phases.has_shown_cancel:
-            return AFTER_EXCEPTION if "failed" in replay.phases else AFTER_FAILURE
+            return AFTER_EXCEPTION if replay.phases.cancellation == "failed" else AFTER_FAILURE
         is_repeatable = scope.error is not None and is_saved(scope.error)
         return AFTER_FAILURE if is_repeatable else AFTER_EXCEPTION
 
@@ -311,7 +311,7 @@ class Workflow:
         step = Single(self, self._number(name), "task", returns)
         step.call = (work, args, kwargs)
         self._add(step)
-        if step.name not in self.replay.saved or "loading" in self.replay.phases:
+        if step.name not in self.replay.saved or self.replay.phases.steps == "loading":
             try:
                 submission = work.submission(*args, **kwargs) if isinstance(work, Handler) else work
                 self._check_forwarding(step.name, submission)

@@ -4,9 +4,17 @@ import re
 from pathlib import Path
 from typing import get_args
 
-from quorate.worker.steps.core.phases import TABLE, Event, Phase, Phases
+from quorate.worker.steps.core import phases as tracks
+from quorate.worker.steps.core.phases import Event, Phases
 
 ROOT = Path(__file__).parents[3]
+TRACKS = {
+    "steps": (tracks.STEPS, tracks.StepsPhase),
+    "cancellation": (tracks.CANCELLATION, tracks.CancellationPhase),
+    "handler": (tracks.HANDLER, tracks.HandlerPhase),
+    "lease": (tracks.LEASE, tracks.LeasePhase),
+}
+TABLE = tracks.STEPS | tracks.CANCELLATION | tracks.HANDLER | tracks.LEASE
 
 
 def test_an_event_moves_each_track_that_takes_it():
@@ -15,7 +23,7 @@ def test_an_event_moves_each_track_that_takes_it():
     for event in ("finish", "close branches", "show failure"):
         assert phases.take(event)
 
-    assert phases == {"loading", "failed", "finished", "working"}
+    assert [getattr(phases, e) for e in TRACKS] == ["loading", "failed", "finished", "working"]
 
 
 def test_a_second_request_to_cancel_is_ignored():
@@ -27,14 +35,13 @@ def test_a_second_request_to_cancel_is_ignored():
 
 
 def test_the_table_has_all_phases_and_events():
-    assert set(TABLE) == set(get_args(Phase))
+    for table, phase in TRACKS.values():
+        assert set(table) == set(get_args(phase))
     assert set().union(*TABLE.values()) == set(get_args(Event))
 
 
-def test_the_source_asks_only_for_phases_that_exist():
-    source = "".join(each.read_text() for each in (ROOT / "quorate/worker/steps").rglob("*.py"))
-
-    assert set(re.findall(r'"([\w ]+)" (?:not )?in [\w.]*phases', source)) <= set(TABLE)
+def test_no_two_tracks_share_a_phase():
+    assert len(TABLE) == sum(len(table) for table, _phase in TRACKS.values())
 
 
 def test_the_manual_has_the_same_table():

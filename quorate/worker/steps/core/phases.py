@@ -8,33 +8,35 @@ from __future__ import annotations
 
 from typing import Literal
 
-Phase = Literal[
-    "loading", "replaying", "live", "forward", "cancelling", "cancelled", "failed",
-    "running", "finished", "closing", "working", "leaving", "frozen", "ended",
-]  # fmt: skip
+StepsPhase = Literal["loading", "replaying", "live"]
+CancellationPhase = Literal["forward", "cancelling", "cancelled", "failed"]
+HandlerPhase = Literal["running", "finished", "closing"]
+LeasePhase = Literal["working", "leaving", "frozen", "ended"]
 Event = Literal[
     "load", "start", "request cancel", "show cancel", "show failure",
     "finish", "close branches", "leave", "freeze", "end",
 ]  # fmt: skip
 
 # For each phase: the events that it takes, and where they lead. It ignores all others.
-TABLE: dict[Phase, dict[Event, Phase]] = {
-    # The saved steps.
+STEPS: dict[StepsPhase, dict[Event, StepsPhase]] = {
     "loading": {"load": "replaying"},  # Some are still unread, so no wait ends and no step starts.
     "replaying": {"start": "live"},  # All waits so far had a saved outcome.
     "live": {},
-    # Cancellation. While `cancelling`, only compensations go on, and the handler is not told yet.
+}
+CANCELLATION: dict[CancellationPhase, dict[Event, CancellationPhase]] = {
     "forward": {"request cancel": "cancelling", "show failure": "failed"},
+    # Only compensations go on, and the handler is not told yet.
     "cancelling": {"show cancel": "cancelled", "show failure": "failed"},
-    "cancelled": {
-        "show failure": "failed"
-    },  # The waits got `CancelledError`. New steps compensate.
+    # The waits got `CancelledError`. New steps compensate.
+    "cancelled": {"show failure": "failed"},
     "failed": {},  # The same, but because the handler has failed for good.
-    # The handler.
+}
+HANDLER: dict[HandlerPhase, dict[Event, HandlerPhase]] = {
     "running": {"finish": "finished"},
     "finished": {"close branches": "closing"},  # It has returned or raised.
     "closing": {"show failure": "finished"},  # Its branches may start only the steps that they owe.
-    # The lease.
+}
+LEASE: dict[LeasePhase, dict[Event, LeasePhase]] = {
     "working": {"leave": "leaving", "freeze": "frozen", "end": "ended"},
     "leaving": {"freeze": "frozen", "end": "ended"},  # Running steps are saved, but none starts.
     "frozen": {"end": "ended"},  # No wait ends either.
@@ -42,20 +44,34 @@ TABLE: dict[Phase, dict[Event, Phase]] = {
 }
 
 
-class Phases(set[Phase]):
-    """The current phase of each track. Only `take` may change it."""
+class Phases:
+    """The current phase of each track. Only `take` may change them.
+
+    Compare a track with `==` or `!=`, so that mypy rejects a phase of another track. The tracks
+    are plain attributes, because each step reads them many times.
+    """
+
+    __slots__ = ("cancellation", "handler", "lease", "steps")
 
     def __init__(self) -> None:
-        self.update(("loading", "forward", "running", "working"))
+        self.steps: StepsPhase = "loading"
+        self.cancellation: CancellationPhase = "forward"
+        self.handler: HandlerPhase = "running"
+        self.lease: LeasePhase = "working"
 
     def take(self, event: Event) -> bool:
-        """Follow the table. Returns whether a phase has changed."""
-        left = [each for each in self if event in TABLE[each]]
-        for each in left:  # In one operation, because other threads read without the lock.
-            self.symmetric_difference_update((each, TABLE[each][event]))
-        return bool(left)
+        """Follow the tables. Returns whether a phase has changed."""
+        if steps := STEPS[self.steps].get(event):
+            self.steps = steps
+        if cancellation := CANCELLATION[self.cancellation].get(event):
+            self.cancellation = cancellation
+        if handler := HANDLER[self.handler].get(event):
+            self.handler = handler
+        if lease := LEASE[self.lease].get(event):
+            self.lease = lease
+        return bool(steps or cancellation or handler or lease)
 
     @property
     def has_shown_cancel(self) -> bool:
         """Whether the open waits were cancelled, so that further steps may compensate."""
-        return "cancelled" in self or "failed" in self
+        return self.cancellation == "cancelled" or self.cancellation == "failed"

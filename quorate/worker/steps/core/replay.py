@@ -96,8 +96,8 @@ class Replay:
     def is_replaying(self) -> bool:
         """Whether an earlier run has come further than this one has so far."""
         journal = self.journal
-        if "replaying" not in self.phases:
-            return "loading" in self.phases
+        if self.phases.steps != "replaying":
+            return self.phases.steps == "loading"
         if journal.seen is not None and self.shown <= journal.seen:
             return True
         if journal.newest is None or journal.newest in self.matching.asked:
@@ -128,7 +128,7 @@ class Replay:
 
     def may_show(self, position: int) -> bool:
         """Whether no cancellation comes before *position*, for the step that is looked at."""
-        if "cancelling" not in self.phases or self._is_protected:
+        if self.phases.cancellation != "cancelling" or self._is_protected:
             return True
         request = self.saved.get(CANCEL)
         return request is None or position < (request.position or 0)
@@ -143,10 +143,10 @@ class Replay:
 
     def settle(self, step: Part, limit: float = math.inf) -> bool:
         """Give *step* its outcome, if the handler may have it now."""
-        if step.is_settled or "loading" in self.phases:
+        if step.is_settled or self.phases.steps == "loading":
             return step.is_settled
         position = self.look(step, limit)
-        if position is None or position > limit or "frozen" in self.phases:
+        if position is None or position > limit or self.phases.lease == "frozen":
             return False
         try:
             step.settle(self)
@@ -210,7 +210,8 @@ class Replay:
         if self.answers.guesses is not None:
             self.answers.save_guesses(self.backlog)
             return
-        if ("cancelling" in self.phases or "closing" in self.phases) and not self._owes(wait):
+        is_ending = self.phases.cancellation == "cancelling" or self.phases.handler == "closing"
+        if is_ending and not self._owes(wait):
             return
         if wait.step.is_protected and any(each not in self.waits for each in self.running.values()):
             return  # A compensation must not overtake the function of a cancelled branch.
@@ -232,11 +233,11 @@ class Replay:
     def until(self) -> Until:
         """What the task must wait for, now that the run can do nothing more."""
         # A task without steps gets the step `cancel` when it is suspended.
-        is_cancelling = "cancelling" in self.phases
-        if "working" not in self.phases or (is_cancelling and CANCEL not in self.saved):
+        is_cancelling = self.phases.cancellation == "cancelling"
+        if self.phases.lease != "working" or (is_cancelling and CANCEL not in self.saved):
             return AT_ONCE
         until = [list(self._stopping)] if any(map(self._awaits_children, self.waits)) else []
-        if not (is_cancelling or "closing" in self.phases):
+        if not (is_cancelling or self.phases.handler == "closing"):
             return until + [names for wait in self.waits for names in self._until_of(wait)]
         children = self.journal.cancelled_children() if is_cancelling else []
         until += [children] if children else []
@@ -250,10 +251,10 @@ class Replay:
     @property
     def has_work_left(self) -> bool:
         """Whether another run would go on, even if no step changed."""
-        if "cancelling" in self.phases and CANCEL not in self.saved:
+        if self.phases.cancellation == "cancelling" and CANCEL not in self.saved:
             return True
         has_unstarted = bool(self.to_run) or not all(each.is_started for each in self.waits)
-        return "frozen" in self.phases or ("leaving" in self.phases and has_unstarted)
+        return self.phases.lease == "frozen" or (self.phases.lease == "leaving" and has_unstarted)
 
     @property
     def owes_steps(self) -> bool:
@@ -269,8 +270,8 @@ class Replay:
 
     @property
     def _may_start(self) -> bool:
-        is_held = self._held or self.answers.unsaved or "loading" in self.phases
-        return "working" in self.phases and not is_held
+        is_held = self._held or self.answers.unsaved or self.phases.steps == "loading"
+        return self.phases.lease == "working" and not is_held
 
     def _excess(self, wait: Wait) -> GiveUp | None:
         """The error for a group that cannot fit. The cluster would refuse only its last batch."""
@@ -307,7 +308,7 @@ class Replay:
         return name in self.saved and self.saved[name].position is not None
 
     def _owes(self, wait: Wait) -> bool:
-        finishes = wait.must_finish and "cancelling" not in self.phases
+        finishes = wait.must_finish and self.phases.cancellation != "cancelling"
         return wait.step.is_protected or any(
             each.is_protected or (finishes and each.kind == "function")
             for each in wait.step.unended()
@@ -318,8 +319,8 @@ class Replay:
         return isinstance(step, Signal) or (step.name in self.saved and self._is_wanted(step, wait))
 
     def _is_wanted(self, step: Single, wait: Wait) -> bool:
-        is_owed = wait.must_finish or "closing" not in self.phases
-        return bool(step.compensates) or (is_owed and "cancelling" not in self.phases)
+        is_owed = wait.must_finish or self.phases.handler != "closing"
+        return bool(step.compensates) or (is_owed and self.phases.cancellation != "cancelling")
 
     def _start_step(self, step: Single, wait: Wait) -> None:
         saved, patches = self.saved.get(step.name), self.answers.saved
@@ -423,7 +424,7 @@ class Replay:
     def interrupted(self, step: Single) -> None:
         """A running function has stopped, because it was told to."""
         del self.running[step]
-        if "cancelling" in self.phases and not step.compensates:
+        if self.phases.cancellation == "cancelling" and not step.compensates:
             self.backlog.add(step, {"cancel": True})
         else:
             self._start_again([step])
@@ -474,9 +475,9 @@ class Replay:
 
     def show_cancel(self) -> bool:
         """Let the cancellation hit the open waits, if its time has come. Later steps run."""
-        if "cancelling" not in self.phases or CANCEL not in self.saved or "frozen" in self.phases:
+        if self.phases.cancellation != "cancelling" or CANCEL not in self.saved:
             return False
-        if self.journal.cancelled_children() or self.owes_steps:
+        if self.phases.lease == "frozen" or self.journal.cancelled_children() or self.owes_steps:
             return False
         self.shown = max(self.shown, self.saved[CANCEL].position or 0)
         self._cancel_waits("show cancel", "a request to cancel")
@@ -544,7 +545,7 @@ class Replay:
         saved = [each for each in batch if each.step.name in self.saved]
         left_out = [each for each in batch if each.step.name not in self.saved]
         self.backlog.put_off(left_out, continues=continues or bool(saved))
-        if "cancelling" in self.phases:
+        if self.phases.cancellation == "cancelling":
             self._withdraw_queued()
         return saved
 
@@ -559,7 +560,7 @@ class Replay:
                     self._start_again(due)
         if self.answers.unsaved in self.saved:
             self.answers.unsaved = None
-        if "loading" in self.phases:
+        if self.phases.steps == "loading":
             if CANCEL in self.saved:
                 self.phases.take("request cancel")
             self._load()

@@ -29,14 +29,14 @@ class Order:
     def may_time_out(self) -> bool:
         """After a request to cancel, timeouts go on only while that waits for a compensation."""
         replay = self._replay
-        return "cancelling" not in replay.phases or any(
+        return replay.phases.cancellation != "cancelling" or any(
             each.step.is_protected for each in replay.waits
         )
 
     def next_position(self) -> float:
         """Where the next wait ends, or has a race to decide. Infinite if none does."""
         replay = self._replay
-        if "cancelling" in replay.phases and self.timeouts:
+        if replay.phases.cancellation == "cancelling" and self.timeouts:
             may_time_out = self.may_time_out
             for each in self.timeouts:
                 replay.has_news |= each.step.is_protected != may_time_out
@@ -64,7 +64,8 @@ class Order:
         replay, unasked = self._replay, self._unasked
         while unasked and unasked[-1][1] in replay.matching.asked:
             unasked.pop()
-        if "cancelling" in replay.phases and CANCEL in replay.saved:  # Later steps may react to it.
+        if replay.phases.cancellation == "cancelling" and CANCEL in replay.saved:
+            # Later steps may react to it.
             position = min(position, replay.saved[CANCEL].position or 0)
         return unasked[-1][1] if unasked and unasked[-1][0] < position else None
 

@@ -246,7 +246,7 @@ class Attempts:
             has_noticed = function.own.cancelled.was_noticed or (
                 self._cancelled.was_noticed and not step.compensates
             )
-            is_cancelled = "cancelling" in replay.phases and not step.compensates
+            is_cancelled = replay.phases.cancellation == "cancelling" and not step.compensates
             if isinstance(ended, Completed) and not has_noticed:
                 replay.returned(step, ended.result, ended.size)
             elif function.has_timed_out:

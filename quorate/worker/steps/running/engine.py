@@ -150,7 +150,7 @@ class Engine:
 
     def on_patch(self) -> None:
         """Save the answer that the handler has just got. The caller holds the lock."""
-        if "ended" not in self.phases:
+        if self.phases.lease != "ended":
             self.link.tell("use")
             self.schedule()
 
@@ -173,7 +173,7 @@ class Engine:
     def _ask_restart(self, checkpoint: Any) -> None:
         check_caller(self.replay, "restart")
         with self.lock:
-            if self.replay.restart is None and "ended" not in self.phases:
+            if self.replay.restart is None and self.phases.lease != "ended":
                 self.replay.restart = {"checkpoint": kept_checkpoint(checkpoint)}
                 self._restarter = self.branches.current().owner
 
@@ -184,13 +184,13 @@ class Engine:
     @property
     def defers_cancel(self) -> bool:
         """Whether the caller's next wait will raise the task's cancellation."""
-        is_pending = "cancelling" in self.phases and "ended" not in self.phases
+        is_pending = self.phases.cancellation == "cancelling" and self.phases.lease != "ended"
         return is_pending and calling_step(self.replay) is None
 
     @property
     def is_replaying(self) -> bool:
         """Whether an earlier run has run the caller's code."""
-        if "running" not in self.phases or calling_step(self.replay) is not None:
+        if self.phases.handler != "running" or calling_step(self.replay) is not None:
             return False
         if self.cancelled.reason in ("suspended", "failed"):
             return True  # A later run leaves through the same `finally` blocks.
@@ -213,13 +213,13 @@ class Engine:
         if not self.is_replaying:
             self._progress = None
             self.context.on_progress(value)
-        elif "ended" not in self.phases:
+        elif self.phases.lease != "ended":
             self._progress = (kept(value),)
 
     def emit(self, value: Any) -> None:
         """Append to the output, unless the run has ended: a replay would not repeat that value."""
         step = calling_step(self.replay)
-        if "ended" not in self.phases and (step is None or step in self.replay.running):
+        if self.phases.lease != "ended" and (step is None or step in self.replay.running):
             self.context.on_emit(value if step is None else OfStep(step.name, value))
             if step is not None:
                 step.has_emitted = True
@@ -242,7 +242,7 @@ class Engine:
             check_caller(self.replay, step.name)
         if step in self.replay.unawaited:
             self._on_first_wait(step)
-        if "ended" in self.phases or not (step.is_settled or self.shell.is_alone()):
+        if self.phases.lease == "ended" or not (step.is_settled or self.shell.is_alone()):
             return False
         is_settled = self.replay.settle(step)
         if self.replay.backlog.steps or self.replay.waits:  # Losers of a race, or other branches.
@@ -250,16 +250,16 @@ class Engine:
         return is_settled
 
     def _on_first_wait(self, step: Part) -> None:
-        if "running" in self.phases:
+        if self.phases.handler == "running":
             del self.replay.unawaited[step]
         if step.compensates in (None, CLEANUP) and (cause := step.workflow.compensation_for(step)):
             step.mark(cause)
-        if self.replay.journal.has_compensations or "loading" in self.phases:
+        if self.replay.journal.has_compensations or self.phases.steps == "loading":
             for each in step.singles():
                 self.replay.matching.reach(each)
 
     def _begin(self, waiter: Waiter) -> None:
-        if "ended" not in self.phases:
+        if self.phases.lease != "ended":
             self.stay.on_wait()
             if self.branches.uses:  # Reading its dependencies does not make a task a workflow.
                 self.link.tell("use")
@@ -299,7 +299,7 @@ class Engine:
             is_abandoned = waiter in self.replay.waits
             if is_abandoned:
                 self.replay.abandon(waiter)
-            if is_abandoned or self.replay.waits or "running" not in self.phases:
+            if is_abandoned or self.replay.waits or self.phases.handler != "running":
                 self.schedule()
 
     # The worker's side.
@@ -312,9 +312,9 @@ class Engine:
                 self._end(asyncio.CancelledError())
             elif notice == "drain":
                 self.phases.take("leave")
-                if "ended" not in self.phases:
+                if self.phases.lease != "ended":
                     self.attempts.announce_running()
-            elif "ended" not in self.phases and self._request_cancel():
+            elif self.phases.lease != "ended" and self._request_cancel():
                 self.saver.must_read = True
             self.schedule()
 
@@ -330,11 +330,11 @@ class Engine:
             has_branches = self.shell.close_branches(error)
             if not has_branches:
                 self.phases.take("leave")
-            if error is None and "ended" not in self.phases:
+            if error is None and self.phases.lease != "ended":
                 self.replay.matching.warn_of_changed_inputs()
-            elif "ended" not in self.phases and not has_branches:
+            elif self.phases.lease != "ended" and not has_branches:
                 self.replay.warn_of_forgotten_compensations()
-            is_busy = "ended" not in self.phases and (self.saver.is_busy or has_branches)
+            is_busy = self.phases.lease != "ended" and (self.saver.is_busy or has_branches)
             if is_busy or self.replay.running:
                 self._finishing = Future()
                 self._finishing.set_running_or_notify_cancel()
@@ -379,7 +379,7 @@ class Engine:
         is_final = self.replay.has_shown_failure and self.replay.rules.keeps_one_path
         if other is not None and (is_final or isinstance(other, OtherPath)):
             return other  # The wrong path may have caused *error*, or skipped a compensation.
-        if "cancelled" in self.phases:
+        if self.phases.cancellation == "cancelled":
             if isinstance(error, asyncio.CancelledError):
                 self.cancelled.set()
             elif error is not None:
@@ -399,7 +399,7 @@ class Engine:
 
     def _conflict(self) -> GiveUp | None:
         """Why the run must not end well. In a test of replays, it must come to each saved step."""
-        matching, is_running = self.replay.matching, "running" in self.phases
+        matching, is_running = self.replay.matching, self.phases.handler == "running"
         is_strict = self.shared.replays and not (matching.mode == "inputs" and is_running)
         return matching.conflict() or (matching.missed_step() if is_strict else None)
 
@@ -426,9 +426,9 @@ class Engine:
             if self.wakeup is not None:
                 self.wakeup.cancel()
                 self.wakeup = None
-            if "ended" not in self.phases:
+            if self.phases.lease != "ended":
                 self._carry_out()
-            if "ended" in self.phases and not self.replay.running:
+            if self.phases.lease == "ended" and not self.replay.running:
                 self._finish()
 
     def _carry_out(self) -> None:
@@ -444,19 +444,19 @@ class Engine:
             self._progress = None
         if replay.to_run or replay.to_begin or replay.to_interrupt:
             self.attempts.carry_out()
-        if "cancelling" in self.phases and any(each.compensates for each in replay.running):
+        if self.phases.cancellation == "cancelling" and any(e.compensates for e in replay.running):
             self.link.tell("spare")
         self.saver.send(self._must_poll)
         if replay.running or self.saver.is_busy or self.woken or is_delivering:
             return
-        owes_steps = "closing" in self.phases and replay.owes_steps
+        owes_steps = self.phases.handler == "closing" and replay.owes_steps
         if replay.failure is not None:
             self._end(replay.failure)
-        elif "running" not in self.phases and not (self.phases.has_shown_cancel or owes_steps):
+        elif self.phases.handler != "running" and not (self.phases.has_shown_cancel or owes_steps):
             self._leave_branches()
         elif self.stay.until and self.stay.goes_on:
             self.wakeup = self.loop.call_at(self.stay.until, self.advance, context=self._variables)
-        elif replay.waits or "running" not in self.phases:
+        elif replay.waits or self.phases.handler != "running":
             self._await_quiet(_QUIET_TURNS, self.branches.uses)
 
     def _leave_branches(self) -> None:
@@ -481,7 +481,7 @@ class Engine:
     def _await_quiet(self, turns: int, uses: int, *, is_late: bool = False) -> None:
         """Call `_on_quiet` once it is clear that no branch comes to another step by itself."""
         with self.lock:
-            if self._is_scheduled or "ended" in self.phases or self.replay.running:
+            if self._is_scheduled or self.phases.lease == "ended" or self.replay.running:
                 return
             if uses != self.branches.uses:
                 self.schedule()
@@ -536,7 +536,7 @@ class Engine:
 
     def _request_cancel(self) -> bool:
         is_new = self.replay.request_cancel()
-        if is_new and "loading" not in self.phases:
+        if is_new and self.phases.steps != "loading":
             self.cancelled.set()
         return is_new
 
@@ -556,7 +556,7 @@ class Engine:
 
     def _end(self, ending: Suspended | BaseException) -> None:
         """End the run, whatever the handler does next. Only the first ending counts."""
-        if "ended" in self.phases:
+        if self.phases.lease == "ended":
             return
         if not isinstance(ending, asyncio.CancelledError):
             self.cancelled.set("suspended" if isinstance(ending, Suspended) else "failed")

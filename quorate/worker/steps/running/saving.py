@@ -152,7 +152,7 @@ class Saver:
     """Sends the requests of one run. Call its methods on the loop, holding the engine's lock."""
 
     def __init__(self, engine: Engine) -> None:
-        self.must_read = "loading" in engine.phases
+        self.must_read = engine.phases.steps == "loading"
         self.has_added = False  # Then the cluster counts the attempts anew.
         self._context, self._link, self._shared = engine.context, engine.link, engine.shared
         self._replay, self._backlog, self._lock = engine.replay, engine.replay.backlog, engine.lock

@@ -54,9 +54,9 @@ class Stay:
     @property
     def goes_on(self) -> bool:
         """Whether the run stays, instead of being suspended."""
-        replay = self._replay
-        is_usual = all(each in replay.phases for each in ("working", "forward", "running"))
-        if not (is_usual and replay.waits and self.seconds_left):
+        replay, phases = self._replay, self._replay.phases
+        is_usual = phases.lease == "working" and phases.cancellation == "forward"
+        if not (is_usual and phases.handler == "running" and replay.waits and self.seconds_left):
             return False
         return all(map(_is_for_children, replay.waits))
 

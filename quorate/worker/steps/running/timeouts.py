@@ -94,7 +94,7 @@ class Timeouts:
         """Whether a timer whose time has come must wait until its sleep is saved."""
         replay = self._replay
         if timer in self._by_timer:
-            is_deferred = bool(replay.waits) or "cancelling" not in replay.phases
+            is_deferred = bool(replay.waits) or replay.phases.cancellation != "cancelling"
         else:
             is_deferred = bool(replay.waits) and not timer.is_sleep and self._fired < FIRED_MAX
             if replay.waits and not is_deferred:
@@ -112,7 +112,8 @@ class Timeouts:
     def save_all(self, now: float) -> Until:
         """Queue the sleeps of the timeouts around steps. Returns those that must wake the task."""
         replay = self._replay
-        if not (self.activity.timers and "working" in replay.phases and self._order.may_time_out):
+        is_working = replay.phases.lease == "working"
+        if not (self.activity.timers and is_working and self._order.may_time_out):
             return []
         waiting = self._anchors(replay.waits)
         for timer in self.activity.timers:

@@ -48,8 +48,9 @@ class AsyncioShell:
         self._timeouts = engine.timeouts = Timeouts(self.replay, activity, self._order)
         self._callbacks_at_rest = -1 if activity.is_late else 0
         self._patience_seconds = min(MISSING_SECONDS, (lease.get("timeout") or math.inf) / 2)
-        self._has_final_names = "loading" not in self.phases
-        self._may_have_early_patch = "loading" in self.phases and self.replay.rules.keeps_one_path
+        is_loading = self.phases.steps == "loading"
+        self._has_final_names = not is_loading
+        self._may_have_early_patch = is_loading and self.replay.rules.keeps_one_path
         engine.shell = activity.listener = self
         if activity.is_late:
             self.phases.take("leave")  # The next run is watched with all its timers.
@@ -70,7 +71,7 @@ class AsyncioShell:
         is_known = compensation.current().compensates or (
             step.compensates == CLEANUP and blocks.handling(blocks.of_caller()) is None
         )
-        if not is_known and "running" in self.phases and "ended" not in self.phases:
+        if not is_known and self.phases.handler == "running" and self.phases.lease != "ended":
             try:
                 yield
             except asyncio.CancelledError:
@@ -88,7 +89,7 @@ class AsyncioShell:
             cut = [each for each in engine.waiters() if not self._closes_generator(each.owner)]
             self.replay.warn_of_cut_compensations("context.restart", cut)
             engine.saver.send_last_warnings()
-        can_wait = caller and "ended" not in self.phases and not self._closes_generator(caller)
+        can_wait = caller and self.phases.lease != "ended" and not self._closes_generator(caller)
         if not (can_wait and generators and generators.may_clean_up(engine.context)):
             engine.restart(checkpoint)
         engine.restart_later(checkpoint, cut)
@@ -132,7 +133,7 @@ class AsyncioShell:
 
     def on_timer(self, timer: Timer) -> None:
         with self._engine.lock:
-            if "ended" in self.phases or not self._timeouts.defers(timer):
+            if self.phases.lease == "ended" or not self._timeouts.defers(timer):
                 self._cancels.timed_out = timer.scope
                 self._timeouts.forget(timer)
                 timer.fire()
@@ -147,13 +148,14 @@ class AsyncioShell:
 
     def deliver(self) -> bool:
         replay, activity, cancels = self.replay, self._activity, self._cancels
-        if self._engine.woken or self._awaits_rest or "loading" in self.phases:
-            return "loading" not in self.phases
+        if self._engine.woken or self._awaits_rest or self.phases.steps == "loading":
+            return self.phases.steps != "loading"
         if not self._has_final_names:
             self._has_final_names = True
             for each in replay.waits:
                 each.rank = each.step.final_name(), each.rank[1]
-        if "running" in self.phases and not (replay.waits or self._order.timeouts or cancels.owed):
+        is_running = self.phases.handler == "running"
+        if is_running and not (replay.waits or self._order.timeouts or cancels.owed):
             self._fire_unnamed()
             return False
         if activity.callbacks != self._callbacks_at_rest:
@@ -227,7 +229,7 @@ class AsyncioShell:
     def _end_next(self) -> bool:
         """End one wait. Returns False if none can end before further steps do."""
         replay, order = self.replay, self._order
-        while "frozen" not in self.phases and replay.failure is None:
+        while self.phases.lease != "frozen" and replay.failure is None:
             position = order.next_position()
             if self._activity.tasks and self._awaits_missing(position):
                 return True
@@ -246,7 +248,7 @@ class AsyncioShell:
 
     def _awaits_missing(self, position: float) -> bool:
         """Whether to give a branch that waits for I/O more time to come to an earlier step."""
-        name = self._order.missing_before(position) if "running" in self.phases else None
+        name = self._order.missing_before(position) if self.phases.handler == "running" else None
         if name is None:
             return False
         now = self._engine.loop.time()
@@ -268,7 +270,7 @@ class AsyncioShell:
 
     def close_branches(self, error: BaseException | None, /) -> bool:
         replay = self.replay
-        if self._activity.generators is not None and "ended" not in self.phases:
+        if self._activity.generators is not None and self.phases.lease != "ended":
             self._of_root = contextvars.copy_context()
             self._activity.generators.close_left(self._engine.context, self._of_root)
         if self.is_alone():
@@ -330,7 +332,7 @@ class AsyncioShell:
 
     def on_wait_cancelled(self, task: Task, future: asyncio.Future[Any]) -> None:
         with self._engine.lock:
-            if not future.cancelled() or isinstance(future, Asking) or "ended" in self.phases:
+            if not future.cancelled() or isinstance(future, Asking) or self.phases.lease == "ended":
                 return
             if task in self._engine.branches.by_owner and not self._cancels.is_from_inside:
                 self._cancels.warn_of_cut_except("the cancellation of its branch", task)
