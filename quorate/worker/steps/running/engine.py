@@ -27,7 +27,7 @@ from quorate.worker.steps.interpreter import blocks
 from quorate.worker.steps.kinds import Part, StepsChanged
 from quorate.worker.steps.matching.branches import Branches, Owner
 from quorate.worker.steps.matching.matching import base_of
-from quorate.worker.steps.patches import OtherPath
+from quorate.worker.steps.running import endings
 from quorate.worker.steps.running.attempts import Attempts
 from quorate.worker.steps.running.cancels import Cancels
 from quorate.worker.steps.running.functions import call_on, calling_step, check_caller
@@ -71,13 +71,13 @@ class Engine:
     timeouts: Timeouts | None = None
     # Defaults of the class, because most runs change few of them.
     wakeup: asyncio.Handle | None = None  # The next `advance` cancels it.
+    forgotten: Sequence[Step[Any]] = ()  # The steps without a wait when the handler ended.
     _is_scheduled = False
     _ending: Suspended | BaseException | None = None  # It replaces the handler's outcome.
     _must_interrupt_root = True  # False once the handler learns of the ending in another way.
     _suspended: Set[Owner] | None = None  # All known branches, if the run has not waited for more.
     _restarter: Owner | None = None  # The branch that has asked to restart.
     _finishing: Future[None] | None = None
-    _forgotten: Sequence[Step[Any]] = ()  # The steps without a wait when the handler ended.
     _progress: tuple[Any] | None = None  # The latest one of code that has run before.
 
     def __init__(
@@ -157,7 +157,7 @@ class Engine:
     def restart(self, checkpoint: Any) -> NoReturn:
         """End the run, and discard its steps."""
         self._ask_restart(checkpoint)
-        self.unwind(self.replay.failure or self._restart_ending())
+        self.unwind(self.replay.failure or endings.of_restart(self))
 
     def restart_later(self, checkpoint: Any, cut: list[Waiter]) -> NoReturn:
         """Like `restart`, but end only the handler and the waits *cut*. The others finish first."""
@@ -176,10 +176,6 @@ class Engine:
             if self.replay.restart is None and self.phases.lease != "ended":
                 self.replay.restart = {"checkpoint": kept_checkpoint(checkpoint)}
                 self._restarter = self.branches.current().owner
-
-    def _restart_ending(self) -> Suspended | GiveUp:
-        fields = {**(self.replay.restart or {}), "read": dict(self.replay.read)}
-        return self._conflict() or Suspended("restart", fields)
 
     @property
     def defers_cancel(self) -> bool:
@@ -323,7 +319,7 @@ class Engine:
         with self.lock:
             self.phases.take("finish")
             self._must_interrupt_root = False
-            self._forgotten = list(self.replay.unawaited)
+            self.forgotten = list(self.replay.unawaited)
             answers = self.replay.answers
             if answers.guesses and not (self._ending or self.replay.matching.conflict()):
                 answers.save_guesses(self.replay.backlog)
@@ -344,7 +340,7 @@ class Engine:
     def outcome(self, result: Any, error: BaseException | None) -> Any:
         """Return or raise how the run has ended, given what the handler has returned or raised."""
         with self.lock:
-            ending = self._ending or self.replay.failure or self._own_ending(error)
+            ending = self._ending or self.replay.failure or endings.of_handler(self, error)
             self._suspended = None
             self._interrupt_all(asyncio.CancelledError())
             # Reference cycles would keep the steps' values until the next garbage collection.
@@ -369,39 +365,6 @@ class Engine:
         if self.shared.cache.keep(self.context.task_id, journal):
             fields["cursor"] = journal.cursor
         return Suspended(ending.call, fields)
-
-    def _own_ending(self, error: BaseException | None) -> Suspended | BaseException | None:
-        if self.replay.restart is not None:
-            return self._restart_ending()
-        if mixed := self.replay.matching.mix_up():
-            return mixed
-        other = self.replay.answers.conflict()
-        is_final = self.replay.has_shown_failure and self.replay.rules.keeps_one_path
-        if other is not None and (is_final or isinstance(other, OtherPath)):
-            return other  # The wrong path may have caused *error*, or skipped a compensation.
-        if self.phases.cancellation == "cancelled":
-            if isinstance(error, asyncio.CancelledError):
-                self.cancelled.set()
-            elif error is not None:
-                return error
-            return self.replay.matching.conflict() or error
-        if error is not None:
-            return error
-        if self.cancelled.was_noticed:
-            return asyncio.CancelledError()
-        for step in self._forgotten:
-            if step in self.replay.unawaited and step.name not in self.replay.saved:
-                return GiveUp(
-                    f"the handler returned without waiting for step {step.name!r}, which never"
-                    " started: await it, or call its result() in a plain handler"
-                )
-        return self._conflict()
-
-    def _conflict(self) -> GiveUp | None:
-        """Why the run must not end well. In a test of replays, it must come to each saved step."""
-        matching, is_running = self.replay.matching, self.phases.handler == "running"
-        is_strict = self.shared.replays and not (matching.mode == "inputs" and is_running)
-        return matching.conflict() or (matching.missed_step() if is_strict else None)
 
     # The event loop.
 
@@ -514,25 +477,16 @@ class Engine:
             self.link.tell("spare")
             self._show_cancel()
         else:
-            conflict = self._conflict()
+            conflict = endings.conflict(self)
             until = AT_ONCE if conflict else replay.until()
             if self.timeouts is not None and not conflict:
                 until = until + self.timeouts.save_all(self.loop.time())
             if replay.backlog.cancel_needless() or self.saver.is_busy:
                 self.saver.send(self._must_poll)
                 return
-            self._end(conflict or self._failed_attempt() or Suspended("suspend", {"until": until}))
+            error = conflict or endings.of_failed_attempt(self)
+            self._end(error or Suspended("suspend", {"until": until}))
             self._suspended = branches if replay.failure is None else None
-
-    def _failed_attempt(self) -> BaseException | None:
-        """The exception of a function that waits for its next attempt. Middleware must see it."""
-        replay = self.replay
-        if (failed := self.attempts.take_failure()) is None:
-            return None
-        cursor = None if replay.has_work_left else replay.journal.cursor
-        self.link.tell("blame", {"step": failed[0].name, "cursor": cursor})
-        replay.fail(failed[1])
-        return failed[1]
 
     def _request_cancel(self) -> bool:
         is_new = self.replay.request_cancel()
