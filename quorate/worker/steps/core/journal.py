@@ -193,6 +193,9 @@ class JournalCache:
         if page["after"] is None:
             journal = Journal()
         elif journal is None or journal.cursor != page["after"]:
+            # 1. The worker keeps a journal, and sends its cursor with the suspension.
+            # 2. The next lease has only the steps after that, but the cache has lost the journal.
+            # 3. The earlier steps would look new and run again, so the run reads all of them.
             return Journal(), False
         journal.read(page)
         return journal, not page["more"]

@@ -130,6 +130,9 @@ class Replay:
         """Whether no cancellation comes before *position*, for the step that is looked at."""
         if self.phases.cancellation != "cancelling" or self._is_protected:
             return True
+        # 1. The task is cancelled while the handler waits for a step, so that wait raises.
+        # 2. The step ends afterwards, and a replay finds both its outcome and the request.
+        # 3. The replay must raise at the same wait, so it gets only what came before the request.
         request = self.saved.get(CANCEL)
         return request is None or position < (request.position or 0)
 
@@ -137,6 +140,9 @@ class Replay:
         """Whether a race that has ended at *position* may cancel its losers now."""
         if not self.may_show(position):
             return False
+        # 1. A replay knows the winner of a race, but another branch has an earlier outcome.
+        # 2. In the first run, that branch went on while the race was still open.
+        # 3. So the losers stay until the order of the waits has come to the winner's position.
         if position > self._limit:
             self.next_race = min(self.next_race, position)
         return position <= self._limit
@@ -213,8 +219,10 @@ class Replay:
         is_ending = self.phases.cancellation == "cancelling" or self.phases.handler == "closing"
         if is_ending and not self._owes(wait):
             return
+        # 1. A branch is cancelled, so its wait is gone, but its function has not stopped yet.
+        # 2. A compensation that started now could end before the effect that it must undo.
         if wait.step.is_protected and any(each not in self.waits for each in self.running.values()):
-            return  # A compensation must not overtake the function of a cancelled branch.
+            return
         if wait.is_held or (self._stopping and self._awaits_children(wait)):
             return
         if isinstance(wait.step, Group) and (excess := self._excess(wait)):
@@ -296,6 +304,8 @@ class Replay:
 
     def _awaits_children(self, wait: Wait) -> bool:
         """Whether cancelled children must stop before *wait* starts a compensation."""
+        # 1. A child loses a race, or its branch is cancelled. That only asks the child to stop.
+        # 2. The handler comes to a compensation, while the child may still have its effect.
         stopping = self._stopping
         while stopping and self._has_ended(stopping[-1]):
             stopping.pop()
@@ -392,9 +402,12 @@ class Replay:
     def gave_up(self, step: Single, fields: Object, size: int) -> None:
         """A running function has failed for good."""
         failed = Unsaved(step, fields, size, self.running.pop(step))
+        # 1. A function fails for good while another one is still running.
+        # 2. Once the failure is saved, the handler gets it, and may compensate for both.
+        # 3. That must not overtake the other function, so the failure is held. A race cannot wait.
         if step.is_racing:
             self.backlog.steps[step.name] = failed
-        else:  # A compensation must not overtake a function that is still running.
+        else:
             self._held.append(failed)
 
     def release_held(self) -> None:
@@ -530,6 +543,9 @@ class Replay:
         has_others = any(
             each.step.kind != "function" and "error" not in each.fields for each in batch
         )
+        # 1. The cluster refuses a whole batch because one child or sleep in it is invalid.
+        # 2. The batch may also have results of functions, which must not run again.
+        # 3. So it is sent again in halves, until the invalid step is alone and can fail by itself.
         if has_others:
             self.backlog.put_back(batch, continues=continues)
         if not (self.rules.fails_invalid_step and has_others and isinstance(error, GiveUp)):
@@ -545,6 +561,8 @@ class Replay:
         saved = [each for each in batch if each.step.name in self.saved]
         left_out = [each for each in batch if each.step.name not in self.saved]
         self.backlog.put_off(left_out, continues=continues or bool(saved))
+        # 1. The task is cancelled while these children are in a request, and not in the backlog.
+        # 2. `request_cancel` has missed them, so the next request would start them.
         if self.phases.cancellation == "cancelling":
             self._withdraw_queued()
         return saved

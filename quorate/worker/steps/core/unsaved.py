@@ -72,8 +72,11 @@ class Backlog:
             if batch and (size > BATCH_BYTES_MAX or len(batch) == self._batch_max):
                 break
             batch.append(each)
+            # 1. A signal does not fit. The handler gets that failure before it is saved.
+            # 2. It compensates, so the failure and the new step are queued together.
+            # 3. Only a later request counts as a reaction, which makes a retry keep the failure.
             if each.wait is None and each.step.name.startswith(INVALID_PREFIX):
-                break  # Only a later request counts as the reaction to a failure.
+                break
         self._batch_max = min(2 * self._batch_max, BATCH_STEPS_MAX)
         for each in batch:
             del self.steps[each.step.name]

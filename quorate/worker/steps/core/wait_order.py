@@ -45,7 +45,8 @@ class Order:
             replay.has_news, self._due, self.fresh = False, [], [*replay.waits, *self.timeouts]
         while self.fresh:
             self._push(self.fresh.pop())
-        # Another wait may have read the signal that this one had come to.
+        # 1. Two branches wait for signals of one name, so both are due at the same signal.
+        # 2. The first one reads it. The second now needs the next signal, at another position.
         while self._due and self._due[0][0] != self._position(self._due[0][2]):
             self._push(heapq.heappop(self._due)[2])
         return self._due[0][0] if self._due else math.inf
@@ -65,7 +66,8 @@ class Order:
         while unasked and unasked[-1][1] in replay.matching.asked:
             unasked.pop()
         if replay.phases.cancellation == "cancelling" and CANCEL in replay.saved:
-            # Later steps may react to it.
+            # 1. An earlier run has got the task's cancellation, and has saved steps in reaction.
+            # 2. No branch comes to those before this run gets it too, so they are not missing.
             position = min(position, replay.saved[CANCEL].position or 0)
         return unasked[-1][1] if unasked and unasked[-1][0] < position else None
 

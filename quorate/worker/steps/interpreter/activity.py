@@ -76,6 +76,9 @@ class Timer:
         if self.is_sleep:
             self._report()
         else:
+            # 1. A step has ended within its timeout in an earlier run.
+            # 2. In a replay, the timer is due before nested branches have come to that step.
+            # 3. Fired now, it would replace a result that the handler has had with a timeout.
             self._run.when_at_rest(lambda _has_rested: self._report())
 
     def _report(self) -> None:
@@ -190,6 +193,9 @@ class _Wrapper:
         elif run is self._current() and asyncio._get_running_loop() is self._loop:
             run.generators.close(generator, contextvars.copy_context())
         else:
+            # 1. The garbage collector frees a generator while other code is running.
+            # 2. A replay would free it at another moment, and order its steps differently.
+            # 3. So it is closed only when the handler has ended.
             run.generators.collected.append(generator)
 
     def _current(self) -> Activity | None:
@@ -201,6 +207,9 @@ class _Wrapper:
         if context is None:
             if (run := self._current()) is not None:
                 run.callbacks += 1
+                # 1. A timeout is over when its block begins, for example after a long pause.
+                # 2. asyncio fires it with `call_soon`, so no sleep would be saved for it.
+                # 3. The next run might not time out. So it becomes a timer like the others.
                 is_timeout = type(getattr(callback, "__self__", None)) is asyncio.Timeout
                 if is_timeout and run.rules.saves_past_timeouts:
                     return self._call_timer(self._loop.time() if self._is_absolute else 0, callback)

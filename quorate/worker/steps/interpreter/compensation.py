@@ -62,7 +62,9 @@ def declared(compensates: bool) -> Iterator[None]:
 def pass_on(variables: contextvars.Context, *, with_cleanup: bool) -> None:
     """Give a new asyncio task the scope of its creator, whose blocks it cannot see."""
     scope = current(with_cleanup=with_cleanup)
-    # Just after asyncio has thrown into a coroutine, Python hides what its callers are handling.
+    # 1. An `except` block calls a coroutine, which catches an error that asyncio throws into it.
+    # 2. It creates a task in the same turn, while Python hides what its callers are handling.
+    # 3. That task is part of the compensation, which only the callers' bytecode shows.
     if with_cleanup and _scope.get() is OUTSIDE and not scope.compensates:
         is_hidden = blocks.handling(blocks.of_caller()) is not None
         scope = Scope(True, None, _current_task(), scope.cleanup) if is_hidden else scope

@@ -98,7 +98,9 @@ class Generators:
             outer = (busy[each] for each in lineage if each in busy)
             stamps = [each.since for each in outer if each.task not in lineage]
             if own := next((closers[each] for each in lineage if each in closers), None):
-                # Among generators, the one that was left first is closed first.
+                # 1. A branch leaves a generator, and then the code around it leaves another.
+                # 2. Each has its own closer, so the outer cleanup could overtake the inner one.
+                # 3. So the generator that was left first is closed first.
                 stamps += [since[branch] for branch in own.around[:1]]
                 stamps = [each for each in stamps if each < own.since]
             if wait.rank[1] > min([*stamps, since.get(lineage[0], math.inf)]):

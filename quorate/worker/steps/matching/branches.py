@@ -82,6 +82,8 @@ class Branches:
         if last is None or ":" in name:
             check_step_name(name, "a step's name")
         elif last[1] is not branch and branch.races_with(last[1], last[2]):
+            # 1. Two branches use one name, and the first to come gets the number 1.
+            # 2. In a replay the other may come first, and would get that step's result.
             raise GiveUp(
                 f"two concurrent branches use the step name {name!r}, so a replay could swap their"
                 " results: give each branch its own names"

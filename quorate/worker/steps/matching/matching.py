@@ -95,6 +95,8 @@ class Matching:
         if self._has_loaded:
             self._match(step)
         else:
+            # 1. The lease has only some saved steps, and the handler runs while the rest is read.
+            # 2. This step may be among the rest, even under another name, so `load` matches it.
             self._early.append(step)
 
     def reach(self, step: Single) -> None:
@@ -103,6 +105,9 @@ class Matching:
         if step.name in self._unreached:
             saved = self._saved.get(step.name)
             is_same = saved is None or step.inputs in (None, saved.inputs or step.inputs)
+            # 1. An earlier run has saved a compensation, such as `mail#1` in an `except` block.
+            # 2. This run does not enter that block, so an ordinary mail gets the same name.
+            # 3. If its inputs differ, it does not show that the run has come to the compensation.
             if step.compensates or is_same:
                 del self._unreached[step.name]
 
@@ -312,7 +317,9 @@ class Matching:
             return False
         if is_saved:
             return True
-        # A list that functions fill stays as it is in a replay, and then grows as it did before.
+        # 1. The steps of a loop get the same list, and their functions fill it.
+        # 2. A replay skips the saved functions, so the list grows only with the new ones.
+        # 3. A new step then has the inputs of a saved one, although the order is the same.
         if inputs.share_argument(step.call, other.call) and self._has_changed(other):
             return False
         alike = (each for each in self.asked.values() if each.inputs == other.inputs)
@@ -333,8 +340,9 @@ class Matching:
                 " they are matched by number: pass an id instead of the object"
             )
         name = self._saved_name(f"{base}#{exact}-{self._uses[base, exact]}")
-        # The handler may have got the option after the workflow had begun.
         numbered = self._by_inputs.get((base, step.inputs))
+        # 1. A workflow saves steps by number, and then its handler gets `match_steps="inputs"`.
+        # 2. Under their new names they would run again, so each takes a saved one with its inputs.
         if name not in self._saved and name not in self._journal.resumable and numbered:
             return numbered.pop(0)
         by_number = self._saved_name(step.name)

@@ -62,6 +62,9 @@ class Attempts:
                 self._threads.discard(function.step)
                 function.interrupt(self._cancelled.reason or "cancelled")
         for step in replay.to_begin:
+            # 1. A function's start is being saved. Meanwhile it loses a race, or is interrupted.
+            # 2. Or it runs already, and `announce_running` has saved its start afterwards.
+            # 3. In neither case may the cluster's answer start it.
             if step in replay.running and not self._functions[step].has_started:
                 self._begin(self._functions[step])
         replay.to_begin.clear()
@@ -150,10 +153,14 @@ class Attempts:
             return True
         if step.options.get("limits") or step.is_announced:
             return True
+        # 1. A function on one path of a patch has its effect, and the worker crashes.
+        # 2. Without a trace of that function, other code could take the other path too.
         if replay.answers.is_used and replay.rules.keeps_one_path:
-            return True  # Otherwise other code could take the other path after a crash.
+            return True
+        # 1. The first function has its effect, and the worker crashes before that is saved.
+        # 2. The task has no steps, so a cancel or its `ttl` ends it like an ordinary one.
+        # 3. No compensation runs. So the start is saved if any code could compensate.
         if not replay.journal.is_of_workflow:
-            # After a crash, the task would be cancelled or expire as an ordinary one.
             return self._may_be_cut_off or blocks.may_catch()
         return self._may_be_cut_off and (
             self._has_failed
@@ -236,8 +243,11 @@ class Attempts:
     def _on_end(self, function: FunctionRun, ended: Ended) -> None:
         step, replay = function.step, self._replay
         with self._lock:
+            # 1. A plain function times out. Its thread goes on, but its attempt ends.
+            # 2. The thread returns later, perhaps while the step's next attempt is running.
+            # 3. That outcome must not count for the new attempt.
             if self._functions.get(step) is not function:
-                return  # It has timed out.
+                return
             self._forget(function)
             self._on_change()
             if step not in replay.running:

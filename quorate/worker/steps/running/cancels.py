@@ -47,7 +47,10 @@ class Cancels:
         self.has_begun = True
         self._knows = dict.fromkeys(self._activity.tasks, False)
         self._knows |= {each.owner: True for each in waiters}
-        if self._replay.rules.keeps_cancel:  # A timeout would take the cancel for its own.
+        # 1. The task is cancelled inside `asyncio.timeout`, and the handler compensates there.
+        # 2. The timeout fires meanwhile, and turns the `CancelledError` into `TimeoutError`.
+        # 3. A handler that catches that would go on as if nobody had cancelled the task.
+        if self._replay.rules.keeps_cancel:
             for timer in [each for each in self._activity.timers if not each.is_sleep]:
                 timer.cancel()
             if _is_in_group(root):
@@ -111,6 +114,7 @@ class Cancels:
         for task in due:
             del self.owed[task]
             if task.cancelling() and not task.done():
+                # A timeout raises `TimeoutError` only if its cancel is the only one that counts.
                 task.uncancel()
                 task.cancel()
         return bool(due)
@@ -126,6 +130,9 @@ class Cancels:
 
     def _has_missed(self, waiter: Waiter) -> bool:
         """Whether the task's cancellation found this branch, or its creator, at no step."""
+        # 1. A branch waits for a semaphore when the task's cancellation hits the open waits.
+        # 2. The cancelled holder releases the semaphore, and the branch comes to its next step.
+        # 3. New steps run by now, for compensations. So this one would run despite the cancel.
         task, knows = cast("Task | None", waiter.owner), self._knows
         while task is not None and task not in knows:
             task = self._activity.tasks.get(task)
@@ -140,6 +147,9 @@ class Cancels:
 
         Since Python 3.13 it repeats such a cancellation, but the root no longer counts this one.
         """
+        # 1. The task is cancelled, and the compensation of a member of the group fails.
+        # 2. The handler catches that failure with `except*`, and never sees `CancelledError`.
+        # 3. So its first wait outside a compensation or a cleanup is cancelled instead.
         if self._group is None or waiter.owner is not self._group[0]:
             return False
         if compensation.current(with_cleanup=True) is not compensation.OUTSIDE:
@@ -168,6 +178,9 @@ class Cancels:
 
     def _stop_left_children(self, step: Part) -> None:
         """Cancel them for a compensation. After a `TimeoutError`, they may be awaited again."""
+        # 1. A `TaskGroup` or a timeout cancels the waits for children, which go on running.
+        # 2. A branch begins to compensate, while those children may still have their effects.
+        # 3. So all of them are stopped, except those that a branch still waits for.
         left, self._just_left = self._just_left, []
         scope = compensation.current()
         if scope.compensates and not isinstance(scope.error, TimeoutError):

@@ -19,32 +19,52 @@ if TYPE_CHECKING:
 def of_handler(engine: Engine, error: BaseException | None) -> Suspended | BaseException | None:
     """The ending of a run that has outlasted its handler. None lets the handler's result stand."""
     replay = engine.replay
+    # 1. The handler restarts while a generator must still clean up, so the run goes on for that.
+    # 2. The handler leaves with `CancelledError`, which it may catch or replace.
+    # 3. The restart holds all the same, whatever the handler has returned or raised.
     if replay.restart is not None:
         return of_restart(engine)
+    # 1. A replay makes the steps of a loop in another order, so they get each other's results.
+    # 2. The handler ends without a new step, at which the conflict would have stopped it.
+    # 3. Its result or its error may come from the wrong values, so neither counts.
     if mixed := replay.matching.mix_up():
         return mixed
+    # 1. The run lacks a saved patch, or tries an answer for one, and leaves out a saved step.
+    # 2. A wrong answer may cause *error*. After a failure, the step may be a compensation.
+    # 3. In both cases, the task is left to the other answer or to other code.
     other = replay.answers.conflict()
     is_final = replay.has_shown_failure and replay.rules.keeps_one_path
     if other is not None and (is_final or isinstance(other, OtherPath)):
-        return other  # The wrong path may have caused *error*, or skipped a compensation.
+        return other
     if replay.phases.cancellation == "cancelled":
         return _after_cancel(engine, error)
+    # 1. The handler raises halfway, before it awaits a step or comes to a saved one.
+    # 2. The checks below would report that step, and hide the error that is the cause.
     if error is not None:
         return error
+    # 1. The task is cancelled, and no wait has raised that yet.
+    # 2. The handler sees `context.is_cancelled`, and returns early.
+    # 3. Its result may be partial, so it must not complete the task.
     if engine.cancelled.was_noticed:
         return asyncio.CancelledError()
+    # 1. The handler makes a step, and returns without waiting for it.
+    # 2. Only a wait starts a step, so the task would complete without that work.
     for step in engine.forgotten:
         if step in replay.unawaited and step.name not in replay.saved:
             return GiveUp(
                 f"the handler returned without waiting for step {step.name!r}, which never"
                 " started: await it, or call its result() in a plain handler"
             )
+    # 1. An earlier run has begun to compensate, or has taken another path of a patch.
+    # 2. This run passes those steps by, and returns without a new step that would be held back.
+    # 3. So this is the last chance to keep the task from completing.
     return conflict(engine)
 
 
 def of_restart(engine: Engine) -> Suspended | GiveUp:
     """The ending of a run whose handler has asked to restart."""
     fields = {**(engine.replay.restart or {}), "read": dict(engine.replay.read)}
+    # A restart discards the saved steps, and with them the proof of a conflict.
     return conflict(engine) or Suspended("restart", fields)
 
 
@@ -67,8 +87,15 @@ def conflict(engine: Engine) -> GiveUp | None:
 
 
 def _after_cancel(engine: Engine, error: BaseException | None) -> BaseException | None:
+    # 1. The engine clears `cancelled` when the waits raise, so that the handler can compensate.
+    # 2. The handler does so, and raises `CancelledError` again.
+    # 3. Unless `cancelled` is set again, the worker takes that for a mistake of the handler.
     if isinstance(error, asyncio.CancelledError):
         engine.cancelled.set()
     elif error is not None:
+        # 1. The compensation raises, perhaps before it has come to all its saved steps.
+        # 2. The task must show that error, and not a clean cancel or the resulting conflict.
         return error
+    # 1. An earlier run has begun to compensate, and this one has not come to those steps.
+    # 2. That compensation may be half done, so the task must not end as if all were undone.
     return engine.replay.matching.conflict() or error

@@ -246,6 +246,9 @@ class Engine:
         return is_settled
 
     def _on_first_wait(self, step: Part) -> None:
+        # 1. The handler passes a step to `create_task`, and returns at once.
+        # 2. That asyncio task begins its wait only now, when an ordinary step no longer starts.
+        # 3. So the step stays in `unawaited`, where `endings.of_handler` finds it.
         if self.phases.handler == "running":
             del self.replay.unawaited[step]
         if step.compensates in (None, CLEANUP) and (cause := step.workflow.compensation_for(step)):
@@ -311,6 +314,7 @@ class Engine:
                 if self.phases.lease != "ended":
                     self.attempts.announce_running()
             elif self.phases.lease != "ended" and self._request_cancel():
+                # The notice lacks the position of the step `cancel`, which orders the outcomes.
                 self.saver.must_read = True
             self.schedule()
 
@@ -347,8 +351,11 @@ class Engine:
             self.attempts.release()
             self.replay.release()
             del self.shell
+        # 1. An earlier run has started a child that compensates, such as a refund.
+        # 2. This run does not come to that step, and gives up.
+        # 3. The end of the task would cancel the child, so the task waits for it first.
         if type(ending) is GiveUp and (children := self.replay.matching.compensating_children()):
-            ending = Suspended("suspend", {"until": [children]})  # The end would cancel them.
+            ending = Suspended("suspend", {"until": [children]})
         if type(ending) is StepsChanged and self.shared.replays:
             raise GiveUp(str(ending))  # A test must not pass because a later try is lucky.
         if isinstance(ending, BaseException):
@@ -407,9 +414,14 @@ class Engine:
             self._progress = None
         if replay.to_run or replay.to_begin or replay.to_interrupt:
             self.attempts.carry_out()
+        # 1. The task is cancelled while a compensation runs in the handler's process.
+        # 2. The cancellation waits for it, so the worker might kill the process as one that hangs.
         if self.phases.cancellation == "cancelling" and any(e.compensates for e in replay.running):
             self.link.tell("spare")
         self.saver.send(self._must_poll)
+        # 1. A wait has ended, but its branch has not had a turn yet. It is in `woken`.
+        # 2. All remaining waits are open, so the run looks as if it could be suspended.
+        # 3. That branch may still come to a new step, so nothing is decided before it goes on.
         if replay.running or self.saver.is_busy or self.woken or is_delivering:
             return
         owes_steps = self.phases.handler == "closing" and replay.owes_steps
@@ -481,6 +493,8 @@ class Engine:
             until = AT_ONCE if conflict else replay.until()
             if self.timeouts is not None and not conflict:
                 until = until + self.timeouts.save_all(self.loop.time())
+            # 1. The run is about to end, with timeouts to save or needless sleeps to cancel.
+            # 2. Its end gives up all requests, so these go first. The answer leads here again.
             if replay.backlog.cancel_needless() or self.saver.is_busy:
                 self.saver.send(self._must_poll)
                 return
@@ -514,6 +528,9 @@ class Engine:
             return
         if not isinstance(ending, asyncio.CancelledError):
             self.cancelled.set("suspended" if isinstance(ending, Suspended) else "failed")
+        # 1. The run ends while the handler awaits something that is no step, such as an event.
+        # 2. Ending the waits may not reach it, so its asyncio task is cancelled too.
+        # 3. A handler that waits for a step gets `CancelledError` there, and must not get two.
         self._must_interrupt_root &= all(e.owner is not self.branches.root for e in self.waiters())
         if self._must_interrupt_root:
             call_on(self.loop, self._interrupt_root)

@@ -143,6 +143,8 @@ class FunctionRun:
         self._task = self._loop.create_task(moved(self.step, work), context=self.variables)
         self._task.add_done_callback(self._on_done, context=contextvars.Context())
         if self.is_interrupted:
+            # 1. A thread asks the loop to start this asyncio task.
+            # 2. `interrupt` comes first, and finds no task to cancel.
             self._loop.call_soon(self._task.cancel)
 
     def _on_done(self, task: asyncio.Task[Ended]) -> None:

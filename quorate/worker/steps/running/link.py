@@ -69,7 +69,10 @@ class RunLink:
     async def _add_after(
         self, output: RunOutput, fields: Object, extras: Object, on_answer: OnAnswer
     ) -> None:
-        await output.wait_until_stored()  # A saved step does not emit its values again.
+        # 1. A function emits values and returns. They go to the cluster apart from its result.
+        # 2. If the result were saved first, a crash could lose the values.
+        # 3. No replay would emit them again, because a saved function does not run.
+        await output.wait_until_stored()
         on_answer(*await answer_to(self._call, "add_steps", fields, extras))
 
     def _check_lease(self, on_answer: OnAnswer, status: int, value: Object) -> None:
@@ -84,6 +87,8 @@ class RunLink:
         """Pass all notices to *listener*, also the earlier ones. Any thread may call this."""
         with self._lock:
             self._listener = listener
+            # 1. A notice comes before the handler's first step, so the run has no engine yet.
+            # 2. `notify` passes each notice only once, so the new engine must get it here.
             for notice in self._notices:
                 listener(notice)
 
@@ -98,6 +103,9 @@ class RunLink:
     def cancel(self) -> None:
         """Let the handler compensate if the task is a workflow, and otherwise stop it."""
         self.notify("cancel")
+        # 1. The task is cancelled while a replay has not come to an open step yet.
+        # 2. So far it looks like an ordinary task, but a stop would skip its compensation.
+        # 3. Only the saved steps tell which it is, and the lease may have just a part of them.
         if not self.is_used and self._checking is None:
             checking = self._stop_unless_workflow()
             self._checking = asyncio.create_task(checking, context=contextvars.Context())

@@ -124,8 +124,10 @@ class _Exchange:
         self._pending = self._link.call(name, body, extras, self._on_answer)
 
     def _on_answer(self, status: int, value: Object) -> None:
+        # 1. An answer says that the lease is lost, so the link stops the run.
+        # 2. That cancels this exchange, but the link still passes the answer on.
         if self._pending is None:
-            return  # This very answer has stopped the run.
+            return
         self._pending = None
         if status < 400:
             self._pages.append(value)
@@ -174,6 +176,8 @@ class Saver:
         if self._request is not None:
             return
         replay = self._replay
+        # 1. A poll is in flight when the run has steps to save. Both answers bring pages.
+        # 2. If the poll's older answer came last, it would set the journal back. So the poll ends.
         if self.is_busy:
             self._end_poll()
             self.must_read = False

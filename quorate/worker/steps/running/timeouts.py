@@ -61,6 +61,8 @@ class Timeouts:
 
     def _may_save(self) -> bool:
         """A run that may be on the wrong path of a patch must leave nothing behind."""
+        # 1. A run on the wrong path saves the sleep of a timeout, and is then refused.
+        # 2. No run on the right path comes to that sleep, so it would look like a missing step.
         if not self._order.timeouts:
             return False
         return not (self._replay.rules.keeps_one_path and self._replay.answers.conflict())
@@ -93,6 +95,9 @@ class Timeouts:
     def defers(self, timer: Timer) -> bool:
         """Whether a timer whose time has come must wait until its sleep is saved."""
         replay = self._replay
+        # 1. A timeout fires by the clock, and the handler takes the path for `TimeoutError`.
+        # 2. A replay has other timing, so it could get the step's result and take the other path.
+        # 3. So the timer waits for a saved sleep, whose position decides alike in each run.
         if timer in self._by_timer:
             is_deferred = bool(replay.waits) or replay.phases.cancellation != "cancelling"
         else:

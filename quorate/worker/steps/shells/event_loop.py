@@ -52,8 +52,11 @@ class AsyncioShell:
         self._has_final_names = not is_loading
         self._may_have_early_patch = is_loading and self.replay.rules.keeps_one_path
         engine.shell = activity.listener = self
+        # 1. A task of this type has completed without steps, so this run began unwatched.
+        # 2. It comes to a step after all, perhaps inside a timeout that nobody has seen.
+        # 3. So it starts no step. The next run is watched with all its timers.
         if activity.is_late:
-            self.phases.take("leave")  # The next run is watched with all its timers.
+            self.phases.take("leave")
 
     # The handler's side.
 
@@ -150,6 +153,9 @@ class AsyncioShell:
         replay, activity, cancels = self.replay, self._activity, self._cancels
         if self._engine.woken or self._awaits_rest or self.phases.steps == "loading":
             return self.phases.steps != "loading"
+        # 1. A wait begins before all saved steps are read, and is ranked by its step's name.
+        # 2. Matching then renames the step, for example after its inputs.
+        # 3. Timeouts are named after ranks, so with the old one a saved timeout would begin anew.
         if not self._has_final_names:
             self._has_final_names = True
             for each in replay.waits:
@@ -176,6 +182,9 @@ class AsyncioShell:
             return self._end_only_wait()
         if activity.timers and replay.waits:
             self._timeouts.name_new()
+        # 1. A replay has an outcome for one branch, which then makes a group cancel another.
+        # 2. That other branch waits for a step that the first run has never started or saved.
+        # 3. It must not start now either, so steps start only when no wait can end.
         if self._end_next():
             return True
         replay.start_all()
@@ -184,6 +193,9 @@ class AsyncioShell:
 
     def _end_early_patch(self) -> bool:
         """Answer a patch that has waited for the journal. No timer may be named after it."""
+        # 1. A patch usually answers at once, so a timeout around it is named after the next step.
+        # 2. If the lease lacks some saved steps, the patch is the first wait in that timeout.
+        # 3. The timeout would get another name than in other runs, and begin anew.
         wait = next((each for each in self._order.fresh if isinstance(each.step, Patch)), None)
         self._may_have_early_patch = wait is not None
         if wait is None or wait not in self.replay.waits or not self.replay.settle(wait.step):
@@ -248,6 +260,9 @@ class AsyncioShell:
 
     def _awaits_missing(self, position: float) -> bool:
         """Whether to give a branch that waits for I/O more time to come to an earlier step."""
+        # 1. A branch does I/O before its step, and that step ends before the one of another branch.
+        # 2. In a replay, the run looks at rest during the I/O, so the other branch would go first.
+        # 3. So the run waits, but not for ever: new code may have dropped the step.
         name = self._order.missing_before(position) if self.phases.handler == "running" else None
         if name is None:
             return False
@@ -290,7 +305,10 @@ class AsyncioShell:
             return False
         if is_saved(error) or isinstance(error, GiveUp) or self._engine.context.is_last_attempt:
             return True
-        return self.replay.matching.misses_compensation  # Its steps have reset the attempts.
+        # 1. The handler raises in its last attempt, and its branches begin to compensate.
+        # 2. Their steps reset the attempts, so the next run raises in what is no longer the last.
+        # 3. The rest of the compensation must not wait until the attempts are used up again.
+        return self.replay.matching.misses_compensation
 
     def _show_failure(self) -> bool:
         """Cancel the branches of a handler that has failed for good, once none is compensating."""
@@ -302,6 +320,9 @@ class AsyncioShell:
         branches = (self._engine.branches.alive() | {e.owner for e in waiters}) - {self._root}
         if not branches or replay.failure is not None:
             return False
+        # 1. A branch books a hotel, and later confirms it. Both steps are saved.
+        # 2. New code has a bug, and raises before the replay has come to the confirmation.
+        # 3. Cancelling the branch at that place would release a hotel that is confirmed.
         if not is_saved(error) and replay.matching.is_behind(replay.shown):
             replay.backlog.warn(
                 "the handler has failed before it came to its saved steps, so its branches were"

@@ -152,6 +152,9 @@ class ProcessLink:
 
     def receive(self, token: int, number: int | None, content: Any) -> None:
         """Handle an answer or a notice, unless it is for an earlier run."""
+        # 1. The worker sends an answer or a notice just as a run ends.
+        # 2. The process reads it during its next run, which numbers its calls from 0 again.
+        # 3. Only the lease's token tells the two runs apart.
         if self._engine is None or token != self._engine.context.lease_token:
             return
         if number is None:
