@@ -35,6 +35,8 @@ RUNS_MAX = 100  # Under the earlier versions, some programs never end.
 _OF_OUTCOMES = ("result", "error", "retry", "started", "exception", "choice", "cause", "fields")
 _TRACEBACK = re.compile(r'"traceback": "(\\.|[^"\\])*"')  # It has the paths of files.
 _RESUMABLE = re.compile(r'"resumable": \{[^}]*\}, ')  # The pages of 0.5.0 lack this field.
+# Tasks store the modules of the programs' exceptions, and the digests have the second name.
+_TESTS, _RECORDED_TESTS = "tests.worker.", "tests.node.worker."
 _MENDS_GROUPS = any(name.endswith(".steps.interpreter.task_groups") for name in sys.modules)
 
 
@@ -106,7 +108,7 @@ class _Play:
 
     def _note(self, text, *values):
         shown = (_TRACEBACK.sub("", json.dumps(as_sent(each), sort_keys=True)) for each in values)
-        shown = (_RESUMABLE.sub("", each) for each in shown)
+        shown = (_RESUMABLE.sub("", each).replace(_TESTS, _RECORDED_TESTS) for each in shown)
         self._lines.append(" ".join([f"{self._loop.time():.4f}", text, *shown]))
 
     def _note_of_program(self, text):
