@@ -29,6 +29,13 @@ def code(page, language="python"):
     return [block.text for block in blocks(page) if block.language == language]
 
 
+def block(page, part, language="python"):
+    """The only block that contains *part*, such as `def greet`. Positions change with each edit."""
+    found = [each for each in code(page, language) if part in each]
+    assert len(found) == 1, f"{len(found)} blocks of {page} contain {part!r}"
+    return found[0]
+
+
 @cache
 def prose(page):
     return FENCED.sub("", (ROOT / page).read_text())

@@ -1,4 +1,4 @@
-"""Every code block fits the real API. `test_running.py` and the features' tests also run many."""
+"""Every code block fits the real API. The tests of each page also run its examples."""
 
 import json
 import re
@@ -130,7 +130,7 @@ def check_warning(text):
 
 
 def checked_on_a_node(_text):
-    """`test_running.py` and `test_prometheus.py` compare these samples with real responses."""
+    """The test of its page compares this sample with what really appears."""
 
 
 # The first entry that matches a block's language and beginning checks it.
@@ -159,6 +159,7 @@ CHECKS = {
     ("mermaid", "sequenceDiagram"): check_sequence,
     ("text", "no rule of "): check_refused_login,
     ("text", "UserWarning: "): check_warning,
+    ("text", ""): checked_on_a_node,
     ("", "quorate/"): check_folders,
     ("", "QuorateError"): check_errors,
     ("", "→"): check_frames,
