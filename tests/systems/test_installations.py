@@ -11,7 +11,7 @@ from packaging.requirements import Requirement
 from packaging.version import Version
 
 from scripts import extras
-from tests.manual.pages import ROOT, code
+from tests.manual.pages import ROOT, block
 
 pytestmark = pytest.mark.integration
 
@@ -65,8 +65,8 @@ def install(laptop, *packages):
 
 def follow_the_readme(laptop):
     """Run the example and its commands. Returns what `quorate up` has printed."""
-    (laptop.home / "my_tasks.py").write_text(code("README.md")[0])
-    _activate, worker, program, curl = code("README.md", "sh")[2].splitlines()
+    (laptop.home / "my_tasks.py").write_text(block("README.md", "# my_tasks.py"))
+    _activate, worker, program, curl = block("README.md", "quorate worker", "sh").splitlines()
     _, url, told = laptop.up("--nodes=3")
     laptop.start(*worker.partition("&")[0].split())
 
