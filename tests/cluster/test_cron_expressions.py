@@ -1,7 +1,7 @@
 """Compare the due times of cron expressions with those from a second implementation.
 
 The second implementation steps through a time zone's local time in half-hours, and applies the
-rules of docs/guide/schedules.md to each half-hour. It shares no code with the first.
+rules of docs/reference/schedules.md to each half-hour. It shares no code with the first.
 """
 
 from __future__ import annotations

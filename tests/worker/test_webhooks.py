@@ -62,7 +62,7 @@ def test_each_secret_verifies_a_delivery(deliver, receiver):
 # Python 3.15 warns when it formats a traceback of code that `runpy` has run.
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:Module globals is missing a __spec__.loader")
-def test_the_examples_of_the_manual_run(quorate_cluster, receiver, monkeypatch, tmp_path):
+def test_the_examples_of_the_manual_run(quorate_cluster, receiver, monkeypatch, tmp_path, capsys):
     page = (Path(__file__).parents[2] / "docs/guide/webhooks.md").read_text()
     (tmp_path / "shop.py").write_text("".join(re.findall(r"```python\n(.*?)```", page, re.DOTALL)))
     monkeypatch.setenv("BILLING_URL", receiver.url)
@@ -75,9 +75,8 @@ def test_the_examples_of_the_manual_run(quorate_cluster, receiver, monkeypatch, 
         quorate_cluster.run_until_idle(raise_failures=False)
 
     charged, refunded = (shop["receive"](*request) for request in receiver.requests)
-    (alerted,) = quorate_cluster.submitted(shop["alert"])
     assert (charged["result"], refunded) == ("charged 500 cents", {"refunded": 7})
-    assert alerted.result == "export has failed: OSError: the disk is full"
+    assert f"```text\n{capsys.readouterr().out}```" in page
 
 
 @pytest.mark.slow

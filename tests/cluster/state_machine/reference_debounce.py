@@ -1,4 +1,4 @@
-"""A simple model of one debounced key and its worker, written from `docs/guide/debounce.md`.
+"""A simple model of one debounced key and its worker, from `docs/reference/deduplication.md`.
 
 It shares no rule with the state machine. It is apart from `reference.py`, which has no keys.
 """
