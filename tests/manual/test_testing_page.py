@@ -1,80 +1,27 @@
-"""The tests that the page on testing shows pass. This module is their application."""
+"""The tests that the page on testing shows pass, with the application that it shows."""
 
+import inspect
+import re
 import sys
-from dataclasses import dataclass, field
-from datetime import timedelta
+from types import ModuleType
 
 import pytest
 
-from quorate import Context, resource, schedule, task
-from tests.manual.pages import code
+from tests.manual.pages import block, code
 
 pytestmark = pytest.mark.slow
 
-
-@dataclass
-class Contact:
-    id: int
-
-
-@dataclass
-class FakeCrm:
-    updated: list[int] = field(default_factory=list)
+PAGE = "docs/guide/testing.md"
+SHOP = block(PAGE, "# shop.py")
+TESTS = "".join(each for each in code(PAGE) if each != SHOP)
 
 
-@resource
-def http():
-    yield None
+@pytest.mark.parametrize("name", re.findall(r"def (test_\w+)", TESTS))
+def test_a_test_of_the_page_passes(name, monkeypatch, request):
+    shop, names = ModuleType("shop"), {}
+    monkeypatch.setitem(sys.modules, "shop", shop)
+    exec(SHOP, vars(shop))  # noqa: S102 - Our own manual.
+    exec(TESTS, names)  # noqa: S102 - Our own manual.
+    test = names[name]
 
-
-@resource
-def mailer():
-    yield None
-
-
-@task
-async def sync_contact(context: Context, contact: Contact) -> None:
-    context.get(http).updated.append(contact.id)
-
-
-@task
-def welcome(context: Context, address: str) -> None:
-    context.get(mailer)(address)
-
-
-@schedule("0 3 * * *")
-@task
-def nightly_report() -> None: ...
-
-
-@pytest.fixture
-def page(monkeypatch):
-    from fastapi import FastAPI  # noqa: PLC0415 - FastAPI takes long to import.
-
-    app = FastAPI()
-
-    @app.post("/customers")
-    def add_customer(customer: dict[str, str]) -> None:
-        welcome.submit(customer["address"])
-
-    monkeypatch.setitem(globals(), "app", app)
-    monkeypatch.setitem(sys.modules, "shop", sys.modules[__name__])
-    names = globals() | {"timedelta": timedelta}
-    exec("".join(code("docs/guide/testing.md")), names)  # noqa: S102 - Our own manual.
-    return names
-
-
-async def test_the_call_of_a_handler(page):
-    await page["test_a_contact_is_sent_to_the_crm"]()
-
-
-@pytest.mark.parametrize(
-    "name",
-    [
-        "test_a_new_customer_is_welcomed",
-        "test_a_delayed_mail_is_sent",
-        "test_the_report_is_made_each_night",
-    ],
-)
-def test_a_test_with_the_fixture(page, quorate_cluster, name):
-    page[name](quorate_cluster)
+    test(*map(request.getfixturevalue, inspect.signature(test).parameters))
