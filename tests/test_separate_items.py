@@ -1,14 +1,12 @@
 """The guide's recipe for a run of independent items, through a killed leader and worker."""
 
 import asyncio
-import re
-from pathlib import Path
 
 import pytest
 
 from quorate import Client
+from tests.manual.pages import block
 
-GUIDE = Path(__file__).parents[1] / "docs/guide/workflows.md"
 SHOP = """
 import os
 from types import SimpleNamespace
@@ -34,11 +32,10 @@ bank = SimpleNamespace(charge=charge, subscribers=lambda month: list(range({coun
     ],
 )
 async def test_each_customer_is_charged_under_one_key(start_cluster, tmp_path, monkeypatch, count):
-    section = GUIDE.read_text().partition("## Independent items")[2]
     book = tmp_path / "book"
     book.touch()
     (tmp_path / "shop.py").write_text(SHOP.format(book=str(book), count=count))
-    (tmp_path / "billing.py").write_text(re.search(r"```python\n(.*?)```", section, re.DOTALL)[1])
+    (tmp_path / "billing.py").write_text(block("docs/workflows/children.md", "def start_billing"))
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=":")
     cluster = await start_cluster(nodes=3, workers=1, slots=256, modules=("billing",))
 

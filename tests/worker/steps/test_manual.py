@@ -1,32 +1,47 @@
-"""The examples of the two pages on workflows run, and do what the pages say."""
+"""The examples of the pages on workflows run, and do what the pages say."""
 
 from __future__ import annotations
 
-import re
+import shlex
 import sys
 from datetime import timedelta
-from pathlib import Path
 from types import ModuleType, SimpleNamespace
 
 import pytest
 
 from quorate import BlockingClient
+from tests.manual.pages import block, code
 from tests.worker.steps.trail import settle
 
-PAGES = [Path(__file__).parents[3] / f"docs/{each}/workflows.md" for each in ("guide", "reference")]
+FAILURES = "docs/workflows/failures.md"
+PAGES = [
+    "docs/workflows/first-workflow.md",
+    "docs/workflows/signals.md",
+    "docs/workflows/children.md",
+    FAILURES,
+    "docs/reference/workflows.md",
+    "docs/reference/workflow-failures.md",
+    "docs/reference/workflow-changes.md",
+]
+CALLS = ("handle", "print")  # A block that begins like this needs a running worker.
 DECLINED = 13
+
+
+def execute(source, module):
+    exec(source, vars(module))  # noqa: S102 - The code is our own.
 
 
 @pytest.fixture
 def page(monkeypatch):
-    """The page's code as a module, with a shop that records its calls in `calls`."""
+    """The pages' definitions as a module, with a shop that records its calls in `calls`."""
     module = ModuleType("workflows_page")
-    module.calls = []
+    module.calls, module.keys = [], set()
 
     def recording(name):
         return lambda *_args: module.calls.append(name) or name
 
     async def charge(order_id, key):
+        module.keys.add(key)
         if order_id == DECLINED:
             raise ValueError(f"{key} was declined")
 
@@ -46,9 +61,8 @@ def page(monkeypatch):
     shop = SimpleNamespace(bank=service, stock=service, mail=service, model=service, travel=travel)
     monkeypatch.setitem(sys.modules, "shop", shop)
     monkeypatch.setitem(sys.modules, module.__name__, module)
-    text = "".join(each.read_text() for each in PAGES)
-    code = "\n".join(re.findall(r"```python\n(.*?)```", text, re.DOTALL))
-    exec(code, vars(module))  # noqa: S102 - The code is our own.
+    texts = [text for each in PAGES for text in code(each) if not text.startswith(CALLS)]
+    execute("\n".join(texts), module)
     return module
 
 
@@ -59,11 +73,11 @@ def page(monkeypatch):
 )
 def test_an_order_is_shipped_or_released(quorate_cluster, page, order_id, status, last):
     quorate_cluster.serve(page, replay=True)
-    handle = page.fulfil.submit(order_id)
+    handle = page.handle = page.fulfil.submit(order_id)
     settle(quorate_cluster)
 
     if status == "cancelled":
-        handle.cancel()
+        execute(block(FAILURES, "handle.cancel"), page)
     quorate_cluster.advance(timedelta(hours=2))
 
     assert (handle.status(), page.calls) == (status, ["reserve", last])
@@ -167,7 +181,11 @@ def test_a_charge_has_ten_attempts_and_an_alert_is_no_compensation(quorate_clust
         ("is_signed", [], [("buyer", None)], False, ""),
         ("remind_weekly", ["ann", 2], [], None, "remind remind"),
         ("pack", [], [("packed", None)], None, ""),
-        ("hold", [7], [], None, "reserve"),
+        ("draw_winner", [["ann"]], [], "ann", ""),
+        ("quote_synchronously", [[100, 50]], [], 130, ""),
+        ("follow_up", ["ann"], [], None, "remind"),
+        ("compare", ["a", "b c"], [], 1, ""),
+        ("settle", [7], [], None, ""),
         ("reserve_flight", [], [], None, "log_in reserve log_out"),
         ("post", [7], [("paid", None), ("packed", None)], "ship", "reserve ship"),
     ],
@@ -209,3 +227,49 @@ def test_a_cancel_stops_a_marked_fallback(quorate_cluster, page):
 
     assert (handle.status(), handle.task()["warnings"]) == ("cancelled", [])
     assert "spared" not in answer
+
+
+def test_the_test_of_the_first_page_passes(quorate_cluster, page):
+    page.test_a_quote_survives_replays(quorate_cluster)
+
+
+@pytest.mark.parametrize("path", ["docs/workflows/signals.md", "docs/workflows/children.md"])
+def test_a_result_is_printed_as_the_page_shows(quorate_cluster, page, capsys, path):
+    quorate_cluster.serve(page)
+
+    execute(block(path, "print("), page)
+
+    assert [capsys.readouterr().out] == code(path, "text")
+
+
+@pytest.mark.slow
+def test_a_compensated_order_begins_again_only_from_a_step(quorate_cluster, page, capsys):
+    quorate_cluster.serve(page)
+    submitting, _, printing = block(FAILURES, "print(").partition("\n")
+    execute(submitting, page)
+    quorate_cluster.advance(timedelta(hours=2))
+    execute(printing, page)
+    assert [capsys.readouterr().out] == code(FAILURES, "text")
+
+    page.handle.retry()
+    assert page.handle.ended(timeout=30)["status"] == "failed"
+    execute(block(FAILURES, "from_step"), page)
+    settle(quorate_cluster)
+
+    assert page.calls == ["reserve", "release", "reserve"]
+
+
+@pytest.mark.slow
+def test_a_retry_changes_the_key_unless_it_is_kept(quorate_cluster, page, command_line):
+    quorate_cluster.serve(page)
+    page.handle = page.bill.submit(DECLINED)
+    settle(quorate_cluster)
+
+    execute(block(FAILURES, "keep_keys"), page)
+    settle(quorate_cluster)
+    assert len(page.keys) == 1
+
+    for line in block(FAILURES, "--dry-run", "sh").replace("ID", page.handle.id).splitlines():
+        command_line.run(*shlex.split(line, comments=True)[1:], QUORATE_URL=quorate_cluster.url)
+    settle(quorate_cluster)
+    assert len(page.keys) == 2

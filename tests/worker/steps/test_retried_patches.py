@@ -12,6 +12,7 @@ from quorate import BlockingClient, Client, GiveUp, task
 from quorate.client.read_only import read_only
 from quorate.node.checking.local_run import LocalRun, Program
 from quorate.node.checking.saved_tasks import read_task
+from tests.manual.pages import block
 from tests.worker.steps.test_changed_code import answers, deployed
 from tests.worker.steps.trail import settle, started
 
@@ -147,9 +148,8 @@ def test_the_guides_renamed_signal_reaches_old_and_new_workflows(quorate_cluster
     async def before(context):
         return await context.signal("approval")
 
-    section = (DOCS / "guide/deploying.md").read_text().partition("### Renaming a signal")[2]
     page = {"__name__": __name__}
-    exec(re.search(r"```python\n(.*?)```", section, re.DOTALL)[1], page)  # noqa: S102 - Our own.
+    exec(block("docs/workflows/versioning.md", "def review"), page)  # noqa: S102 - Our own.
     handles = [started(quorate_cluster, before)]
     deployed(quorate_cluster, page["review"])
     handles.append(page["review"].submit())
