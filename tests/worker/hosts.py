@@ -14,7 +14,7 @@ from tests.waiting import until
 
 LEASE_SECONDS = 3
 END_SECONDS = 60
-# As in docs/operating/running-workers.md.
+# As in docs/reference/workers.md.
 PROBE = "import fcntl; fcntl.flock(open('liveness', 'a'), fcntl.LOCK_EX | fcntl.LOCK_NB)"
 
 

@@ -24,7 +24,7 @@ from quorate.worker.worker import Worker, WorkerSettings
 from tests.node.working import working
 from tests.worker import process_handlers
 
-DOCS = Path(__file__).resolve().parents[2] / "docs/operating/running-workers.md"
+DOCS = Path(__file__).resolve().parents[2] / "docs/reference/workers.md"
 END_SECONDS = 15.0
 HEARTBEAT_SECONDS = 5.0  # The heartbeat interval for leases of the default length.
 

@@ -218,7 +218,7 @@ def resetting(context):
 def test_the_manuals_request_id_is_in_all_lines_of_each_kind_of_handler(
     quorate_cluster, command_line
 ):
-    page = (Path(__file__).parents[3] / "docs/guide/around-handlers.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/guide/resources.md").read_text()
     recipe = re.search(r"## Request ids.*?```python\n(.*?)```", page, re.DOTALL)[1]
     (command_line.directory / "request_ids.py").write_text(recipe)
     (command_line.directory / "shop.py").write_text(PROGRAM + RESETTING)
