@@ -223,8 +223,8 @@ class FaultInjector(TestCluster):
     async def restore_before(self, index: int) -> None:
         """Stop everything, and start a new cluster from the state before the log entry *index*.
 
-        These are the steps of docs/operating/bugs.md. The cluster is then in maintenance mode, and
-        its workers are still stopped.
+        These are the steps of docs/operating/disaster-recovery.md. The cluster is then in
+        maintenance mode, and its workers are still stopped.
         """
         first = self.target.nodes[0]
         self.say("the workers are stopped, and then the nodes")
@@ -235,7 +235,7 @@ class FaultInjector(TestCluster):
         await self._restore(first, str(index))
 
     async def rescue(self, survivor: str) -> None:
-        """Lose all disks but one, and follow docs/operating/lost-majority.md."""
+        """Lose all disks but one, and follow docs/operating/disaster-recovery.md."""
         self.say(f"all nodes stop, and only {survivor} keeps its disk")
         await asyncio.gather(*map(self.target.kill, self.target.nodes))
         option = " --replace" if self.setting.is_restore_replacing else ""

@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
 
 TEXT_CHARACTERS_MAX = 4_000
-MANUAL = "See docs/operating/bugs.md"
+MANUAL = "See docs/operating/disaster-recovery.md#halted-or-diverged-nodes"
 
 
 class Kind(StrEnum):

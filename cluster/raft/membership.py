@@ -24,7 +24,7 @@ import msgpack
 from quorate.cluster.errors import UnsupportedVersion
 
 CONFIGURATION = b"\x04"  # The first byte of a configuration entry; pysyncobj uses 0 to 3.
-LOST_MAJORITY = "docs/operating/lost-majority.md"
+LOST_MAJORITY = "docs/operating/disaster-recovery.md#a-majority-is-lost"
 _VERSION = 1
 
 

@@ -14,7 +14,7 @@ from quorate.cluster.raft.storage import Directory, Files, ReadOnlyDirectory, St
 
 logger = logging.getLogger(__name__)
 
-OLD_NODES = "docs/operating/old-nodes.md"
+OLD_NODES = "docs/operating/disaster-recovery.md#old-nodes-after-a-restore"
 _RETIRED = "replaced-by-"
 REINSTATED = "reinstated-despite-"
 

@@ -18,7 +18,7 @@ from quorate.node.doctor.survey import LONG_WAIT_SECONDS, Node, Survey
 
 CLOCK_SECONDS = 1.0  # How far a node's clock may be from the majority's.
 OWN_CLOCK_SECONDS = 5.0  # And from this host's, which is measured less exactly.
-_BUGS = "docs/operating/bugs.md"
+_BUGS = "docs/operating/disaster-recovery.md#halted-or-diverged-nodes"
 _TROUBLE_ADVICE = {
     "halted": f"Do not delete any data directory, and follow {_BUGS}.",
     "diverged": f"It repairs itself once. If it stays out of service, follow {_BUGS}.",

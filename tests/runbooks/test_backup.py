@@ -1,4 +1,4 @@
-"""The runbooks of `backup.md` and `maintenance.md` lose nothing on a nearly full cluster."""
+"""The runbooks for backups, restores and deleted tasks lose nothing on a nearly full cluster."""
 
 import asyncio
 import re
@@ -11,30 +11,19 @@ from quorate import Client, Context, task
 from tests.node.working import working
 from tests.ports import next_base
 from tests.runbooks.installation import SECONDS, end
+from tests.runbooks.restoring import end_maintenance, restore
 from tests.served_nodes import until
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
 
-async def restore(site, runbook):
-    book = runbook("backup.md#restore")
-    await site.stop_all()
-    await book.run("quorate restore", on=1)
-    site.hosts[1].check_owner()
-    move = next(each for each in book.unused if each.startswith("mv "))
-    book.unused.remove(move)
-    for number in (2, 3):
-        await site.run(move, on=number)
-    await site.start_all()
-
-
 async def test_a_backup_is_restored_beside_the_old_directories(site, tasks, runbook):
-    making = runbook("backup.md#make-one")
+    making = runbook("backup.md#make-a-backup")
     await making.run("quorate backup quorate.backup")
     await making.run("gzip")
-    await runbook("backup.md#check-one").run("--check")
+    await runbook("backup.md#verify-a-backup").run("--check")
 
-    await restore(site, runbook)
+    await restore(site, runbook, "quorate.backup")
 
     await tasks.check()
 
@@ -43,8 +32,8 @@ async def test_the_last_disk_of_a_cluster_is_enough(site, tasks, runbook):
     for host in site.running:
         await host.kill()
 
-    await runbook("backup.md#from-a-stopped-node").run("--data", on=2)
-    await restore(site, runbook)
+    await runbook("backup.md#back-up-a-stopped-node").run("--data", on=2)
+    await restore(site, runbook, "quorate.backup")
 
     await tasks.check()
 
@@ -52,7 +41,7 @@ async def test_the_last_disk_of_a_cluster_is_enough(site, tasks, runbook):
 async def test_deleted_tasks_are_submitted_again(site, tasks, runbook):
     await site.run("quorate backup quorate.backup; quorate delete --queue waiting --yes")
 
-    await runbook("backup.md#submit-lost-tasks-again").run("--dry-run")
+    await runbook("disaster-recovery.md#resubmit-lost-tasks").run("--dry-run")
 
     await tasks.check()
 
@@ -63,7 +52,7 @@ async def test_a_mistaken_purge_is_undone(site, tasks, runbook):
     await tasks.check()
     before = datetime.now(UTC).isoformat()
     await site.run("quorate delete --queue mail --yes")
-    script = runbook("backup.md#undo-a-mistaken-purge").script("--until")
+    script = runbook("disaster-recovery.md#undo-a-purge-or-a-deletion").script("--until")
 
     await site.run(re.sub(r"--until \S+", f"--until {before}", script), on=2)
 
@@ -85,7 +74,7 @@ async def test_a_deleted_workflow_is_brought_back(site, runbook):
         handle = await client.submit(billing)
         await until(is_waiting)
         await site.run("quorate backup before.backup; quorate delete --queue billing --yes")
-        script = runbook("backup.md#bring-a-workflow-back").script("--workflows")
+        script = runbook("disaster-recovery.md#recover-a-deleted-workflow").script("--workflows")
 
         await site.run(script.replace(" ID", f" {handle.id}"))
 
@@ -95,7 +84,7 @@ async def test_a_deleted_workflow_is_brought_back(site, runbook):
 
 async def test_a_restore_is_practised_beside_the_running_cluster(site, tasks, runbook):
     await site.run("quorate backup quorate.backup")
-    script = runbook("backup.md#practise-it").script("quorate up")
+    script = runbook("disaster-recovery.md#practise-a-restore").script("quorate up")
 
     up = await site.launch(f"export QUORATE_PORT={next_base()}\n{script}")
     try:
@@ -115,15 +104,10 @@ async def test_a_cluster_is_restored_in_maintenance_mode_and_a_type_deleted(site
     async with site.client() as client:
         await client.submit("send_invoice")
     await site.run("quorate backup queue.backup")
-    await site.stop_all()
-    for number in site.hosts:
-        await site.run("mv /var/lib/quorate /var/lib/quorate.old", on=number)
 
-    await runbook("maintenance.md#start-a-restored-cluster-in-maintenance-mode").run("restore")
-    site.hosts[1].check_owner()
-    await site.start_all()
-    await site.run(runbook("maintenance.md#refuse-a-task-type").script("delete") + " --yes")
-    await site.run("quorate maintenance off")
+    await restore(site, runbook, "queue.backup --maintenance")
+    await site.run(runbook("maintenance.md#block-a-task-type").script("delete") + " --yes")
+    await end_maintenance(site)
 
     async with site.client() as client:
         assert {task["id"] async for task in client.tasks()} == tasks.known.keys()

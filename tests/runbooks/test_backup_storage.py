@@ -7,20 +7,13 @@ import pytest
 
 from benchmarks.s3_server import PORTS, S3Server, program
 from tests.ports import next_base
+from tests.runbooks.restoring import restore
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(400)]
 
 
 def installed(name):
     return program(name) or pytest.skip(f"{name} is not installed")
-
-
-async def restore(site, source):
-    await site.stop_all()
-    for number in site.hosts:
-        await site.run("mv /var/lib/quorate /var/lib/quorate.old", on=number)
-    await site.run(f"quorate restore {source} --data /var/lib/quorate")
-    await site.start_all()
 
 
 async def test_a_backup_goes_to_s3_and_back(site, tasks, runbook, tmp_path, monkeypatch):
@@ -34,7 +27,7 @@ async def test_a_backup_goes_to_s3_and_back(site, tasks, runbook, tmp_path, monk
             monkeypatch.setenv(name, value)
 
         assert "is complete" in await site.run(script)
-        await restore(site, "s3://backups/before-upgrade.backup")
+        await restore(site, runbook, "s3://backups/before-upgrade.backup")
 
     await tasks.check()
 
@@ -44,6 +37,6 @@ async def test_an_encrypted_backup_is_restored(site, tasks, runbook, tmp_path, m
     monkeypatch.setenv("HOME", str(tmp_path))
 
     assert "is complete" in await runbook("backup.md#encrypt-backups").run("age-keygen")
-    await restore(site, "quorate.backup.age --identity backup.key")
+    await restore(site, runbook, "quorate.backup.age --identity backup.key")
 
     await tasks.check()

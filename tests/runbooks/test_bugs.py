@@ -1,4 +1,4 @@
-"""The runbooks of `bugs.md` lose nothing on a nearly full cluster."""
+"""The runbooks for halted and diverged nodes lose nothing on a nearly full cluster."""
 
 import re
 
@@ -6,9 +6,8 @@ import pytest
 
 from quorate import Client
 from quorate.node.local.cluster import wait_until
+from tests.runbooks import restoring
 from tests.runbooks.installation import SECONDS
-from tests.runbooks.site import USER
-from tests.runbooks.test_backup import restore
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
@@ -34,7 +33,6 @@ async def poison(host):
 
 
 async def test_all_nodes_halt_and_go_on_from_the_entry_before(site, tasks, runbook):
-    book = runbook("bugs.md#all-nodes-have-halted")
     await plant(site, "timer-raises", 1, 2, 3)
     async with site.client() as client:
         await client.submit("poison", delay=0.5)
@@ -42,16 +40,14 @@ async def test_all_nodes_halt_and_go_on_from_the_entry_before(site, tasks, runbo
     said = await site.run("quorate cluster || true")
     index, culprit = re.search(r"Log entry (\d+).*?on the task (\S+)", said, re.DOTALL).groups()
 
-    await site.stop_all()
-    await site.run(book.script("--until").replace("4711", index), on=1)
-    assert site.hosts[1].data.stat().st_uid == USER
-    others = next(each for each in book.unused if each.startswith("mv "))
-    book.unused.remove(others)
-    for number in (2, 3):
-        await site.run(others, on=number)
-    await site.settled()
-    await site.run(book.script("quorate delete").replace("ID", culprit))
-    await site.run("quorate maintenance off; quorate cluster")
+    await restoring.stop_nodes(site, runbook)
+    save = runbook("disaster-recovery.md#from-before-a-log-entry").script("--until")
+    await site.run(save.replace("4711", index))
+    await restoring.restore_first_node(site, runbook, "rescue.backup --maintenance")
+    await restoring.start_other_nodes(site, runbook)
+    delete = runbook("disaster-recovery.md#remove-the-cause").script("quorate delete")
+    await site.run(delete.replace("ID", culprit))
+    await restoring.end_maintenance(site)
 
     await tasks.check()
 
@@ -63,7 +59,7 @@ async def test_a_node_that_stays_out_is_let_in_again(site, tasks, runbook):
         tasks.known[await poison(healthy)] = "pending", None
         await seen([victim], condition)
     victim.program = healthy.program
-    book = runbook("bugs.md#one-node-has-halted-or-diverged")
+    book = runbook("disaster-recovery.md#one-node-has-halted-or-diverged")
     first = min(victim.data.glob("evidence-*.backup"), key=lambda path: path.stat().st_mtime)
 
     script = book.script("resubmit").replace(
@@ -83,9 +79,8 @@ async def test_the_only_node_that_serves_becomes_the_new_cluster(site, tasks, ru
     tasks.known[await poison(site.hosts[1])] = "pending", None
     await seen([site.hosts[2], site.hosts[3]], lambda view: view["trouble"])
 
-    await runbook("bugs.md#no-majority-agrees").run("trusted.backup")
-    await site.run("mv trusted.backup quorate.backup")
-    await restore(site, runbook)
-    await site.run("quorate maintenance off")
+    await runbook("disaster-recovery.md#no-majority-agrees").run("rescue.backup")
+    await restoring.restore(site, runbook)
+    await restoring.end_maintenance(site)
 
     await tasks.check()

@@ -64,7 +64,7 @@ async def site(tmp_path):
 
 
 async def test_down_keeps_all_tasks_unless_it_deletes_the_volumes(site, tasks, runbook):
-    book = runbook("docker.md#docker")
+    book = runbook("docker.md#docker-compose")
     of_project = f"--quiet --filter label=com.docker.compose.project={site.name}"
 
     await book.run("down")

@@ -9,21 +9,14 @@ from tests.runbooks.pages import FOLDER, runbooks
 NO_RUNBOOKS = {
     "access.md#roles",
     "audit.md#what-is-recorded",
+    "disaster-recovery.md#a-majority-is-lost",
     "distance.md#where-to-put-the-leader",
-    "kubernetes.md#remove",
-    "lost-majority.md#a-majority-is-lost",
-    "old-nodes.md#what-happens",
-    "upgrading.md#from-02",
-    "upgrading.md#from-03",
-    "upgrading.md#from-04",
-    "upgrading.md#from-05",
-    "upgrading.md#from-06",
-    "upgrading.md#older-workers-and-nodes",
+    "kubernetes.md#uninstall",
 }
 
 
 def test_each_runbook_has_a_test():
-    tests = "".join(file.read_text() for file in Path(__file__).parent.glob("test_*.py"))
+    tests = "".join(file.read_text() for file in Path(__file__).parent.glob("*.py"))
     run_here = set(re.findall(r'runbook\("([\w-]+\.md#[\w-]+)"\)', tests))
 
     assert runbooks() - NO_RUNBOOKS == run_here

@@ -1,4 +1,4 @@
-"""The chart and the runbooks of `kubernetes.md` lose nothing on a real kubelet.
+"""The chart and the runbooks for Kubernetes lose nothing on a real kubelet.
 
 The pods run the Dockerfile's image as its user, in a namespace with the restricted pod security
 standard. `tests/deploy/host.py` describes the Kubernetes cluster.
@@ -177,7 +177,7 @@ async def test_an_upgrade_under_load_loses_no_task(site):
 
 
 async def test_a_lost_volume_is_replaced(site, tasks, runbook):
-    book = runbook("kubernetes.md#when-something-fails")
+    book = runbook("kubernetes.md#when-a-pod-a-zone-or-a-volume-fails")
     lost = await site.lose_volumes("quorate-0")
 
     await site.run(book.script("delete node").replace("HOST", lost))
@@ -188,8 +188,8 @@ async def test_a_lost_volume_is_replaced(site, tasks, runbook):
 
 
 async def restore(site, runbook, command=None):
-    """Run steps 2 to 4 of Restore. *command* takes the place of step 3. Return step 5."""
-    book = runbook("kubernetes.md#restore")
+    """Run steps 2 to 4 of the restore. *command* takes the place of step 3. Return step 5."""
+    book = runbook("disaster-recovery.md#restore-on-kubernetes")
     from_file, _from_s3 = book.script("quorate.backup"), book.script("s3://")
     rename, *_, clean_up = book.blocks
     await site.wait_for("Running", *NODES)
@@ -213,7 +213,7 @@ async def test_an_encrypted_backup_is_restored_from_s3(site, tasks, runbook):
     (site.folder / "s3.env").write_text("".join(f"{n}={v}\n" for n, v in variables.items()))
     (site.folder / "backup.key").write_text(str(key))
     await site.run(pages.blocks("kubernetes.md#backups")[0])
-    command = pages.blocks("kubernetes.md#restore")[2]
+    command = pages.blocks("disaster-recovery.md#restore-on-kubernetes")[2]
 
     with ReachableS3(site.folder / "s3", range(first, first + PORTS)):
         await site.run(
@@ -235,7 +235,7 @@ async def test_an_encrypted_backup_is_restored_from_s3(site, tasks, runbook):
 
 
 async def test_the_last_volume_of_a_cluster_is_enough(site, tasks, runbook):
-    book = runbook("kubernetes.md#a-majority-is-lost")
+    book = runbook("disaster-recovery.md#kubernetes-a-majority-is-lost")
     await tasks.check()
     lost = await site.lose_volumes("quorate-0", "quorate-1")
 
@@ -253,7 +253,7 @@ async def test_the_last_volume_of_a_cluster_is_enough(site, tasks, runbook):
 
 
 async def test_an_old_volume_is_retired_and_gives_up_its_stray_task(site, tasks, runbook):
-    book = runbook("kubernetes.md#if-the-old-volumes-return")
+    book = runbook("disaster-recovery.md#kubernetes-recover-tasks-from-an-old-volume")
     await site.run(f"quorate backup quorate.backup --url {site.urls}")
     await tasks.add("waiting", 1)
     await tasks.check()
@@ -298,7 +298,7 @@ async def test_halted_nodes_go_on_with_a_fixed_release(site, tasks):
 
 @pytest.mark.parametrize("values", [f"image={HALTING_IMAGE}"], ids=["halting"])
 async def test_all_nodes_halt_and_go_on_from_the_entry_before(site, tasks, runbook):
-    book = runbook("kubernetes.md#all-nodes-have-halted")
+    book = runbook("disaster-recovery.md#kubernetes-all-nodes-have-halted")
     await halt(site)
     said = await site.run(f"{book.blocks[0].strip()} || true")
     index, culprit = re.search(r"Log entry (\d+).*?on the task (\S+)", said, re.DOTALL).groups()

@@ -108,7 +108,7 @@ async def test_the_cluster_grows_to_five_nodes_and_shrinks_again(site, tasks, ru
 
 
 async def test_a_pod_gets_a_new_disk(site, tasks, runbook):
-    book = runbook("kubernetes.md#when-something-fails")
+    book = runbook("kubernetes.md#when-a-pod-a-zone-or-a-volume-fails")
     await site.api.call("POST", "/api/v1/nodes", {"metadata": {"name": "host"}})
     site.kubelet.down.add("quorate-0")
 

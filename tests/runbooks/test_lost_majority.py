@@ -8,11 +8,12 @@ import pytest
 
 from quorate.client import known_cluster
 from quorate.node.local.cluster import wait_until
+from tests.runbooks import restoring
 from tests.runbooks.installation import SECONDS
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
-PAGE = "docs/operating/lost-majority.md"
+PAGE = "docs/operating/disaster-recovery.md#a-majority-is-lost"
 FINDING = "a majority is lost, because these members have new, empty disks: node2, node3"
 
 
@@ -56,15 +57,12 @@ async def test_the_tools_lead_to_the_runbook_which_brings_all_tasks_back(site, t
     assert PAGE in await not_ready(site.hosts[2])
     assert FINDING in await site.run("quorate cluster || true")
 
-    book = runbook("lost-majority.md#make-a-new-cluster")
-    for number in site.hosts:
-        await book.run("systemctl stop", on=number)
-    await book.run("quorate backup")
-    await book.run("quorate restore")
+    await restoring.stop_nodes(site, runbook)
+    await runbook("disaster-recovery.md#from-a-surviving-disk").run("quorate backup")
+    await restoring.restore_first_node(site, runbook)
     await site.run("until curl -fsS http://10.0.0.1:5000/cluster; do sleep 0.2; done")
     assert not [each for each in await findings(site) if PAGE in (each["advice"] or "")]
-    for number in (2, 3):
-        await book.run("quorate.empty", on=number)
+    await restoring.start_other_nodes(site, runbook)
 
     await tasks.check()
     assert {each["level"] for each in await findings(site)} == {"ok"}
@@ -87,19 +85,16 @@ async def return_after_a_rescue(site, tasks, runbook):
     await tasks.check()
     await site.hosts[1].stop()
     await tasks.add("waiting", 1)
-    await site.stop_all()
-    book = runbook("lost-majority.md#make-a-new-cluster")
-    for words in ("systemctl stop", "quorate backup", "quorate restore"):
-        await book.run(words)
-    for number in (2, 3):
-        await book.run("quorate.empty", on=number)
-    await site.settled()
+    await restoring.stop_nodes(site, runbook)
+    await runbook("disaster-recovery.md#from-a-surviving-disk").run("quorate backup")
+    await restoring.restore_first_node(site, runbook)
+    await restoring.start_other_nodes(site, runbook)
     returning = site.hosts[2], site.hosts[3]
     for host in returning:  # A node that is stopped later would forget whom it has retired.
         await host.stop()
     for host in returning:
         host.data.rename(host.disk.path / "new")
-        (host.disk.path / "quorate.empty").rename(host.data)
+        (host.disk.path / "quorate.old").rename(host.data)
         for starts in (1, 2):
             await host.start()
             assert await host.node.wait() == 2
@@ -114,7 +109,7 @@ async def test_old_disks_are_retired_and_give_up_their_stray_task(site, tasks, r
     ]
     assert f"node2 {said}" in await site.run("quorate cluster || true")
 
-    book = runbook("old-nodes.md#get-the-stray-tasks")
+    book = runbook("disaster-recovery.md#recover-tasks-from-an-old-disk")
     for number in (2, 3):
         await book.run("mv", on=number)
         (site.hosts[number].disk.path / "new").rename(site.hosts[number].data)
@@ -132,7 +127,7 @@ async def test_a_mistaken_restore_is_undone(site, tasks, runbook, monkeypatch):
     shutil.rmtree(first.data)
     (first.disk.path / "quorate.old").rename(first.data)
 
-    book = runbook("old-nodes.md#if-the-restore-was-the-mistake")
+    book = runbook("disaster-recovery.md#undo-a-restore")
     for number in (2, 3):
         await book.run("reinstate", on=number)
     await first.start()

@@ -45,7 +45,7 @@ async def test_replacing_a_data_directory_keeps_the_quota(site, tasks, runbook):
 
 
 async def test_restarts_and_an_upgrade(site, tasks, runbook):
-    restart = runbook("operating.md#restart-the-nodes")
+    restart = runbook("operating.md#rolling-restart")
     upgrade = runbook("operating.md#upgrade-to-a-new-version")
     before = [host.node.pid for host in site.running]
 
@@ -57,7 +57,7 @@ async def test_restarts_and_an_upgrade(site, tasks, runbook):
     await site.settled()
     await upgrade.run("cluster roll")
     await upgrade.run("cluster upgrade")
-    await runbook("operating.md#choose-the-leader").run("cluster lead")
+    await runbook("operating.md#transfer-the-leadership").run("cluster lead")
 
     await tasks.check()
 
@@ -125,7 +125,7 @@ async def test_continuing_without_a_member_that_is_gone(site, tasks, runbook):
         return view and view["members"][0]["waits_for"] == ["node3"]
 
     await wait_until(waits, what="node1 to wait for node3", timeout_seconds=SECONDS)
-    script = runbook("operating.md#disks").script("continue-without")
+    script = runbook("operating.md#full-damaged-or-lost-disks").script("continue-without")
     await site.run(script.replace("ID", "node3"))
 
     await tasks.check()

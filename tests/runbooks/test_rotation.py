@@ -99,7 +99,7 @@ async def test_the_secret_is_replaced_under_load(site, token, runbook):
     old = (host.etc / "secret").read_text()
 
     async with load(site, token):
-        await follow(runbook("rotation.md#the-secret"), site, token)
+        await follow(runbook("rotation.md#rotate-the-secret"), site, token)
 
     assert all(refusal not in each.log.read_text() for each in site.running)
     (host.etc / "secret").rename(host.etc / "second-secret")
@@ -113,7 +113,7 @@ async def test_the_certificates_and_their_authority_are_replaced_under_load(site
     old = shutil.copytree(host.etc, site.folder / "old", ignore=lambda *_: ["ca.pem"])
 
     async with load(site, token):
-        await follow(runbook("rotation.md#the-certificates-and-their-authority"), site, token)
+        await follow(runbook("rotation.md#renew-the-certificates-or-rotate-the-ca"), site, token)
 
     shutil.copytree(old, host.etc, dirs_exist_ok=True)
     await host.restart()
@@ -121,7 +121,7 @@ async def test_the_certificates_and_their_authority_are_replaced_under_load(site
 
 
 async def test_a_skipped_step_stops_at_the_first_node_and_fails_no_request(site, token):
-    create, _, _, use, roll, *_ = pages.blocks("rotation.md#the-secret")
+    create, _, _, use, roll, *_ = pages.blocks("rotation.md#rotate-the-secret")
     before = {host.node.pid for host in site.running}
     await site.run(create)
     for number in site.hosts:

@@ -51,7 +51,7 @@ nodes:
   # The name of a ServiceAccount for the nodes, such as one with a cloud's role for backups in S3.
   serviceAccount: ""
   # New pods mount their volumes, but start no node, so that you can make or restore a backup in them
-  # (docs/operating/kubernetes.md#stop-all-nodes).
+  # (docs/operating/kubernetes.md#stop-all-nodes, docs/operating/disaster-recovery.md#restore-on-kubernetes).
   stopped: false
 
 workers:
