@@ -1,8 +1,7 @@
-"""The Python of the manual's page runs with Django and a real cluster, and does what it says."""
+"""The Python of both pages runs with Django and a real cluster, and does what they say."""
 
 import re
 import sys
-from datetime import timedelta
 from types import ModuleType
 
 import django
@@ -16,29 +15,32 @@ from shop.models import Order
 from quorate import BlockingClient
 from quorate.django.handlers import project_handlers
 from quorate.django.models import OutboxRow
-from tests.manual.pages import code
+from tests.manual.pages import block, code
 
 pytestmark = pytest.mark.slow
+
+GUIDE = "docs/integrations/django.md"
 
 
 @pytest.fixture
 def page(database, quorate_cluster, monkeypatch):  # noqa: ARG001 - The blocks need both.
-    """A module in which all blocks have run, with the settings of the first."""
-    settings, *blocks = code("docs/guide/django.md")
+    """A module in which all blocks have run, with the settings of the guide."""
+    settings = block(GUIDE, "INSTALLED_APPS")
+    blocks = [each for each in code(GUIDE) + code("docs/reference/django.md") if each != settings]
     # This marker needs the plugin pytest-django, which would take over all other tests.
     source = re.sub(r"@pytest.mark.django_db.*", "", "\n".join(blocks))
     if django.VERSION < (6, 0):
         source = source.replace("from django.tasks ", "from django_tasks ")
     module = ModuleType("page")
     monkeypatch.setitem(sys.modules, "page", module)
-    vars(module).update(Order=Order, OutboxRow=OutboxRow, timedelta=timedelta, reserve=str)
+    vars(module).update(Order=Order, reserve=str)
     OutboxRow.objects.create(id="refused", refusal="id_conflict")
 
     exec(settings, vars(module))  # noqa: S102 - Our own manual.
     del module.TASKS["default"]["OPTIONS"]["url"]  # As the page says for tests.
     with override_settings(TASKS=module.TASKS, ROOT_URLCONF="page", ALLOWED_HOSTS=["testserver"]):
         exec(source, vars(module))  # noqa: S102
-        module.urlpatterns = [path("buy/", module.buy)]
+        module.urlpatterns = [path("buy/", module.buy), path("status/<task_id>", module.status)]
         yield module
 
 
@@ -50,7 +52,20 @@ def test_its_workflows_complete(page, quorate_cluster):
 
     with BlockingClient() as client:
         completed = sorted(task["type"] for task in client.tasks(status="completed"))
-    assert completed == ["page.alert", "page.confirm", "page.fulfil", *["page.print_label"] * 2]
+    assert completed == sorted(
+        ["page.alert", "page.fulfil", *["page.confirm", "page.print_label"] * 2]
+    )
+
+
+def test_its_view_shows_the_status_and_then_the_result(page, quorate_cluster):
+    browser = Client()
+    task_id = browser.post("/buy/", {"item": "tea"}).text
+    assert browser.get(f"/status/{task_id}").text == "READY"
+
+    quorate_cluster.serve(*project_handlers(page.confirm.get_backend()), processes=False)
+    quorate_cluster.run_until_idle()
+
+    assert browser.get(f"/status/{task_id}").text == block(GUIDE, "SUCCESSFUL", "text").strip()
 
 
 def test_its_own_test_passes(page, quorate_cluster):

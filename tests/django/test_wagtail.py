@@ -14,7 +14,7 @@ import pytest
 from benchmarks.postgres import postgres
 from quorate import BlockingClient
 from tests.celery.conftest import cluster, kill  # noqa: F401 - The first is a fixture.
-from tests.manual.pages import code
+from tests.manual.pages import block
 from tests.ports import next_port
 from tests.waiting import until
 
@@ -81,7 +81,8 @@ def settings_of(database, urls, *, is_atomic):
         "CONN_MAX_AGE": 60,
         "ATOMIC_REQUESTS": is_atomic,
     }
-    manual = code("docs/guide/django.md")[0].replace("[...,", "[*INSTALLED_APPS,")
+    manual = block("docs/integrations/django.md", "INSTALLED_APPS")
+    manual = manual.replace("[...,", "[*INSTALLED_APPS,")
     return SETTINGS.format(manual=manual, urls=list(urls), database=configured)
 
 

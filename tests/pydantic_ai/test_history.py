@@ -9,7 +9,7 @@ from pydantic_ai import messages as parts
 
 from quorate import BlockingClient, Context, task
 from quorate import pydantic_ai as adapter
-from tests.manual.pages import code
+from tests.manual.pages import block
 from tests.pydantic_ai.scripted import Script
 
 pytestmark = pytest.mark.slow
@@ -75,7 +75,7 @@ def test_the_chat_of_the_guide_survives_images_and_a_wrong_message(quorate_clust
     script = Script(*[turn] * 203)
     page = {"__name__": __name__, "task": task, "Context": Context, "timedelta": timedelta}
     page |= {"agent": script.agent(photograph), "Output": adapter.Output}
-    (source,) = (each for each in code("docs/guide/agents.md") if "def on_message" in each)
+    source = block("docs/integrations/pydantic-ai.md", "def on_message")
     exec(source, page)  # noqa: S102 - Our own manual.
     quorate_cluster.serve(page["chat"])
 

@@ -17,7 +17,7 @@ from pydantic_ai.providers.openai import OpenAIProvider
 from examples.support.agent import chat, message
 from quorate import Client, Context, task
 from quorate.pydantic_ai import Approval, QuorateDurability
-from tests.manual.pages import code
+from tests.manual.pages import block
 
 pytestmark = pytest.mark.integration
 
@@ -109,7 +109,8 @@ async def test_the_example_streams_after_a_429(service, start_cluster, monkeypat
 
 async def test_the_recipe_for_any_client_streams_after_a_429(service, quorate_cluster):
     page = {"__name__": __name__, "task": task, "Context": Context}
-    exec(code("docs/guide/agents.md")[-1], page)  # noqa: S102 - Our own manual.
+    source = block("docs/reference/pydantic-ai.md", "import openai")
+    exec(source, page)  # noqa: S102 - Our own manual.
     await asyncio.to_thread(quorate_cluster.serve, page["draft"], replay=True)
 
     handle = await page["draft"].asubmit("bicycles")

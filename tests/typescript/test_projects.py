@@ -9,6 +9,7 @@ from uuid import uuid4
 
 import pytest
 
+from tests.manual.pages import block
 from tests.typescript.project import COMMANDS, ROOT, RUNTIMES, Project, Runtime, require
 
 pytestmark = pytest.mark.integration
@@ -90,6 +91,7 @@ def test_the_example_runs_without_a_build(project, urls, name):
         story = printed(project, urls, name, "example/story.ts")
 
     assert "<p>Once upon a time there was a queue.</p>" in story
+    assert block("docs/integrations/typescript.md", "event: end", "text") in story
 
 
 def test_buns_server_keeps_the_quiet_stream_of_the_example_open(project, urls):
