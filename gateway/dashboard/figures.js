@@ -73,7 +73,7 @@ export function flowTiles(queues, flow, { filter = {}, slots }) {
 			href: to(["workflows"], filter),
 		},
 		ended("Completed", "completed", "good"),
-		{ ...ended("Failed for good", "failed", "bad"), href: to(["failures"], filter) },
+		{ ...ended("Failed permanently", "failed", "bad"), href: to(["failures"], filter) },
 		{
 			name: "Longest wait",
 			value: duration(slowest?.oldest_seconds ?? 0),

@@ -43,7 +43,7 @@ export const login = (issuers, problem) =>
 	empty(
 		"Log in",
 		isFromIssuer()
-			? p("Your login has ended. Log in again to go on with this page.")
+			? p("Your login has ended. Log in again to continue with this page.")
 			: token() && p("This token is not valid: it is mistyped, has expired, or was revoked."),
 		token()?.includes(".") && p(`The node says: ${problem.message}.`),
 		renewalFailure() && p(`It was not renewed: ${renewalFailure()}.`),

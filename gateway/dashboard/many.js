@@ -22,7 +22,7 @@ const ACTIONS = {
 		request: (id) => ["DELETE", `tasks/${id}`],
 		past: "cancelled",
 		detail: "Workers are asked to stop the running tasks. Workflows may first undo their work.",
-		more: " Compensations go on.",
+		more: " Compensations continue.",
 	},
 	wake: {
 		verb: "Wake",

@@ -96,7 +96,7 @@ function ofOlderCopies(listed, leader) {
 		const [missing] = cluster?.members?.find((member) => member.id === id)?.waits_for ?? [];
 		if (missing)
 			return (leader ? warn : bad)(
-				`${id} has an older copy of its data, and does not vote until ${missing} is back. If ${missing} is gone for good, give up the tasks that only it has. To do so, run: quorate cluster continue-without ${missing}`,
+				`${id} has an older copy of its data, and does not vote until ${missing} is back. If ${missing} is gone permanently, give up the tasks that only it has. To do so, run: quorate cluster continue-without ${missing}`,
 			);
 	}
 	const saving = listed.filter((node) => node.cluster?.lost_backups);
@@ -135,7 +135,7 @@ function ofSilent(listed, well) {
 	const silent = listed.filter((node) => !node.cluster);
 	if (!silent.length) return null;
 	const isLast = well.length === Math.floor(listed.length / 2) + 1;
-	const go = isLast ? "Tasks go on, but would stop if one more node failed" : "Tasks go on";
+	const go = isLast ? "Tasks continue, but would stop if one more node failed" : "Tasks continue";
 	const [does, it] = silent.length > 1 ? ["do", "them"] : ["does", "it"];
 	return warn(`${names(silent)} ${does} not answer. ${go}. Start ${it} again.`);
 }
@@ -260,9 +260,9 @@ export function ofCode({ dead, latest, samples, killer }, { steps }) {
 	const least =
 		latest && isDeadLetter(latest) && since(latest.finished_at) <= RECENT_SECONDS ? 1 : 0;
 	const recent = Math.min(dead, Math.max(least, sum(steps.failed.slice(-RECENT_STEPS), Number)));
-	if (!recent) return good("No task has failed for good in the last ten minutes.");
+	if (!recent) return good("No task has failed permanently in the last ten minutes.");
 	return warn(
-		`${counted(recent, "task has", "tasks have")} failed for good in the last ten minutes.`,
+		`${counted(recent, "task has", "tasks have")} failed permanently in the last ten minutes.`,
 		{ path: ["failures"] },
 	);
 }
@@ -272,7 +272,7 @@ export function ofDeployment(types) {
 	const refused = types.find(({ steps }) => steps.refused_starts?.slice(-2).some(Boolean));
 	if (refused)
 		return warn(
-			`Workers refuse tasks of ${brief(refused.type, 40)}, which do not fit their code.`,
+			`Workers reject tasks of ${brief(refused.type, 40)}, which are incompatible with their code.`,
 			{
 				path: ["types", refused.type],
 			},

@@ -98,8 +98,8 @@ def test_a_workflow_that_fails_with_its_child_is_one_failure(opened, quorate_clu
     client.task(client.submit(order).id, wait=60)
     tab = opened.open("")
 
-    expect(tab.locator(".problems")).to_contain_text("1 task has failed for good")
-    expect(tab.locator(".tiles li", has_text="Failed for good").locator("b")).to_have_text("1")
+    expect(tab.locator(".problems")).to_contain_text("1 task has failed permanently")
+    expect(tab.locator(".tiles li", has_text="Failed permanently").locator("b")).to_have_text("1")
 
 
 def test_a_slower_type_is_no_problem_but_is_mentioned(opened, quorate_cluster, client):

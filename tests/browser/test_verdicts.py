@@ -96,7 +96,7 @@ def test_a_dead_node_is_to_be_started_again(tab: Page) -> None:
 
     assert colour == "warn"
     assert text == (
-        "node3 does not answer. Tasks go on, but would stop if one more node failed. "
+        "node3 does not answer. Tasks continue, but would stop if one more node failed. "
         "Start it again."
     )
 

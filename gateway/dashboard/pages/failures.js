@@ -52,7 +52,7 @@ export const failures = {
 			return [
 				titled("Failures"),
 				empty(
-					"No task has failed for good",
+					"No task has failed permanently",
 					p(
 						"A task is listed here when all its attempts have failed, unless its workflow has completed or was cancelled. ",
 						isFiltered && link(["failures"], "Show all failures"),

@@ -124,7 +124,7 @@ export function entered({ concurrency, rate }, before) {
 const set = (name, { concurrency, rate, per, owners }) =>
 	ask({
 		question: `Change ${name}?`,
-		detail: `The limit applies at once. Running tasks go on.${declaredNote({ owners })}`,
+		detail: `The limit applies at once. Running tasks continue.${declaredNote({ owners })}`,
 		fields: asked(concurrency, rate),
 		run: (values) => put(name, { ...entered(values, rate), per }),
 		done: `${name} is changed.`,

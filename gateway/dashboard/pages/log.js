@@ -57,7 +57,7 @@ const TASKS = {
 	notification_refused: "sent no notification",
 	cancel_requested: "{was} asked to stop",
 	completed: "{was} completed by {worker}",
-	failed: "failed for good",
+	failed: "failed permanently",
 	cancelled: "{was} cancelled",
 	expired: "expired",
 	removed: "{was} removed",
@@ -248,7 +248,7 @@ function unchanged({ events }, commands, names) {
 			],
 			set_calendar: `The calendar now differs from wall time by ${offset} ms`,
 			announce: link(["audit"], `${action} was requested`, { action }),
-			raise_version: `Version ${version} of the rules applies`,
+			raise_version: `Cluster version ${version} applies`,
 			more: `${counted(count, "more command")}`,
 		};
 		// The events of old entries are no longer kept, but the commands name the tasks.

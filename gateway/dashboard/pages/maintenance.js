@@ -117,7 +117,7 @@ const begin = () =>
 	ask({
 		question: "Hold the cluster?",
 		detail:
-			"No task is accepted or started, and no timer runs, until you end maintenance. Running tasks go on.",
+			"No task is accepted or started, and no timer runs, until you end maintenance. Running tasks continue.",
 		fields: [REASON],
 		isDangerous: true,
 		run: ({ reason }) => change("POST", "maintenance/begin", { reason: reason || null }),

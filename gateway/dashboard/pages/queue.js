@@ -93,7 +93,7 @@ function limited(settings) {
 const limit = ({ name, settings, owners }) =>
 	ask({
 		question: `Limit ${name}?`,
-		detail: `It applies at once. Running tasks go on.${declaredNote({ owners })}`,
+		detail: `It applies at once. Running tasks continue.${declaredNote({ owners })}`,
 		fields: asked(settings.max_concurrency, settings.rate),
 		run(values) {
 			const { concurrency, rate } = entered(values, settings.rate);

@@ -136,7 +136,7 @@ const resume = (name) => act(() => change("POST", path(name, "resume")), `${name
 const pause = (name, depth) =>
 	ask({
 		question: `Pause ${name}?`,
-		detail: `${counted(depth.pending, "waiting task")} will not start until you resume it. ${counted(depth.processing, "running task")} will go on.`,
+		detail: `${counted(depth.pending, "waiting task")} will not start until you resume it. ${counted(depth.processing, "running task")} will continue.`,
 		run: () => change("POST", path(name, "pause")),
 		done: `${name} is paused.`,
 		undo: {
@@ -150,7 +150,7 @@ function purge(name, depth) {
 	return ask({
 		question: `Remove ${what} from ${name}?`,
 		detail:
-			"All tasks that wait, are scheduled or will be retried are deleted. This cannot be undone. Running tasks go on, and so do workflows that have begun.",
+			"All tasks that wait, are scheduled or will be retried are deleted. This cannot be undone. Running tasks continue, and so do workflows that have begun.",
 		verb: `Remove ${what}`,
 		isDangerous: true,
 		run: async () =>

@@ -75,8 +75,8 @@ const refusedTag = ({ refused_starts: count }) =>
 	count > 0 &&
 	h(
 		"span.tag.warn",
-		{ title: "The task's data or saved steps did not fit the worker's code." },
-		counted(count, "refused start"),
+		{ title: "The task's data or saved steps were incompatible with the worker's code." },
+		counted(count, "rejected delivery", "rejected deliveries"),
 	);
 const isWorse = ({ change }) => ["failing", "slower"].includes(change?.verdict);
 

@@ -56,7 +56,7 @@ const WORDS = {
 	blocked: "suspended, waits for steps",
 	restarted: "restarted without its steps",
 	scheduled: "waits only for its delay",
-	failed: "failed for good",
+	failed: "failed permanently",
 };
 
 export const task = {
@@ -127,7 +127,11 @@ export const task = {
 			anew.length > 0 &&
 				callout(
 					"bad",
-					["The retry has stopped at ", link(["tasks", anew[0]], "a child"), " that cannot go on."],
+					[
+						"The retry has stopped at ",
+						link(["tasks", anew[0]], "a child"),
+						" that cannot continue.",
+					],
 					mayRetry && button("Start it anew", () => retryAnew(one, anew)),
 				),
 			undoing &&
@@ -247,7 +251,7 @@ const facts = (one, workers, failing) =>
 		one.deliveries > 0 &&
 			fact("Origin of", link(["tasks"], "Tasks that it submitted", { origin: one.id })),
 		one.tenant && fact("Tenant", link(["tenants", one.tenant], one.tenant)),
-		one.key && fact("Key", searchLink(one, "key", one.key)),
+		one.key && fact("Ordering key", searchLink(one, "key", one.key)),
 		Object.entries(one.limits ?? {}).map(([name, share]) =>
 			fact("Limit", link(["limits"], share > 1 ? `${share} of ${name}` : name)),
 		),
