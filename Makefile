@@ -61,12 +61,11 @@ check: $(VENV)/.for-development ## Check lint rules, formatting, the rules of th
 	@$(bin)/mypy
 	@if [ -x $(bin)/biome ]; then $(bin)/biome check --error-on-warnings; fi
 
-# mkdocstrings looks for ruff in the PATH, to format signatures.
 docs: $(VENV)/.for-development ## Build the manual as a site with search, in build/manual/site
-	@PATH="$(abspath $(bin)):$$PATH" $(bin)/python -m scripts.manual $(if $(MERMAID),--mermaid '$(MERMAID)')
+	@$(bin)/python -m scripts.manual $(if $(MERMAID),--mermaid '$(MERMAID)')
 
-reference: $(VENV)/.for-development ## Copy signatures and summaries from the code into the Python reference
-	@$(bin)/python -m scripts.manual.python_api
+reference: $(VENV)/.for-development ## Generate the tables and the API in docs/reference from the code
+	@$(bin)/python -m scripts.manual.reference
 
 bench: $(VENV)/.for-development ## Measure how fast tasks are submitted and run, and compare with the targets
 	@scripts/timed 'make bench' $(bin)/python benchmarks/tasks.py --json \

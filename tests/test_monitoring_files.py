@@ -93,7 +93,7 @@ def test_alerts_name_their_cluster_and_keep_clusters_apart(tmp_path: Path) -> No
 
 @pytest.mark.parametrize("file", ["alerts.yml", "grafana.json"])
 def test_the_queries_use_metrics_that_exist(file: str) -> None:
-    documented = (ROOT / "docs/reference/observing.md").read_text()
+    documented = (ROOT / "docs/reference/metrics.md").read_text()
     used = set(re.findall(r"quorate_\w+?(?=_sum|_count|_bucket|\b)", queries(file)))
 
     assert used

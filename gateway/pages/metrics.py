@@ -39,7 +39,16 @@ CLUSTER_LABEL = "quorate_cluster"  # Many installations use `cluster` for that o
 async def scrape(request: web.Request, service: Service) -> web.StreamResponse:
     """Get this node's metrics for Prometheus."""
     has_state = service.readiness.has_caught_up and not service.replica.is_out
-    families = [
+    families = await read_families(service, has_state=has_state)
+    encode, content_type = exposition.choose_encoder(header_of(request))
+    shown = filter(has_harmless_labels, families) if hides_content() else families
+    body = await run_on_thread(lambda: encode(_registry(shown, service.shared.cluster_name)))
+    return web.Response(body=body, headers={"Content-Type": content_type})
+
+
+async def read_families(service: Service, *, has_state: bool) -> list[Metric]:
+    """Quorate's own metrics. Those of the replicated state are left out unless it *has_state*."""
+    return [
         *_node_metrics(service),
         _upkeep_metric(service),
         *_installation_metrics(service.installation),
@@ -47,10 +56,6 @@ async def scrape(request: web.Request, service: Service) -> web.StreamResponse:
         *(await _state_metrics(service) if has_state else ()),
         *_gateway_metrics(service),
     ]
-    encode, content_type = exposition.choose_encoder(header_of(request))
-    shown = filter(has_harmless_labels, families) if hides_content() else families
-    body = await run_on_thread(lambda: encode(_registry(shown, service.shared.cluster_name)))
-    return web.Response(body=body, headers={"Content-Type": content_type})
 
 
 def _registry(families: Iterable[Metric], cluster_name: str | None) -> CollectorRegistry:
@@ -82,14 +87,16 @@ def _node_metrics(service: Service) -> Iterator[Metric]:
     """Raft and the disk, as this node sees them."""
     status, usage = service.replica.status(), service.replica.usage()
     node = GaugeMetricFamily(
-        "quorate_node_info", "The node's id and version.", labels=["node_id", "version"]
+        "quorate_node_info",
+        "Always 1. The labels give the node's id and version.",
+        labels=["node_id", "version"],
     )
     node.add_metric([status.node_id, status.version], 1)
     yield node
     yield gauge("is_leader", "Whether this node is the leader.", status.role is Role.LEADER)
     yield gauge("has_quorum", "Whether this node sees a leader with a quorum.", status.has_quorum)
     yield gauge("term", "The current Raft term of this node.", status.term)
-    yield gauge("rules_version", "Version of the state machine's rules.", status.rules_version)
+    yield gauge("rules_version", "The cluster version in use.", status.rules_version)
     yield gauge(
         "clock_error_seconds",
         "Difference between this host's clock and the clocks of a majority of the nodes.",
@@ -109,7 +116,7 @@ def _node_metrics(service: Service) -> Iterator[Metric]:
         yield gauge("state_bytes_max", "Former name of state_max_bytes.", usage.state_bytes_max)
     yield gauge(
         "leader_silence_seconds",
-        "Time since this node last heard from its leader.",
+        "Time since this node last heard from its leader: 0 on the leader, +Inf if never.",
         status.staleness_seconds,
     )
     if service.backups is not None:
@@ -126,30 +133,42 @@ def _node_metrics(service: Service) -> Iterator[Metric]:
 
 
 def _backup_metrics(backups: BackupAge) -> Iterator[Metric]:
-    yield gauge("backup_age_seconds", "Age of the newest backup.", backups.age_seconds)
+    yield gauge(
+        "backup_age_seconds", "Age of the newest complete regular backup.", backups.age_seconds
+    )
     yield gauge(
         "backup_interval_seconds", "Intended time between two backups.", backups.interval_seconds
     )
-    yield gauge("backup_failing", "Whether the last backup failed.", backups.is_failing)
+    yield gauge(
+        "backup_failing", "Whether the last backup failed or was incomplete.", backups.is_failing
+    )
 
 
 def _upkeep_metric(service: Service) -> Metric:
-    description = "Errors in work that this node does by itself, which it tries again later."
+    description = "Errors in this node's background work, which it tries again later."
     return counter("upkeep_failures", description, service.replica.upkeep_failures.count)
 
 
 def _disk_space_metrics(usage: Usage, settings: ReplicaSettings) -> Iterator[Metric]:
     for name, description, value in (
         ("disk_bytes", "Size of this node's files.", usage.disk_bytes),
-        ("disk_max_bytes", "Disk quota of this node.", settings.disk_bytes_max),
+        ("disk_max_bytes", "This node's --disk-bytes-max.", settings.disk_bytes_max),
         (
             "cluster_disk_max_bytes",
             "Disk quota that the cluster applies.",
             min(usage.disk_quotas.values(), default=None),
         ),
-        ("memory_max_bytes", "Memory quota that suits this node.", settings.memory_bytes_max),
+        (
+            "memory_max_bytes",
+            "This node's --memory-bytes-max, given or measured.",
+            settings.memory_bytes_max,
+        ),
         ("unfinished_bytes", "Estimated memory used by unfinished tasks.", usage.unfinished_bytes),
-        ("unfinished_max_bytes", "Memory that they may use.", usage.unfinished_bytes_max),
+        (
+            "unfinished_max_bytes",
+            "Memory that unfinished tasks may use.",
+            usage.unfinished_bytes_max,
+        ),
         ("stored_bytes", "Estimated disk space used by all tasks.", usage.stored_bytes),
         ("stored_max_bytes", "Disk space that all tasks may use.", usage.stored_bytes_max),
         (
@@ -171,7 +190,7 @@ def _disk_fault_metrics(status: ClusterStatus, usage: Usage) -> Iterator[Metric]
     awaited = sum(len(each.waits_for) for each in status.members if each.id == status.node_id)
     yield gauge("awaited_members", "Members without which this node does not vote.", awaited)
     yield gauge("lost_backups", "Files with tasks that the cluster has lost.", usage.lost_backups)
-    yield gauge("missing_bodies", "Bodies that could not be repaired.", usage.missing_bodies)
+    yield gauge("missing_bodies", "Payloads that could not be repaired.", usage.missing_bodies)
     yield gauge(
         "disk_too_slow",
         "Whether this node is not ready because its disk is too slow.",
@@ -201,7 +220,8 @@ def _installation_metrics(installation: Installation) -> Iterator[Metric]:
         yield gauge("disk_free_bytes", "Free space on the file system of the data.", free_bytes)
     yield gauges(
         "certificate_remaining_seconds",
-        "Time until a certificate in use expires, by the option that names its file.",
+        "Time until a certificate in use expires, by the option that names its file. Negative "
+        "afterwards.",
         "option",
         {name: (ms - wall_ms()) / 1000 for name, ms in installation.expiries_ms().items()},
     )
@@ -211,10 +231,17 @@ def _token_metrics(service: Service) -> Iterator[Metric]:
     left = {
         name: (ms - wall_ms()) / 1000 for name, ms in service.authenticator.expiries_ms().items()
     }
-    description = "Time until the first token of this name expires."
+    description = "Time until the first token of this name expires. Negative afterwards."
     yield gauges("token_remaining_seconds", description, "token", left)
     faults = service.authenticator.faults(service.shared.audit_reads_by)
-    yield gauges("access_faults", "Settings of access that do not work.", "kind", faults)
+    yield gauges(
+        "access_faults",
+        "Access settings that do not work. tokens_file: 1 if the file has changed and is "
+        "invalid. issuer: how many issuers give no keys. audit_reads_by: how many patterns match "
+        "nobody.",
+        "kind",
+        faults,
+    )
 
 
 def _member_metrics(status: ClusterStatus) -> Iterator[Metric]:
@@ -249,21 +276,25 @@ def _gateway_metrics(service: Service) -> Iterator[Metric]:
     """Events, requests and delays on this node since it started."""
     measures = service.measures
     yield counters(
-        "events", "Task and worker events by kind.", "kind", service.notifier.event_counts
+        "events",
+        "Events that this node has applied since it started, without its initial catch-up.",
+        "kind",
+        service.notifier.event_counts,
     )
     yield counter(
         "dead_letters",
-        "Tasks that have failed for good, without the children of other tasks.",
+        "Tasks that have become dead letters since this node started.",
         service.notifier.dead_letters,
     )
     yield counter(
         "failed_children",
-        "Children of workflows that have failed for good.",
+        "Children of workflows that have failed permanently since this node started. Their "
+        "parents may have handled the failure.",
         service.notifier.event_counts["failed"] - service.notifier.dead_letters,
     )
     yield counters(
         "tasks_evicted",
-        "Finished tasks that were removed before their retention was over, by the limit reached.",
+        "Finished tasks that were removed early to free memory or disk, since this node started.",
         "limit",
         service.notifier.evictions.counts,
     )
@@ -271,16 +302,22 @@ def _gateway_metrics(service: Service) -> Iterator[Metric]:
     yield from _response_metrics(measures)
     yield _histogram(
         "commit_duration_seconds",
-        "Time from proposing a command on this node to its reply.",
+        "Time from proposing a command on this node to its reply, without the writes that may "
+        "wait for another write.",
         measures.commit_seconds,
     )
-    yield _histogram("loop_lag_seconds", "How late event loop timers fire.", measures.lag_seconds)
+    yield _histogram(
+        "loop_lag_seconds",
+        "Delay of the event loop, measured twice a second.",
+        measures.lag_seconds,
+    )
 
 
 def _response_metrics(measures: Measures) -> Iterator[Metric]:
     requests = HistogramMetricFamily(
         "quorate_http_request_duration_seconds",
-        "Duration of HTTP requests.",
+        "Duration of HTTP requests, including their waits. Streams are not counted. Most "
+        "submissions of a busy BlockingClient are.",
         labels=["method", "route", "status"],
     )
     for (method, route, status), seconds in measures.requests.items():

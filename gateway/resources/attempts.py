@@ -394,7 +394,7 @@ def _metrics(service: Service) -> list[Metric]:
     )
     ran = HistogramMetricFamily(
         "quorate_task_run_duration_seconds",
-        "Duration of attempts that completed or failed.",
+        "Duration of attempts that completed or failed, until their outcome is logged.",
         labels=["type"],
     )
     attempts = CounterMetricFamily(

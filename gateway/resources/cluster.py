@@ -415,7 +415,7 @@ async def upgrade_cluster(call: Call) -> Reply[types.Success]:
     problems=_CHANGE_PROBLEMS,
 )
 async def continue_without(call: Call, body: Members) -> Reply[types.Success]:
-    """Let nodes whose disks are older copies vote without a member that is gone for good. Tasks
+    """Let nodes whose disks are older copies vote without a member that will never return. Tasks
     that only this member has are lost.
 
     This needs no leader.

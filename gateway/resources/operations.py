@@ -39,7 +39,7 @@ async def list_operations(call: Call, reading: Reading) -> Reply[types.Operation
     "/{id}", roles=MONITOR, scope=OWN_QUEUES, query=READING, problems=["operation_unknown"]
 )
 async def get_operation(call: Call, operation_id: str, reading: Reading) -> Reply[types.Operation]:
-    """Get the progress of an operation."""
+    """Get the progress of a bulk operation, until an hour after it has finished."""
     answered = await call.service.read(GetOperation(operation_id), reading)
     headers = read_headers(answered, reading)
     if answered.value is None:

@@ -404,6 +404,8 @@ def _metrics(service: Service) -> list[Metric]:
             measures.output_values_dropped,
         ),
         metrics.gauge(
-            "output_readers", "Readers that wait for a task's output.", measures.output_readers
+            "output_readers",
+            "Readers that wait on this node for a task's output.",
+            measures.output_readers,
         ),
     ]

@@ -249,7 +249,7 @@ def _metrics(service: Service) -> list[Metric]:
         ),
         metrics.gauges(
             "queue_oldest_seconds",
-            "Age of the oldest waiting task.",
+            "How long the oldest pending task has waited.",
             "queue",
             {name: 0 if ms is None else (now_ms - ms) / 1000 for name, ms in since_ms.items()},
         ),
@@ -267,7 +267,8 @@ def _metrics(service: Service) -> list[Metric]:
         ),
         metrics.gauges(
             "queue_length",
-            "Waiting tasks that count towards the queue's maximum length.",
+            "Waiting tasks that count towards the queue's maximum length. Only for queues that "
+            "have one.",
             "queue",
             {queue.name: queue.length for queue in queues if queue.settings.max_length is not None},
         ),

@@ -83,7 +83,7 @@ AFTER_STEP = Field("from", check_step_name, "The step, as in a retry.", is_requi
     problems=["task_unknown", "not_retryable", "upgrade_pending"],
 )
 async def retry(call: Call, task_id: str, body: Members) -> Reply[types.RetriedTask]:
-    """Retry a failed, cancelled or expired task. It keeps its completed steps."""
+    """Retry a failed, cancelled or expired task, with new attempts. Completed steps are kept."""
     start, discards = body.get(FROM_STEP, None), body.get(SIGNALS, None) == "discard"
     anew, keeps_keys = tuple(body[ANEW]), body[KEEP_KEYS]
     if keeps_keys and start is not None:

@@ -417,7 +417,7 @@ def _metrics(service: Service) -> list[Metric]:
     counts = service.replica.machine.answer(CountSchedules())
     by_status = {"active": counts.active, "paused": counts.paused}
     return [
-        metrics.gauges("schedules", "Schedules by status.", "status", by_status),
+        metrics.gauges("schedules", "Schedules by status: active or paused.", "status", by_status),
         metrics.counters(
             "schedule_moments",
             "Number of scheduled runs, by outcome: submitted, missed (during an outage or a "

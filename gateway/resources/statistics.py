@@ -108,7 +108,8 @@ async def _answer(
 def _metrics(service: Service) -> list[Metric]:
     refused = CounterMetricFamily(
         "quorate_task_starts_refused",
-        "Runs whose data or saved steps did not fit the worker's code.",
+        "Rejected deliveries: runs whose data or saved steps were incompatible with the worker's "
+        "code.",
         labels=["type", "code_version"],
     )
     for row in service.replica.machine.answer(ListRefusedStarts()):

@@ -270,8 +270,16 @@ def _metrics(service: Service) -> list[Metric]:
     by_status = {status.value: count for status, count in counts.by_status}
     return [
         metrics.gauges("tasks", "Tasks by status.", "status", by_status),
-        metrics.counter("tasks_submitted", "Tasks submitted in total.", counts.submitted_ever),
-        metrics.counter("tasks_completed", "Tasks completed in total.", counts.completed_ever),
+        metrics.counter(
+            "tasks_submitted",
+            "Tasks submitted since the cluster was created.",
+            counts.submitted_ever,
+        ),
+        metrics.counter(
+            "tasks_completed",
+            "Tasks completed since the cluster was created.",
+            counts.completed_ever,
+        ),
         *_key_metrics(service.replica.machine.state.of(Keys)),
         *_archive_metrics(service.replica.machine.state.of(Archive)),
     ]
@@ -279,16 +287,26 @@ def _metrics(service: Service) -> list[Metric]:
 
 def _archive_metrics(archive: Archive) -> Iterator[Metric]:
     for name, what, tasks, keys in (
-        ("records", "Ended tasks and idempotency keys on disk.", archive.tasks, archive.keys),
-        ("bytes", "Their part of stored_bytes.", archive.task_bytes, archive.key_bytes),
-        ("memory_bytes", "Their part of state_bytes.", archive.task_memory, archive.key_memory),
+        (
+            "records",
+            "Ended `tasks` and idempotency `keys` in the archive.",
+            archive.tasks,
+            archive.keys,
+        ),
+        ("bytes", "The archive's part of stored_bytes.", archive.task_bytes, archive.key_bytes),
+        (
+            "memory_bytes",
+            "The archive's part of state_bytes.",
+            archive.task_memory,
+            archive.key_memory,
+        ),
     ):
         yield metrics.gauges(f"archive_{name}", what, "kind", {"tasks": tasks, "keys": keys})
 
 
 def _key_metrics(keys: Keys) -> Iterator[Metric]:
     yield metrics.gauge("idempotency_keys", "Idempotency keys in memory.", len(keys))
-    yield metrics.gauge("idempotency_keys_max", "Maximum number of those keys.", KEYS_MAX)
+    yield metrics.gauge("idempotency_keys_max", "Limit for idempotency keys in memory.", KEYS_MAX)
     yield metrics.gauge(
         "idempotency_key_bytes",
         "The part of state_bytes that idempotency keys take.",

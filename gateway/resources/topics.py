@@ -166,6 +166,8 @@ def _metrics(service: Service) -> list[Metric]:
             "Messages that a congested link did not take to another node.",
             topics.dropped,
         ),
-        metrics.gauge("topic_subscribers", "Subscribers that wait.", topics.buffer.waiting),
+        metrics.gauge(
+            "topic_subscribers", "Subscribers that wait on this node.", topics.buffer.waiting
+        ),
         metrics.gauge("topic_bytes", "Memory that recent and unsent messages use.", topics.size),
     ]

@@ -1,6 +1,6 @@
 """The `quorate` command line. Each command's module is imported only when the command is used.
 
-Exit status: 0 success, 1 failure, 2 wrong usage. Expected errors print one line to standard error.
+Expected errors print one line to standard error.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ COMMANDS = {
     "node": Home("node", "node", "Run one node of a cluster"),
     "gateway": Home("gateway", "gateway", "Run a gateway that forwards requests to the nodes"),
     "worker": Home("worker", "worker", "Run a worker, which executes tasks"),
-    "submit": Home("submit", "submit", "Submit a task, or a file of tasks"),
+    "submit": Home("submit", "submit", "Submit (enqueue) a task, or a file of tasks"),
     "task": Home("tasks", "show_task", "Show one task, or its events, steps or children"),
     "output": Home("following", "follow_output", "Follow the values that a task emits"),
     "tasks": Home("tasks", "list_tasks", "List tasks, newest first"),
@@ -69,13 +69,15 @@ COMMANDS = {
     "delete": Home("task_actions", "delete", "Delete tasks permanently"),
     "queues": Home("queues", "queues", "List queues; limit, pause, resume or purge one"),
     "limits": Home("limits", "limits", "List the limits that tasks share; set or delete one"),
-    "schedules": Home("schedules", "schedules", "List schedules, change or apply them"),
+    "schedules": Home(
+        "schedules", "schedules", "List, change or apply the schedules of periodic tasks"
+    ),
     "store": Home("store", "store", "List, read, write and watch the keys of the store"),
     "apply": Home("apply", "apply", "Set the limits, queues and schedules that code declares"),
     "check": Home("check", "check", "Try new code against the tasks that wait in the cluster"),
     "replay": Home("replay", "replay", "Run one task in this terminal, or in the debugger"),
     "codegen": Home("codegen", "codegen", "Write the types of tasks as TypeScript or JSON Schema"),
-    "dlq": Home("dead_letters", "dlq", "List dead letters; retry or delete them"),
+    "dlq": Home("dead_letters", "dlq", "List, retry or delete the tasks in the dead-letter queue"),
     "workers": Home("workers", "workers", "List workers, or drain one"),
     "publish": Home("topics", "publish", "Send a message to the subscribers of a topic"),
     "subscribe": Home("topics", "subscribe", "Follow the messages of topics"),
@@ -87,7 +89,7 @@ COMMANDS = {
     "resubmit": Home("resubmit", "resubmit", "Submit the tasks of a backup that the cluster lacks"),
     "maintenance": Home("maintenance", "maintenance", "Hold the cluster, or refuse a task type"),
     "operations": Home("operations", "operations", "List running bulk operations, or cancel one"),
-    "audit": Home("audit", "audit", "List who did which manual or administrative thing"),
+    "audit": Home("audit", "audit", "List the audit trail: who did what, and when"),
     "login": Home("login", "login", "Log in with your company's OpenID Connect provider"),
     "logout": Home("login", "logout", "Delete your login from this host"),
     "whoami": Home("login", "whoami", "Show your name and roles"),
@@ -151,6 +153,14 @@ HINTS = {
     "tree": "`quorate task ID --tree` shows a task with its children.",
 }
 
+EXIT_STATUSES = """
+\b
+Exit status:   0  success, or the reader of the output has stopped early
+               1  failure; the last line on standard error says why
+               2  wrong usage, an invalid field, or a script without --yes
+             130  interrupted, or not confirmed
+"""
+
 
 class LazyGroup(click.Group):
     """A group that imports a command only when it is used: `quorate --version` imports none."""
@@ -206,6 +216,7 @@ class _WarningFormatter(logging.Formatter):
 @click.group(
     cls=LazyGroup,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
+    epilog=EXIT_STATUSES,
 )
 @click.version_option(package_name="quorate", message="quorate %(version)s")
 def quorate() -> None:

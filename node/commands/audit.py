@@ -51,7 +51,7 @@ def audit(
     wants_json: bool,
     **filters: Any,
 ) -> int:
-    """List who did which manual or administrative thing, newest first."""
+    """List the audit trail of manual and administrative actions, newest first."""
     if hand_down(context, url=url, patience=patience, wants_json=wants_json):
         return 0
     given = {name: value for name, value in filters.items() if value is not None}

@@ -114,7 +114,7 @@ def backup(
     "--replace",
     "is_replacing",
     is_flag=True,
-    help="Replace the backup's cluster: its nodes stop for good when they meet the new one.",
+    help="Replace the backup's cluster: its nodes stop permanently when they meet the new one.",
 )
 @click.option(
     "--replace-id",

@@ -73,7 +73,8 @@ def encryption_option(name: str) -> Callable[[F], F]:
         variable="QUORATE_BACKUP_ENCRYPT_TO",
         type=_Parsed("key", age.parse_recipient),
         multiple=True,
-        help="Encrypt backups to this age public key; can be repeated.",
+        help="Encrypt backups to this age public key; can be repeated. In the variable, separate "
+        "several keys with commas.",
     )
 
 

@@ -90,9 +90,8 @@ def check(
 ) -> int:
     """Try the code in MODULE against the unfinished tasks and the schedules of the cluster.
 
-    It only reads. It runs no step and no plain task, but it does run the code between the steps of
-    workflows. The exit status is 1 if it finds a problem, and otherwise 3 if it could not check
-    everything.
+    It only reads. It runs the code between the steps of workflows, but no steps and no other tasks.
+    The exit status is 1 if it finds a problem, and otherwise 3 if it could not check everything.
     """
 
     async def work(client: Client) -> int:

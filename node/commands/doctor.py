@@ -33,7 +33,7 @@ _LEVEL_WIDTH, _CHECK_WIDTH, _TEXT_WIDTH_MIN = 9, 14, 40
     type=Number(0.1, 600),
     default=5.0,
     show_default=True,
-    help="Seconds to wait for each answer of a node.",
+    help="Seconds to wait for each response of a node.",
 )
 @click.option("--strict", "is_strict", is_flag=True, help="Exit with 1 for warnings too.")
 @click.option(

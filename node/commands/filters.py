@@ -38,7 +38,7 @@ _OPTIONS = (
     ),
     click.option("--schedule", cls=Filter, help="Only tasks that this schedule submitted."),
     click.option("--tenant", cls=Filter, help="Only tasks of this tenant."),
-    click.option("--key", cls=Filter, help="Only tasks with this key."),
+    click.option("--key", cls=Filter, help="Only tasks with this ordering key."),
     click.option(
         "--origin", cls=Filter, metavar="ID", help="Only tasks that this task's handler submitted."
     ),

@@ -60,9 +60,14 @@ def gateway(
     log_level: str,
     **http_tls: Path | None,
 ) -> int:
-    """Run a gateway, which forwards every request to a healthy node.
+    """Run a gateway: a proxy that forwards every request to a healthy node.
 
-    It stores no data and has no vote in the cluster.
+    A gateway stores no data and has no vote in the cluster, so you can run any number. It also
+    forwards event streams and WebSockets. It skips a node that refuses connections, responds with
+    503, or has not answered /livez for about four seconds.
+
+    If a node dies during an idempotent request, the gateway sends the request to another node. Any
+    other request gets 504 outcome_unknown. The gateway answers /livez itself, and forwards /readyz.
     """
     configure_logging("gateway", level=log_level)
     urls = parse_nodes(nodes)

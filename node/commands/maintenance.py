@@ -47,7 +47,7 @@ def on(*, reason: str | None, url: str, patience: float, wants_json: bool) -> in
 @maintenance.command(short_help="Turn the maintenance mode off.")
 @client_options
 def off(*, url: str, patience: float, wants_json: bool) -> int:
-    """Let the cluster go on. What became due meanwhile happens now. Refused types stay refused."""
+    """Resume the cluster. What became due meanwhile happens now. Refused types stay refused."""
     return _run(Client.end_maintenance, url, patience, wants_json=wants_json)
 
 

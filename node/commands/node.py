@@ -91,13 +91,14 @@ YEAR_SECONDS = 365 * 86_400
 @option(
     "--raft-bind",
     variable="QUORATE_RAFT_BIND",
-    help="Raft address to listen on; by default this node's address in --cluster.",
+    help="Raft address to listen on; by default this node's address in --cluster. In a container, "
+    "the two may differ.",
 )
 @protection_option(
     "--secret-file",
     variable="QUORATE_SECRET_FILE",
     type=FILE,
-    help="File with the secret that all nodes share.",
+    help="File with the secret that all nodes share, 16 bytes or more.",
 )
 @option(
     "--second-secret-file",
@@ -124,7 +125,8 @@ YEAR_SECONDS = 365 * 86_400
     type=Size(1, BYTES_MAX),
     default=LOG_BYTES,
     show_default=True,
-    help="Bytes of new log entries after which the node takes a snapshot and removes old entries.",
+    help="Bytes of new log entries after which the node takes a snapshot and removes old "
+    "entries. Under a small quota of disk or memory, it does so sooner.",
 )
 @option(
     "--scrub-seconds",

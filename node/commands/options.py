@@ -162,7 +162,8 @@ patience_option = option(
     type=Number(0, SECONDS_MAX),
     default=10.0,
     show_default=True,
-    help="Seconds to keep trying the nodes in turn until one answers.",
+    help="Retry deadline: seconds to keep trying the nodes in turn until one responds. With 0, "
+    "each request is sent once.",
 )
 
 json_option = option(
@@ -183,8 +184,8 @@ memory_option = option(
     "--memory-bytes-max",
     variable="QUORATE_MEMORY_BYTES_MAX",
     type=Size(MEMORY_BYTES_MIN, BYTES_MAX),
-    help="Memory that all tasks may use on each node, such as 2GiB; default: up to a third of the"
-    " memory, 4 GiB at most.",
+    help="Memory that all tasks may use on each node, such as 2GiB; default: up to a third of "
+    "the memory of the host, container or systemd unit, 4 GiB at most.",
 )
 
 

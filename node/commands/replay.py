@@ -55,7 +55,7 @@ _REAL = "for real? The effects are real, and the task in the cluster may repeat 
 @click.option(
     "--from", "from_step", metavar="STEP", help="Ignore this saved step and all later ones."
 )
-@click.option("--dry-run", is_flag=True, help="Stop before the first real effect, and do not ask.")
+@click.option("--dry-run", is_flag=True, help="Stop before the first side effect, and do not ask.")
 @yes_option
 @resources_option
 @url_option
@@ -72,9 +72,9 @@ def replay(
 ) -> int:
     """Run a task here, with the code in MODULE. Nothing changes in the cluster.
 
-    FILE is from `quorate task ID --export FILE`. Saved steps return their results. Other steps and
-    plain tasks have real effects, so they run only after a confirmation. The exit status is 1 if
-    the run fails, or if `quorate check` would report a problem.
+    FILE is from `quorate task ID --export FILE`. Saved steps return their results. Other steps, and
+    tasks that are not workflows, have real side effects, so they run only after a confirmation. The
+    exit status is 1 if the run fails, or if `quorate check` would report a problem.
     """
     if options["dry_run"] and options["yes"]:
         raise click.UsageError("--dry-run cannot be combined with --yes")

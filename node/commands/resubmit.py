@@ -118,8 +118,8 @@ _COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name n
     "--workflows",
     "has_workflows",
     is_flag=True,
-    help="Also workflows, with their steps and descendants. Each is a dead letter until you retry "
-    "it, and then goes on as it was.",
+    help="Also workflows, with their steps and descendants. Each is a dead letter until you "
+    "retry it, and then continues where it was.",
 )
 @click.option(
     "--repeat-steps",

@@ -103,7 +103,11 @@ def delete(*, name: str, url: str, patience: float, wants_json: bool) -> int:
 
 @schedules.command()
 @click.argument("modules", metavar="MODULE...", nargs=-1, required=True)
-@click.option("--prune", is_flag=True, help="Delete schedules that MODULE does not define.")
+@click.option(
+    "--prune",
+    is_flag=True,
+    help="Delete all schedules that MODULE does not define, whoever created them.",
+)
 @click.option("--dry-run", is_flag=True, help="Only show what would change.")
 @client_options
 def apply(
@@ -115,7 +119,10 @@ def apply(
     patience: float,
     wants_json: bool,
 ) -> int:
-    """Create and update the schedules in MODULE. The module defines them with @schedule."""
+    """Create and update the schedules in MODULE. The module defines them with @schedule.
+
+    Unlike `quorate apply`, this command records no owners.
+    """
     stated = load_schedules(modules)
     if prune and not stated:
         raise ConfigurationError(

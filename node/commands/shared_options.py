@@ -23,28 +23,31 @@ def shared_options(command: Callable[..., int]) -> Callable[..., int]:
         variable="QUORATE_CLUSTER_NAME",
         type=_cluster_name,
         metavar="NAME",
-        help="Name of the cluster, such as production, for the dashboard, prompts and alerts.",
+        help="Name of the cluster, such as production, for the dashboard, prompts and alerts: up "
+        "to 64 characters. Give all nodes the same value.",
     )
     @option(
         "--monitor-meta",
         variable="QUORATE_MONITOR_META",
         type=_Names(_check_member),
         multiple=True,
-        help="Members of meta that the role monitor may see and search, such as order,document.",
+        help="Fields of meta that the role monitor may see and search, such as order,document.",
     )
     @option(
         "--monitor-steps",
         variable="QUORATE_MONITOR_STEPS",
         type=_Names(),
         multiple=True,
-        help="Task types whose step names the role monitor may see; * is a wildcard.",
+        help="Task types whose step names the role monitor may see, comma-separated; * is a "
+        "wildcard.",
     )
     @protection_option(
         "--audit-reads-by",
         variable="QUORATE_AUDIT_READS_BY",
         type=_Names(_check_caller),
         multiple=True,
-        help="Names of tokens whose reads of tasks the audit trail records; * is a wildcard.",
+        help="Names of tokens whose reads of tasks the audit trail records, comma-separated; * "
+        "is a wildcard.",
     )
     @wraps(command)
     def with_settings(**options: Any) -> int:

@@ -51,7 +51,7 @@ def types(
 
     With NAME, list the code versions of that type. `wait` and `run` are medians. The failure rate
     counts attempts, also those that were retried. `refused_starts` counts the runs whose data or
-    saved steps did not fit the worker's code.
+    saved steps were incompatible with the worker's code.
     """
 
     async def work(client: Client) -> int:

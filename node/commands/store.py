@@ -40,7 +40,10 @@ version_option = click.option(
 @client_options
 @click.pass_context
 def store(context: click.Context, *, url: str, patience: float, wants_json: bool) -> int:
-    """List the buckets of the key-value store."""
+    """List the buckets of the key-value store.
+
+    The commands for one key exit with 1 if the key is missing, or the value is not stored.
+    """
     if hand_down(context, url=url, patience=patience, wants_json=wants_json):
         return 0
 

@@ -36,7 +36,39 @@ class NotTaken(Exception):
     """Some tasks were rejected. The message gives the reason and their location in the file."""
 
 
-@click.command()
+FILE_RULES = """
+A file for --batch has JSON (an array, or an object on each line), or CSV with a header. Without a
+TYPE, each object is a task as for POST /tasks. With a TYPE, each object or row holds the handler's
+arguments by name. A handler with one parameter gets the whole object, unless a field has that
+parameter's name.
+
+Tasks are sent in atomic batches of up to 1,000 tasks or 1 MiB. At the first error, the command
+names the line, and says how many tasks it has submitted.
+
+In CSV, the separator may be a comma, semicolon, tab or |. Empty cells are left out. Other cells are
+strings, which the worker converts if they are written as in JSON.
+
+With --app, all tasks are checked before any is sent, and each mistake is listed with its line and
+column. With a TYPE too, the tasks get the handler's options. Column names may then differ from the
+parameters in letter case, spaces, - and _, and an unknown column is a mistake. Each cell is read as
+its parameter's type:
+
+\b
+bool                  true, No, 1, WAHR, FAUX and the like
+int, float, Decimal   1234.5 or 1234,5 or 1.234,50 or 1 234
+                      1.000 and 1,000 need --decimal-mark
+                      rejected: 5% and currency signs
+date, datetime, time  2030-01-31, 20300131, 31.01.2030, 1/31/2030 1:05 PM,
+                      31 Jan 2030 13:05 +0100
+                      01/02/2030 needs --date-order
+                      rejected: 31.01.30, and a spreadsheet's 47514
+Enum, Literal         a value or a member's name, in any letter case
+list, dict, a class   JSON
+str                   the cell as it is
+"""
+
+
+@click.command(epilog=FILE_RULES)
 @click.argument("type_", metavar="[TYPE]", required=False)
 @click.argument("data", metavar="[JSON]", required=False)
 @click.option(

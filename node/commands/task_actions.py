@@ -91,7 +91,8 @@ def cancel(*, force: bool, **given: Any) -> int:
     "--from",
     "from_step",
     metavar="STEP",
-    help="With IDs: also run this step and all later ones again, for example 'reserve#1'.",
+    help="With IDs: also run this step and all later ones again, for example 'reserve#1'. A name "
+    "that was used once needs no #1.",
 )
 @click.option(
     "--signals",
@@ -109,7 +110,7 @@ def cancel(*, force: bool, **given: Any) -> int:
 @click.option(
     "--keep-keys",
     is_flag=True,
-    help="With IDs: let the functions that have failed keep their step keys, also in children.",
+    help="With IDs: let the local steps that have failed keep their step keys, also in children.",
 )
 @click.option(
     "--children",
@@ -142,6 +143,10 @@ def retry(
 
     With IDs or --status, cancelled and expired tasks can be retried too. A task keeps its completed
     steps, and so do its children. The retry of a child leaves its siblings as they are.
+
+    A retry does not bring back the dependants that the task's failure has cancelled. Retry them
+    afterwards, in the order of their graph, with
+    `quorate retry --status cancelled --text 'its dependency'`.
     """
     if from_step is not None and not given["task_ids"]:
         raise click.UsageError("--from requires IDs")

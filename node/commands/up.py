@@ -54,7 +54,8 @@ from quorate.runtime.child_process import PROGRAM
     "--data",
     variable="QUORATE_DATA",
     type=DIRECTORY,
-    help="Directory for the data; by default a temporary one, deleted at the end.",
+    help="Directory for the data, with a subdirectory for each node and logs/; by default a "
+    "temporary one, deleted at the end.",
 )
 @option(
     "--app",
@@ -68,7 +69,8 @@ from quorate.runtime.child_process import PROGRAM
     "--reload",
     "wants_reload",
     is_flag=True,
-    help="When a Python file changes, apply the declarations again and restart the workers.",
+    help="With --app: when a Python file changes, apply the declarations again and restart the "
+    "workers.",
 )
 @option(
     "--lease-seconds",
@@ -99,6 +101,13 @@ def up(
     wants_json: bool,
 ) -> int:
     """Run a local cluster of nodes and workers, until Ctrl-C.
+
+    The nodes and workers are child processes. The declarations of --app are applied and pruned. The
+    cluster starts even if a minority of the nodes has damaged data. To restart a child that has
+    died, send SIGUSR1 to this command.
+
+    Ctrl-C stops the workers first, and kills what still runs after 30 s or a second Ctrl-C. Closing
+    the terminal stops the cluster too.
 
     To see how the cluster survives the loss of its leader: quorate up --demo
     """

@@ -89,7 +89,7 @@ class ProcessOptions(NamedTuple):
     type=click.IntRange(1, WORKERS_MAX),
     default=1,
     show_default=True,
-    help="Number of worker processes, to use several cores; each has its own slots.",
+    help="Number of worker processes, to use several cores. The other options apply to each.",
 )
 @option(
     "--slots",
@@ -97,7 +97,7 @@ class ProcessOptions(NamedTuple):
     type=click.IntRange(1, SLOTS_MAX),
     default=4,
     show_default=True,
-    help="Number of tasks to run at once.",
+    help="Concurrency: the number of tasks to run at once.",
 )
 @option(
     "--lease-ahead",
@@ -111,13 +111,15 @@ class ProcessOptions(NamedTuple):
 @option(
     "--queues",
     variable="QUORATE_QUEUES",
-    help="Queues to serve, comma-separated; by default, `default` and the queues of the handlers.",
+    help="Queues to consume, comma-separated; by default, `default` and the queues of the "
+    "handlers.",
 )
 @option(
     "--tags",
     variable="QUORATE_TAGS",
     default="",
-    help="Tags of this worker, comma-separated; a task can require tags.",
+    help="Tags of this worker, comma-separated. A task runs only on workers with all tags that "
+    "it requires.",
 )
 @option(
     "--name",
@@ -135,7 +137,8 @@ class ProcessOptions(NamedTuple):
     type=Number(0, SECONDS_MAX),
     default=20.0,
     show_default=True,
-    help="Seconds that tasks may still run after SIGTERM; unfinished ones return to their queues.",
+    help="Graceful shutdown: seconds that tasks may still run after SIGTERM. Unfinished tasks "
+    "then return to their queues.",
 )
 @option(
     "--process-runs-max",
@@ -168,8 +171,8 @@ class ProcessOptions(NamedTuple):
     "--keep-logs",
     variable="QUORATE_KEEP_LOGS",
     is_flag=True,
-    help="Store the last 64 KiB of what handlers log with each task, for `quorate task` and the"
-    " dashboard.",
+    help="Store the last 64 KiB of what handlers log with each task, for `quorate task` and the "
+    "dashboard. `quorate up` turns this on.",
 )
 @click.option(
     "--no-processes",
@@ -181,7 +184,10 @@ class ProcessOptions(NamedTuple):
     "--reload", "wants_reload", is_flag=True, help="Restart the worker when a Python file changes."
 )
 @click.option(
-    "--check", "wants_check", is_flag=True, help="Only import the modules, and report mistakes."
+    "--check",
+    "wants_check",
+    is_flag=True,
+    help="Only import the modules, and report mistakes and handlers that would be left out.",
 )
 @log_level_option
 def worker(*, modules: tuple[str, ...], wants_check: bool, **options: Any) -> int:
@@ -190,7 +196,7 @@ def worker(*, modules: tuple[str, ...], wants_check: bool, **options: Any) -> in
     MODULE contains @task handlers and is imported from Python's path or the working directory.
     'shop.*', with the quotes, names the package shop and all its modules.
 
-    Without a MODULE the worker serves the built-in types process, calculate, echo, sleep, fail and
+    Without a MODULE the worker runs the built-in types process, calculate, echo, sleep, fail and
     noop. QUORATE_MODULES can name modules too, separated by spaces.
     """
     process = ProcessOptions(*map(options.pop, ProcessOptions._fields))

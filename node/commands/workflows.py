@@ -119,8 +119,8 @@ def send_message(
 ) -> int:
     """Send the signal NAME with JSON as its data to a task of type TYPE, and print the task's id.
 
-    The task is submitted unless an equal one is unfinished. If it completes without reading this
-    message, a next task gets it.
+    This is signal-with-start: the task is submitted unless an equal one is unfinished. If it
+    completes without reading this message, a next task gets it.
 
     \b
     Example: quorate send agents.chat message '"Hello"' --unique-key chat-7

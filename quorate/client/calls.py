@@ -51,16 +51,16 @@ class Calls:
         after_index: int | None = None,
         answer_seconds: float = ANSWER_SECONDS,
     ) -> Any:
-        """Call any operation of the WebSocket protocol by its name, and return its answer.
+        """Call any operation of the WebSocket protocol by its name, and return its response.
 
         Args:
             name: the operation, such as "task".
             body: its parameters.
             wait: for a long poll, how long the node may wait before it answers.
-            patience_seconds: replaces the client's patience for this call.
+            patience_seconds: replaces the client's retry deadline for this call.
             after_index: serve a read from the node's local state, once the node has applied the log
                 up to this index. Without it, reads are linearizable.
-            answer_seconds: if there is no answer this long after *wait*, the next node is asked.
+            answer_seconds: if there is no response this long after *wait*, the next node is asked.
 
         Raises:
             RequestRefused: the cluster rejected the request.
@@ -301,7 +301,7 @@ class Pages(Calls):
     async def cancel(self, task_id: str, *, force: bool = False) -> types.CancelledTask:
         """Cancel a waiting task, or ask the worker of a running one to stop. Returns the task.
 
-        If compensations go on, the field `spared` names them.
+        If compensations continue, the field `spared` names them.
 
         Args:
             task_id: the task's id.
@@ -333,7 +333,7 @@ class Pages(Calls):
                 `reused_signals` or `discarded_signals`.
             anew: the ids of children, at any depth, that run again from their start. The other
                 children that have not completed are resumed.
-            keep_keys: whether the functions that have failed keep their `step_key`. Otherwise the
+            keep_keys: whether the local steps that have failed keep their `step_key`. Otherwise the
                 task names those that get a new one in `new_keys`.
             alone: run a child even if its parent cannot wait for it again, and never learns of it.
 
@@ -445,7 +445,7 @@ class Pages(Calls):
         *,
         id: str | None = None,  # noqa: A002 - The field's own name.
     ) -> types.Signalled:
-        """Send a signal to a task. The answer names its `step`, and may say `duplicate`.
+        """Send a signal to a task. The response names its `step`, and may say `duplicate`.
 
         Args:
             task_id: the task's id.
@@ -454,7 +454,7 @@ class Pages(Calls):
             id: a signal with the id of one of the task's newest 1,000 signals is not stored again.
 
         Raises:
-            TypeError: *name* is a `Signal`, and *data* do not fit its type.
+            TypeError: *name* is a `Signal`, and *data* is not valid for its type.
             TaskEnded, StepsFull: the signal was not stored.
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """

@@ -91,8 +91,8 @@ class Client(
         Args:
             urls: the nodes' addresses, as a list or a string with commas. Without them, each call
                 goes to the process's default cluster, and omitted options come from `configure`.
-            patience_seconds: for how long a failed call is retried on the next node; 30 by default.
-                With 0, a call is sent once.
+            patience_seconds: the retry deadline: for how long a failed call is retried on the next
+                node; 30 by default. With 0, a call is sent once.
             traceparent: a function that is called for each submission. It returns the caller's W3C
                 trace context, for the handler's `Context`. With OpenTelemetry, you do not need it.
             token: needed if the nodes require tokens. By default `QUORATE_TOKEN`.
@@ -226,7 +226,7 @@ class Client(
         *,
         id: str | None = None,  # noqa: A002 - The field's own name.
     ) -> Handle[R]:
-        """Send a message: a signal to a unique task, which is submitted if there is none.
+        """Send a message (signal-with-start): signal a unique task, and submit it if it is missing.
 
         If the task completes without reading the message, a next task gets it. The handle is that
         of the task which has the message now. Its `is_duplicate` says whether that task existed.
@@ -238,7 +238,7 @@ class Client(
             id: a message with the same id for an equal task is not stored again.
 
         Raises:
-            TypeError: *task* is no submission, or *data* do not fit the type of the `Signal`.
+            TypeError: *task* is no submission, or *data* is not valid for the type of the `Signal`.
             StepsFull: the task has too many steps. Other errors are those of `submit`.
 
         Examples:

@@ -103,7 +103,7 @@ def configure(
 
     Raises:
         ConfigurationError: a URL, the token or a file is invalid.
-        TypeError: an option is unknown, or *before_submit* is not a list of plain functions.
+        TypeError: an option is unknown, or *before_submit* is not a list of synchronous functions.
 
     Examples:
         ```python

@@ -77,8 +77,9 @@ class Handle(Generic[R]):
     """A submitted task. `await handle` waits for its result, as `result` does.
 
     The result is converted to the return type that the handler is annotated with. It stays a JSON
-    value or bytes if it does not fit that type, or if the task was submitted by its type's name.
-    The same holds for the types that `@task` declares for output, progress and the checkpoint.
+    value or bytes if it is not valid for that type, or if the task was submitted by its type's
+    name. The same holds for the types that `@task` declares for output, progress and the
+    checkpoint.
 
     Attributes:
         id: the task's id.
@@ -262,7 +263,7 @@ class Handle(Generic[R]):
         For a workflow, they include those of the children that have `forward_output=True`.
 
         If the task runs again, the new run's values replace the old ones. The functions that tell
-        you so may be plain or async.
+        you so may be synchronous or async.
 
         Args:
             on_restart: called before the values of a new run, so that you can discard what you
@@ -375,7 +376,7 @@ class Handle(Generic[R]):
             from_step: run this step, such as "reserve#1", and all later ones again.
             signals: whether to "keep" or "discard" the signals that arrived after that step.
             anew: the ids of children, at any depth, that run again from their start.
-            keep_keys: whether the functions that have failed keep their `step_key`.
+            keep_keys: whether the local steps that have failed keep their `step_key`.
             alone: run a child even if its parent cannot wait for it again, and never learns of it.
         """
         self._known_index = None

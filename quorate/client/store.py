@@ -29,7 +29,7 @@ class Entry:
 
     Attributes:
         key: the key's name.
-        value: its value, as plain data.
+        value: its value, as JSON data or bytes.
         version: each put gets a higher one than all puts before.
         expires_at: when its `ttl` ends, or None.
         evictable: whether it may be deleted early when space is short.
@@ -101,7 +101,7 @@ class Bucket:
         final: bool = False,
         linger: bool = False,
     ) -> Written:
-        """Store a value. The answer is true if it was stored.
+        """Store a value. The result is true if it was stored.
 
         Args:
             key: a text of 1 to 256 characters.

@@ -244,7 +244,7 @@ class Submission(Generic[R_co]):
 
     @staticmethod
     def from_json(text: str | bytes) -> Submission[Any]:
-        """Read what `to_json` wrote. Data, options and the later result have their plain forms.
+        """Read what `to_json` wrote. Data, options and the later result have their JSON forms.
 
         Args:
             text: the JSON text.

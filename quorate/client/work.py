@@ -32,7 +32,7 @@ class Work(Calls):
     """Operations for programs that implement their own worker instead of using `quorate.Worker`."""
 
     async def register(self, **session: Unpack[WorkerSession]) -> types.Session:
-        """Register a worker. The answer has its `worker_id`, and how often to send heartbeats.
+        """Register a worker. The response has its `worker_id`, and how often to send heartbeats.
 
         Args:
             **session: its queues, types, slots and the other fields of `WorkerSession`.

@@ -295,7 +295,7 @@ def batch_task(
         size: the most items in one call, up to 1,000.
         wait: how many seconds an item waits for its batch to fill.
         per_tenant: whether all items of a call must have the same `tenant`.
-        process: whether a plain function runs in a separate process.
+        process: whether a synchronous function runs in a separate process.
         former_names: earlier names of the type, whose tasks the handler also runs.
         require_encryption: as in `task`.
         **options: as in `task`. They apply to each item.

@@ -179,11 +179,11 @@ class Context:
         queue: the name of its queue.
         meta: its option `meta`.
         tenant: its tenant, or None.
-        key: its key, or None.
+        key: its ordering key, or None.
         parent: the id of the workflow whose child this task is, or None.
         scheduled_for: when the task was due, in UTC, if a schedule submitted it.
-        attempt: counts from 1, and anew after each new step. In a step's function, that of the
-            step.
+        attempt: counts from 1, and starts again after each new step. In a step's function, that of
+            the step.
         max_attempts: how many attempts the task has. In a step's function, those of the step.
         deliveries: how often the task was leased. Unlike `attempt`, it counts every run.
         lease_token: increases with each lease, so your storage can use it as a fencing token.
@@ -277,11 +277,11 @@ class Context:
 
     @property
     def is_last_attempt(self) -> bool:
-        """Whether the task fails for good if this run fails."""
+        """Whether the task fails permanently if this run fails."""
         return self.attempt >= self.max_attempts
 
     def raise_if_cancelled(self) -> None:
-        """Raise `asyncio.CancelledError` if the handler should stop, also in a plain handler.
+        """Raise `asyncio.CancelledError` if the handler should stop, even if it is synchronous.
 
         Between steps, it leaves a request to cancel the task to the next step, as a replay does.
         """
@@ -348,8 +348,8 @@ class Context:
         """Append *value* to the task's output, which `handle.output()` yields as it arrives.
 
         Values are sent in the background, and are stored before the task's outcome. If the cluster
-        cannot keep up, a plain handler waits here. An async handler never does: beyond 16 MiB, its
-        oldest unsent values are dropped.
+        cannot keep up, a synchronous handler waits here. An async handler never does: beyond
+        16 MiB, its oldest unsent values are dropped.
 
         Args:
             value: such as the next words of a text: any JSON value, or one of the type in
@@ -424,7 +424,7 @@ class Context:
 
         Args:
             name: a replay finds the saved result by this name. It may be used more than once.
-            work: a plain or async function, a handler, or a `Submission`.
+            work: a synchronous or async function, a handler, or a `Submission`.
             *args: the arguments of the function or handler.
             **kwargs: its arguments by name.
 
@@ -437,7 +437,7 @@ class Context:
             async def welcome(context: Context, name: str) -> None:
                 greeting = await context.step("greet", greet, name)  # A child task.
                 await context.sleep("pause", timedelta(hours=1))
-                await context.step("show", print, greeting)  # A function.
+                await context.step("show", print, greeting)  # A local step.
             ```
         """
         return (self._workflow or self._open_workflow()).step(name, work, args, kwargs)
@@ -476,7 +476,7 @@ class Context:
 
         Raises:
             TimeoutError: from the wait, if no signal has arrived in time.
-            ValueError: from the wait, if the data do not fit the type.
+            ValueError: from the wait, if the data is not valid for the type.
         """
         if isinstance(name, Signal):
             if annotation is not Any:
@@ -535,8 +535,8 @@ class Context:
     def patched(self, name: str, /) -> Step[bool]:
         """Whether the workflow takes the new path of the change *name*.
 
-        The answer is False if earlier code has passed this place, and True otherwise. It is saved,
-        so the workflow stays on one path until it restarts.
+        It returns False if earlier code has passed this place, and True otherwise. The result is
+        saved, so the workflow stays on one path until it restarts.
 
         Args:
             name: a name that you choose for this change of the code.
@@ -573,8 +573,10 @@ class Context:
     def restart(self, checkpoint: Any = None) -> NoReturn:
         """Discard the steps, and start the task again with *checkpoint* as `last_checkpoint`.
 
+        Other workflow engines call this continue-as-new.
+
         Args:
-            checkpoint: what the workflow needs to go on, as in `checkpoint`.
+            checkpoint: what the workflow needs to continue, as in `checkpoint`.
         """
         self._open_workflow().shell.restart(self._reported("checkpoint", checkpoint))
 

@@ -94,10 +94,10 @@ def scrubber(function: Callable[[str], str], /) -> Scrubber:
     A worker finds it as it finds middleware. It may get a text more than once, on any thread.
 
     Args:
-        function: a plain function from text to text.
+        function: a synchronous function from text to text.
 
     Raises:
-        TypeError: it is not a plain function, or does not take just the text.
+        TypeError: it is not a synchronous function, or does not take just the text.
     """
     return Scrubber(function)
 
@@ -109,7 +109,7 @@ def middleware(function: Callable[[Context], Iterator[None]], /) -> RunMiddlewar
     at the `yield`. The middleware may raise another one in its place, but cannot suppress it.
 
     Args:
-        function: a plain generator function, also for async handlers.
+        function: a synchronous generator function, also for async handlers.
 
     Raises:
         TypeError: it is async, has no `yield`, or does not take just the context.

@@ -82,7 +82,7 @@ def resource(function: Callable[[], Iterator[T]], /) -> Resource[T]: ...
 
 
 def resource(function: Callable[[], Any], /) -> Resource[Any]:
-    """Make a resource of a generator, plain or async, that yields one value.
+    """Make a resource of a generator, synchronous or async, that yields one value.
 
     A worker runs the code before the `yield` before it takes tasks, and the code after it when its
     last task has ended. Handlers get the value with `context.get`.

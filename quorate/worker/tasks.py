@@ -207,9 +207,9 @@ def task(
         name: the name of the task type; by default `module.function`.
         context: whether the function's first parameter gets the `Context`. By default, its name,
             annotation and default decide, and then the arguments of each task.
-        process: run a plain function in a separate process.
-        new_thread: give each run of a plain function a new thread. Use it if the function leaves
-            state that the operating system or a C library keeps for each thread.
+        process: run a synchronous function in a separate process.
+        new_thread: give each run of a synchronous function a new thread. Use it if the function
+            leaves state that the operating system or a C library keeps for each thread.
         match_steps: by default, a replay matches the steps of one name by number, and stops if
             their inputs prove a mix-up. This makes it go by the "inputs" alone, or by the "number"
             alone.
@@ -220,8 +220,8 @@ def task(
             converted as arguments are, and `Handle.output` yields that type.
         progress: the same for `Context.progress`, and the field `last_progress` in a handle's task.
         checkpoint: the same for `Context.checkpoint`, `restart` and `last_checkpoint`.
-        require_encryption: after `quorate apply`, nodes refuse a task of this type if an
-            `Encrypted` parameter has a value in clear.
+        require_encryption: after `quorate apply`, nodes reject a task of this type if an
+            `Encrypted` parameter has a value in plaintext.
         **options: defaults for submissions (`TaskOptions`), such as `queue` and `max_attempts`.
 
     Raises:

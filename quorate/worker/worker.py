@@ -80,9 +80,9 @@ class WorkerSettings:
     Args:
         urls: the nodes' addresses, as a list or a string with commas.
         name: the worker's name in lists. By default, its host name and process id.
-        slots: how many tasks may run at the same time.
+        slots: the concurrency: how many tasks may run at the same time.
         lease_ahead: whether to prefetch short tasks while all slots are busy.
-        queues: the queues to serve. By default, `default` and those of the handlers.
+        queues: the queues to consume. By default, `default` and those of the handlers.
         tags: what the worker offers to tasks with the option `requires`.
         code_version: the version of your program, such as a commit.
         drain_seconds: how long running tasks may continue after `stop`.

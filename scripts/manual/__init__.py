@@ -1,4 +1,4 @@
-"""Builds the manual as a site with search: `make docs`."""
+"""Builds the manual as a site (`make docs`), and generates its reference (`make reference`)."""
 
 from pathlib import Path
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import click
 import yaml
 
-from scripts.manual import ROOT, answers, commands, llms, navigation, pages
+from scripts.manual import ROOT, llms, navigation, pages
 
 HERE = Path(__file__).parent
 BUILD = ROOT / "build/manual"
@@ -26,15 +26,9 @@ BUILD = ROOT / "build/manual"
 )
 def main(mermaid: Path | None) -> None:
     """Build the site."""
-    generated = {
-        "reference/command-line.md": commands.pages(),
-        "reference/python-api.md": answers.pages(),
-    }
     files = pages.collect() | {"site.css": (HERE / "site.css").read_bytes()}
-    for further in generated.values():
-        files |= further
     settings = yaml.safe_load((HERE / "site.yml").read_text())
-    settings["nav"] = navigation.tree({page: list(each) for page, each in generated.items()})
+    settings["nav"] = navigation.tree()
     if mermaid:
         files["mermaid.min.js"] = mermaid.read_bytes()
         settings["extra_javascript"] = ["mermaid.min.js"]
@@ -65,7 +59,6 @@ def run_zensical() -> None:
         stderr=subprocess.PIPE,
         text=True,
     )
-    # `--strict` fails for broken links, but not for the warnings about docstrings.
     warnings = click.unstyle(run.stderr).replace("No issues found", "").strip()
     if run.returncode or warnings:
         raise click.ClickException(f"the manual has problems:\n{warnings}")

@@ -14,7 +14,7 @@ def files() -> dict[str, str]:
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
     head = f"# Quorate\n\n> {_first_paragraph(readme)}\n"
     index, whole, found = [head], [head], {}
-    for tab in navigation.tree({})[1:]:
+    for tab in navigation.tree()[1:]:
         assert isinstance(tab, dict), "each heading of the manual is a tab"
         ((heading, entries),) = tab.items()
         # A reader may skip the section of this name.

@@ -16,8 +16,8 @@ INDEX = DOCS / "README.md"
 SHORTCUTS = "Common questions"  # This section links to pages that the others list.
 
 
-def tree(generated: dict[str, list[str]]) -> Entries:
-    """Return the setting `nav`. *generated* has further pages, by the page that they follow."""
+def tree() -> Entries:
+    """Return the setting `nav`."""
     tabs: Entries = [{"Home": [INDEX.name]}]
     for section in INDEX.read_text(encoding="utf-8").split("\n## ")[1:]:
         heading, _, body = section.partition("\n")
@@ -25,18 +25,18 @@ def tree(generated: dict[str, list[str]]) -> Entries:
             continue
         entries: Entries = []
         for item in re.sub(r"\]\([^)]*#", "", body).split("\n- "):
-            listed = [_entry(page, generated) for page in targets(item, INDEX)]
+            listed = [_entry(page) for page in targets(item, INDEX)]
             group = re.match(r"\*\*(.+?)\*\*", item)
             entries += [{group[1]: listed}] if group else listed
         tabs.append({heading: entries})
     return tabs
 
 
-def _entry(page: Path, generated: dict[str, list[str]]) -> str | dict[str, Entries]:
+def _entry(page: Path) -> str | dict[str, Entries]:
     name = name_in_site(page)
-    below = generated.get(name, [])
-    if page.name == INDEX.name:
-        below = [name_in_site(each) for each in sorted(page.parent.glob("*.md")) if each != page]
+    if page.name != INDEX.name:
+        return name
+    below = [name_in_site(each) for each in sorted(page.parent.glob("*.md")) if each != page]
     if not below:
         return name
     title = page.read_text(encoding="utf-8").partition("\n")[0].removeprefix("# ")

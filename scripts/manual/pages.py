@@ -9,7 +9,7 @@ from pathlib import Path
 
 from markdown_it import MarkdownIt
 
-from scripts.manual import DOCS, ROOT, python_api
+from scripts.manual import DOCS, ROOT
 
 # Code is matched too, so that `handlers[0](task)` is not taken for a link.
 CODE_OR_LINK = re.compile(r"(?P<ticks>`+).*?(?P=ticks)|\]\((?!\w+:)(?P<path>[^)#]+)", re.DOTALL)
@@ -60,7 +60,7 @@ def as_markdown(path: Path) -> str:
         return heading + "".join(f"- [`{name}`]({path.name}/{name})\n" for name in names)
     text = path.read_text(encoding="utf-8")
     if path.suffix == ".md":
-        return with_wide_lists(python_api.expanded(text) if path == python_api.PAGE else text)
+        return with_wide_lists(text)
     return f"{heading}``````{path.suffix.lstrip('.')}\n{text}\n``````\n"
 
 

@@ -18,7 +18,6 @@ theme:
     - { media: "(prefers-color-scheme: dark)", scheme: slate }
 
 markdown_extensions:
-  - def_list
   - sane_lists
   - pymdownx.highlight
   - pymdownx.superfences:
@@ -29,19 +28,3 @@ markdown_extensions:
 
 plugins:
   - search
-  - mkdocstrings:
-      handlers:
-        python:
-          paths: [../..]
-          options:
-            docstring_options: { ignore_init_summary: true }
-            docstring_section_style: list # Tables do not fit a phone.
-            heading_level: 3
-            line_length: 80
-            members: false
-            separate_signature: true
-            show_overloads: false
-            show_root_full_path: false
-            show_root_heading: true
-            show_signature_annotations: true
-            show_source: false

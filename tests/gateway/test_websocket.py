@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import AsyncIterator
-from pathlib import Path
 from typing import Any
 
 import aiohttp
@@ -16,7 +14,6 @@ import pytest_asyncio
 from quorate.client.connection import AnswerLost, Connection, Unreachable
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
-from quorate.gateway.resources.catalogue import ROUTES
 from quorate.gateway.schema.problems import PROBLEM_TYPES
 from quorate.gateway.websocket import LEAVE_SECONDS
 from quorate.gateway.websocket_calls import CALLS_MAX
@@ -268,13 +265,6 @@ async def test_a_batch_may_be_larger_than_any_one_task(connection: Connection, q
     status, answer = await ask(connection, "submit_batch", tasks=tasks)
 
     assert (status, answer["count"]) == (201, 10)
-
-
-async def test_the_page_of_the_protocol_names_every_operation() -> None:
-    page = Path(__file__).parents[2] / "docs/reference/connect.md"
-    named = set(re.findall(r"`(\w+)`", page.read_text()))
-
-    assert not {route.name for route in ROUTES} - named
 
 
 async def test_a_peer_that_goes_while_the_node_stops_is_no_trouble(

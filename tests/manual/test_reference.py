@@ -1,4 +1,4 @@
-"""The Python reference is complete and current, and the examples in its docstrings run."""
+"""The generated reference is current, its Python API is complete, and its examples run."""
 
 import ast
 import asyncio
@@ -13,11 +13,15 @@ import pytest
 import quorate
 from quorate import types
 from quorate.exports import HOMES
-from scripts.manual import python_api
+from scripts.manual import reference
+from scripts.manual.reference.python_api import Entry
 from tests.manual.pages import FENCED, code, prose, spans
 
 PAGE = "docs/reference/python-api.md"
-ENTRIES = {entry.name: entry for entry in python_api.entries()}
+LISTED = [
+    word for part in reference.PART.finditer(prose(PAGE)) for word in part["words"].split()[1:]
+]
+ENTRIES = {entry.name: entry for entry in map(Entry.of, LISTED)}
 EXAMPLES = {
     name: textwrap.dedent("".join(text for _language, text in found))
     for name, entry in ENTRIES.items()
@@ -30,10 +34,9 @@ WITHOUT_ARGUMENTS = {
 }  # fmt: skip
 
 
-def test_the_page_has_the_signatures_and_summaries_of_the_code():
-    text = python_api.PAGE.read_text()
-
-    assert text.splitlines() == python_api.refreshed(text).splitlines(), "run `make reference`"
+@pytest.mark.scan
+def test_the_generated_parts_are_those_of_the_code():
+    assert [page.name for page in reference.stale_pages()] == [], "run `make reference`"
 
 
 def test_every_exported_name_is_listed():
@@ -73,8 +76,8 @@ def test_every_argument_is_described():
     }
 
 
-def test_the_table_of_answers_names_real_types():
-    rows = prose(PAGE).partition("## Types of answers")[2].split("\n|")[1:]
+def test_the_table_of_responses_names_real_types():
+    rows = prose(PAGE).partition("## Types of responses")[2].split("\n|")[1:]
 
     named = {name for row in rows for name in spans(row.partition("|")[0])}
 

@@ -6,11 +6,11 @@ import re
 import markdown
 import pytest
 
-from scripts.manual import DOCS, commands, llms, navigation, pages
+from scripts.manual import DOCS, llms, navigation, pages
 
 
 def test_the_navigation_has_every_page_once():
-    listed = re.findall(r'"(?!repository/)([^"]+\.md)"', json.dumps(navigation.tree({})))
+    listed = re.findall(r'"(?!repository/)([^"]+\.md)"', json.dumps(navigation.tree()))
 
     assert sorted(DOCS / name for name in listed) == sorted(DOCS.rglob("*.md"))
 
@@ -37,7 +37,7 @@ def test_the_files_for_language_models_have_every_page():
 
     assert {*listed, "README.md"} >= {e.relative_to(DOCS).as_posix() for e in DOCS.rglob("*.md")}
     assert all(files[name].partition("\n")[0] in files["llms-full.txt"] for name in listed)
-    assert "](guide/workflows.md#three-rules)" in files["llms-full.txt"]
+    assert "](workflows/first-workflow.md#three-rules)" in files["llms-full.txt"]
 
 
 def test_a_numbered_list_goes_on_after_an_item_with_several_parts():
@@ -46,12 +46,3 @@ def test_a_numbered_list_goes_on_after_an_item_with_several_parts():
     html = markdown.markdown(pages.with_wide_lists(written))
 
     assert " ".join(re.findall(r"<(/?[ou]l|li)>", html)) == "ol li ul li li /ul li /ol"
-
-
-def test_a_subcommand_is_shown_with_its_options_and_their_variables():
-    text = "\n".join(commands.pages().values())
-
-    section = text.partition("\n### quorate queues set\n")[2].partition("\n#")[0]
-
-    assert "`--rate COUNT/PERIOD`" in section
-    assert "QUORATE_URL" in markdown.markdown(section)

@@ -22,12 +22,12 @@ ARGUMENT = "$encrypted_argument"
 
 
 def decrypt(value: Any) -> Any:
-    """Return a copy of a plain value, with all encrypted values in it decrypted.
+    """Return a copy of a JSON value, with all encrypted values in it decrypted.
 
     Use it where no annotation applies, as in `decrypt(await context.dependencies[0])`.
 
     Args:
-        value: plain data, such as the `data` or the `result` of a task.
+        value: JSON data, such as the `data` or the `result` of a task.
 
     Raises:
         EncryptionError: a key is missing or wrong, or a value was changed.

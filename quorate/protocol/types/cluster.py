@@ -178,7 +178,7 @@ class Access(TypedDict):
     signed: NotRequired[Annotated[SignedToken, "Only if an issuer has signed the token."]]
     warning: str | None
     cluster_name: Annotated[str | None, "This node's `--cluster-name`."]
-    monitor_meta: Annotated[list[str], "The members of `meta` that the role `monitor` may search."]
+    monitor_meta: Annotated[list[str], "The fields of `meta` that the role `monitor` may search."]
 
 
 class Issuers(TypedDict):

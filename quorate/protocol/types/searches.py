@@ -131,7 +131,7 @@ class Reach(TypedDict):
     hidden: Annotated[Count, "Further children, for whose queues the token is not valid."]
     skipped: Annotated[Count, "Further children that match, but that the action leaves alone."]
     complete: Annotated[bool, "False if there was not enough time to count all descendants."]
-    spared: NotRequired[Annotated[list[str], "For a cancel: up to 5 compensations that go on."]]
+    spared: NotRequired[Annotated[list[str], "For a cancel: up to 5 compensations that continue."]]
 
 
 class Matching(TypedDict):

@@ -22,7 +22,7 @@ _Means = Annotated[list[float | None], "The mean of the samples; null if it is u
 class Totals(TypedDict):
     submitted: Count
     completed: Count
-    failed: Annotated[Count, "Tasks that have failed for good, without children."]
+    failed: Annotated[Count, "Tasks that have failed permanently, without children."]
     failed_attempts: Count
 
 
@@ -81,11 +81,13 @@ class Percentiles(TypedDict):
 
 class Figures(TypedDict):
     completed: Count
-    failed: Annotated[Count, "Tasks that have failed for good, without children."]
+    failed: Annotated[Count, "Tasks that have failed permanently, without children."]
     attempts: Annotated[Count, "Runs that have completed or failed."]
     failed_attempts: Count
     refused_starts: Annotated[
-        Count, "Runs whose data or saved steps did not fit the worker's code. They are no attempts."
+        Count,
+        "Runs whose data or saved steps were incompatible with the worker's code. They do "
+        "not count as attempts.",
     ]
     failure_rate: Annotated[float | None, "`failed_attempts` divided by `attempts`."]
     wait: Annotated[Percentiles | None, "From being ready until a worker got the task."]

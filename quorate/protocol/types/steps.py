@@ -20,14 +20,14 @@ class Step(TypedDict):
     error: str | None
     exception: DescribedException | None
     task_id: Annotated[Id | None, "The child or the dependency."]
-    until: Annotated[Time | None, "The end of a sleep, or when a function may run again."]
+    until: Annotated[Time | None, "The end of a sleep, or when a local step may run again."]
     created_at: Time
     finished_at: Time | None
     code_version: str | None
     inputs: NotRequired[Annotated[str, "The worker's digest of what the step was called with."]]
     compensates: NotRequired[Annotated[str, "What a compensation reacts to, or `cleanup`."]]
-    failed_attempts: NotRequired[Annotated[Count, "How often a function was left to a retry."]]
-    limits: NotRequired[Annotated[dict[str, Count], "The limits that a function waits for."]]
+    failed_attempts: NotRequired[Annotated[Count, "How often a local step was left to a retry."]]
+    limits: NotRequired[Annotated[dict[str, Count], "The limits that a local step waits for."]]
     starts_in: NotRequired[
         Annotated[float, "The limits have admitted an attempt, which starts in this many seconds."]
     ]

@@ -159,7 +159,9 @@ MovedTask = Annotated[Task | BriefTask, Named("MovedTask")]
 
 class _Spared(TypedDict):
     spared: NotRequired[
-        Annotated[list[str], "Up to 5 compensations that go on, at any depth. `force` stops them."]
+        Annotated[
+            list[str], "Up to 5 compensations that continue, at any depth. `force` stops them."
+        ]
     ]
 
 
@@ -206,7 +208,9 @@ class RetriedSignals(TypedDict):
     reused_signals: NotRequired[Annotated[list[str], "With `from`: the later signals, if kept."]]
     discarded_signals: NotRequired[Annotated[list[str], "The later signals, if discarded."]]
     new_keys: NotRequired[
-        Annotated[list[str], "Without `from`: up to 100 failed functions that get a new key."]
+        Annotated[
+            list[str], "Without `from`: up to 100 failed local steps that get a new step key."
+        ]
     ]
 
 
@@ -237,9 +241,9 @@ class RetryPreview(TypedDict):
     children: Annotated[list[PreviewedChild], "Up to 1,000 uncompleted or erased descendants."]
     others: Annotated[Count, "How many more there are."]
     discarded_steps: Annotated[Count, "The completed steps that run again, also of descendants."]
-    new_keys: Annotated[list[str], "Without `from`: the functions that would get a new key."]
+    new_keys: Annotated[list[str], "Without `from`: the local steps that would get a new step key."]
     undone: Annotated[str | None, "Without `from`: the task's last step, if it compensates."]
-    ancestors: Annotated[list[Id], "For a child: the failed ancestors that go on with it."]
+    ancestors: Annotated[list[Id], "For a child: the failed ancestors that resume with it."]
     needs_alone: Annotated[str | None, "For a child: why the retry is refused without `alone`."]
     complete: Annotated[bool, "False if there was no time to examine all descendants."]
 

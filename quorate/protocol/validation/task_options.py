@@ -274,7 +274,8 @@ _TABLE: tuple[Option[Any], ...] = (
     Option("queue", check_name, "spec.queue", default=DEFAULT_QUEUE,
         description="Queue of the task."),
     Option("priority", _check_priority(), "spec.priority", default="normal",
-        description="Tasks with a higher priority start first: 9 before 0."),
+        description="Tasks with a higher priority start first: each level is a head start of "
+        "five minutes. `low` is 1, `normal` 4, `high` 7 and `critical` 9."),
     Option("delay", check_seconds, None, default=0,
         description="Seconds to wait before the first run; cannot be combined with `run_at`."),
     Option("run_at", field_types.instant, None,
@@ -283,7 +284,8 @@ _TABLE: tuple[Option[Any], ...] = (
         description="Number of attempts before the task fails; 4 by default. If the node's "
         "environment sets `MAX_RETRIES`, the default is that value plus 1."),
     Option("backoff", check_backoff, "spec.policy.backoff", show=_show_backoff,
-        description="Delays between attempts."),
+        description="Exponential backoff between attempts. By default, the `initial` delay is "
+        "5 s, the `multiplier` 2, the `max` 3,600 s and the `jitter` 0.1."),
     Option("timeout", _check_some_seconds, "spec.policy.timeout_ms", show=number,
         description="Time limit for one attempt, in seconds."),
     Option("ttl", _check_some_seconds, "spec.policy.ttl_ms", show=number,
@@ -304,8 +306,8 @@ _TABLE: tuple[Option[Any], ...] = (
         "must be an object that maps parameter names to values. If omitted, the handler's "
         "signature determines how `data` is passed."),
     Option("key", _check_key, "extras.key", since=3,
-        description="Tasks of a queue with the same key run one at a time, in the order in which "
-        "they become due."),
+        description="Ordering key. Tasks of a queue with the same key run one at a time, in the "
+        "order in which they become due."),
     Option("key_on_failure", _check_holds_key, "spec.holds_key", default="continue", since=3,
         needs="key", show=lambda holds_key: "hold" if holds_key else "continue",
         description="What happens to later tasks with the same `key` if all attempts of this task "

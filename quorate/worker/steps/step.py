@@ -40,7 +40,7 @@ class Step(Coroutine[Any, Any, R_co]):
 
     @abstractmethod
     def result(self) -> R_co:
-        """Wait for the step in a plain handler. An async handler awaits it instead.
+        """Wait for the step in a synchronous handler. An async handler awaits it instead.
 
         Raises:
             StepFailed: the step has failed or was cancelled.
@@ -52,7 +52,7 @@ class Step(Coroutine[Any, Any, R_co]):
         """Wait for the step in an async handler."""
 
     def using(self, **options: Unpack[StepOptions]) -> Self:
-        """Give a function or a child its own attempts, before you wait for it. Returns the step.
+        """Give a local step or a child its own attempts, before you wait for it. Returns the step.
 
         Args:
             **options: `max_attempts`, `backoff`, `timeout` and `limits`, as for a task.

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from html.parser import HTMLParser
-from pathlib import Path
 from typing import Any
 
 import aiohttp
@@ -123,15 +122,6 @@ def test_the_largest_body_is_told_by_route() -> None:
         assert told.pop(name).startswith(f"{BODY_BYTES_MAX >> 20} MiB ")
     assert all(limit.startswith(f"{CONTENT_BYTES_MAX >> 20} MiB ") for limit in told.values())
     assert {"submit", "complete", "retry_dead_letters"} <= told.keys()
-
-
-def test_the_guide_names_every_call_and_no_other() -> None:
-    guide = (Path(__file__).parents[3] / "docs/reference/http.md").read_text()
-    rows = [line.split("|")[1] for line in guide.splitlines() if line.startswith("| `")]
-    named = {call for row in rows for call in re.findall(r"`([A-Z]+ /\S+)`", row)}
-
-    streams = {"GET /tasks/{id}/data", "GET /tasks/{id}/result"}
-    assert named == {f"{route.method} {route.path}" for route in ROUTES} | streams
 
 
 class Page(HTMLParser):

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import re
 import shutil
 from asyncio.subprocess import PIPE, STDOUT
 from collections.abc import Mapping
-from pathlib import Path
 
 import aiohttp
 import pytest
@@ -20,7 +18,6 @@ from quorate.cluster.state_machine.scheduling.commands import PauseQueue
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-DOCUMENTED = Path(__file__).resolve().parents[3] / "docs/reference/observing.md"
 Labels = frozenset[tuple[str, str]]
 
 
@@ -241,35 +238,3 @@ async def test_the_loops_lag_is_felt(http: aiohttp.ClientSession) -> None:
             "loop_lag_seconds_count"
         ):
             pass
-
-
-async def test_the_documentation_names_every_number_and_no_other(
-    http: aiohttp.ClientSession, queue: str
-) -> None:
-    await done(http, queue)
-    async with http.get("/metrics") as answer:
-        families = list(text_string_to_metric_families(await answer.text()))
-    told = {
-        f"{family.name}_total" if family.type == "counter" else family.name
-        for family in families
-        if family.name.startswith("quorate_")
-    }
-
-    section = DOCUMENTED.read_text().partition("## Metrics")[2].partition("\n## ")[0]
-    rows = [line.split("|")[1] for line in section.splitlines() if line.startswith("| `quorate_")]
-
-    # The metrics added below are absent, because this replica has no quotas and makes no
-    # regular backups.
-    assert {name for row in rows for name in re.findall(r"quorate_\w+", row)} == told | {
-        "quorate_state_bytes_max",
-        "quorate_state_max_bytes",
-        "quorate_disk_max_bytes",
-        "quorate_cluster_disk_max_bytes",
-        "quorate_memory_max_bytes",
-        "quorate_stored_max_bytes",
-        "quorate_unfinished_stored_max_bytes",
-        "quorate_unfinished_max_bytes",
-        "quorate_backup_failing",
-        "quorate_backup_age_seconds",
-        "quorate_backup_interval_seconds",
-    }

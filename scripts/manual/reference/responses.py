@@ -1,0 +1,80 @@
+"""Writes the reference of `quorate.types`: the fields of each response, from their annotations.
+
+It spells the types itself, because their `repr` changes with the version of Python.
+"""
+
+import json
+import re
+from collections.abc import Iterator
+from types import NoneType, UnionType
+from typing import (
+    Annotated,
+    Any,
+    Literal,
+    NotRequired,
+    Union,
+    get_args,
+    get_origin,
+    get_type_hints,
+    is_typeddict,
+)
+
+from quorate.protocol import types
+from quorate.protocol.types.values import Keywords
+from scripts.manual.reference.markup import escaped, names
+
+
+def responses() -> Iterator[str]:
+    """Describe each type."""
+    for name in sorted(types.__all__):
+        kind = getattr(types, name)
+        yield f"## {name}"
+        if is_typeddict(kind):
+            hints = get_type_hints(kind, include_extras=True).items()
+            yield "\n".join(f"- **{field}**: {_described(hint)}" for field, hint in hints)
+        else:
+            yield _described(kind)
+
+
+def _described(hint: Any) -> str:
+    text = _spelled(hint)
+    inner = [name for name in re.findall(r"\w+", text) if name in types.__all__]
+    shown = f"[`{text}`](#{inner[0].lower()})" if inner else f"`{text}`"
+    return " ".join([f"{shown}.", *_notes(hint)])
+
+
+def _spelled(hint: Any) -> str:
+    origin, arguments = get_origin(hint), get_args(hint)
+    if origin in (Annotated, NotRequired):
+        return _spelled(arguments[0])
+    # Python caches equal types, so the order of their members depends on what was imported first.
+    if origin in (Union, UnionType):
+        members = set(map(_spelled, arguments))
+        return " | ".join(sorted(members, key=lambda member: (member == "None", member)))
+    if origin is Literal:
+        values = (json.dumps(each) if isinstance(each, str) else str(each) for each in arguments)
+        return " | ".join(sorted(values))
+    if origin is not None:
+        return f"{origin.__name__}[{', '.join(map(_spelled, arguments))}]"
+    return "None" if hint is NoneType else str(hint.__name__)
+
+
+def _notes(hint: Any) -> list[str]:
+    if get_origin(hint) is NotRequired:
+        return [*_notes(get_args(hint)[0]), "May be missing."]
+    if get_origin(hint) in (Union, UnionType):
+        return sorted(note for member in get_args(hint) for note in _notes(member))
+    if get_origin(hint) is Annotated:
+        return list(filter(None, map(_note, hint.__metadata__)))
+    return []
+
+
+def _note(annotation: object) -> str:
+    match annotation:
+        case str():
+            return escaped(annotation)
+        case Keywords(keywords={"enum": list(values) | tuple(values)}):
+            return f"Values: {names(values)}."
+        case Keywords(keywords={"format": "date-time"}):
+            return "A time (RFC 3339)."
+    return ""
