@@ -217,7 +217,7 @@ groups:
         expr: max by (quorate_cluster) (increase(quorate_dead_letters_total[10m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Tasks have failed for good in the last ten minutes"
+          summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Tasks have failed permanently in the last ten minutes"
       - alert: QuorateAttemptsFail
         expr: >-
           max by (quorate_cluster, type) (rate(quorate_task_attempts_total{outcome="failed"}[10m]))

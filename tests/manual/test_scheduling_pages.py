@@ -103,6 +103,18 @@ def test_a_rate_spreads_its_tasks_evenly(flow_control, quorate_cluster, units, s
 
 
 @pytest.mark.slow
+def test_each_customer_has_the_rate_of_its_plan(flow_control, quorate_cluster):
+    quorate_cluster.serve(flow_control.summarise)
+    for customer in ("free", "also free", "paid") * 2:
+        flow_control.summarise_for(customer, "text", pays=customer == "paid")
+
+    quorate_cluster.advance(35)
+
+    statuses = [each.status for each in quorate_cluster.submitted(flow_control.summarise)]
+    assert statuses == [*["completed"] * 3, "pending", "pending", "completed"]
+
+
+@pytest.mark.slow
 def test_a_key_waits_for_retries_and_holds_up_no_other_key(flow_control, quorate_cluster):
     @task("import_orders", context=False)
     def fail(_file: str) -> None:
