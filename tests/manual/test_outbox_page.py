@@ -7,7 +7,7 @@ import sqlalchemy as sa
 from sqlalchemy import orm
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
-from quorate import BlockingClient, task
+from quorate import task
 from quorate.client.outbox.relays import stop_relays
 from tests.manual.pages import block
 
@@ -40,8 +40,7 @@ def page(run, tmp_path):
     module = run(PAGE, without=["outbox."], engine=engine, Base=Base, Order=Order)
     Base.metadata.create_all(engine)
     vars(module).update(Session=orm.Session, AsyncSession=AsyncSession, confirm=confirm)
-    with BlockingClient() as module.client:
-        yield module
+    yield module
     stop_relays()
 
 
