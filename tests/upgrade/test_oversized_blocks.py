@@ -150,7 +150,8 @@ async def test_a_block_that_exceeds_a_frame_is_backed_up_restored_and_sent(
     for name in ("offline", "online"):
         backup = read_backup(io.BytesIO(content))
         restore(backup, tmp_path / "node1", cluster_id=name, wall_ms=machine.wall_time_ms)
-        nodes = await cluster(2, election_seconds=1.5)
+        # Without `start`, the fixture would allow only a few seconds for sending the block.
+        nodes = await cluster(2, start=("node1", "node2"), election_seconds=1.5)
         node = nodes.replicas["node2"]
         task = (await node.read(GetTask(ids[-1]), **PATIENCE)).value
         await until(lambda node=node: node.bodies.packs.size_bytes > FRAME_BYTES_MAX)
