@@ -15,9 +15,12 @@ from scripts import extras
 
 # The suite `integration`. A test belongs to the part with the longest path that contains it.
 PATHS = {
+    # The first part with Docker builds the image for the others, so it has only one test.
+    "image": ["tests/runbooks/test_docker.py"],
     "kubelet": ["tests/runbooks/test_kubelet.py"],
     "experiments": ["tests/docker/test_experiments.py"],
-    "docker": ["tests/docker", "tests/runbooks/test_docker.py"],
+    "docker": ["tests/docker"],
+    "upgrade-rolling": ["tests/upgrade/test_rolling_upgrade.py"],
     "upgrade": ["tests/upgrade"],
     "fixtures": ["tests/fixtures"],
     "runbooks": ["tests/runbooks"],
@@ -48,9 +51,11 @@ COMMANDS = {
     **{f"newest-{each}": [sys.executable, "-m", "scripts.extras", each] for each in extras.TESTS},
 }
 # With 2 shards, `celery` becomes `celery-1` and `celery-2`, and each runs every second test.
+# Tests that share a costly fixture need a line in `PATHS` instead: each shard would repeat it.
 SHARDS = {
     "kubelet": 3,
     "experiments": 3,
+    "upgrade": 2,
     "systems": 3,
     "celery": 2,
     "python-3.15": 3,
@@ -59,7 +64,7 @@ SHARDS = {
     "newest-celery": 2,
 }
 # These share the engine's images and fixed ports, so only one of them runs at a time.
-WITH_DOCKER = {"kubelet", "experiments", "docker", "newest-chaos"}
+WITH_DOCKER = {"image", "kubelet", "experiments", "docker", "newest-chaos"}
 
 
 class Part(NamedTuple):
