@@ -17,7 +17,6 @@ pytestmark = pytest.mark.skipif(
     not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
 )
 
-NOW = datetime.now(UTC).isoformat()
 NO_HISTORY = {"steps": {"failed": [0]}}
 CALL = """async ([name, values]) => {
   const script = document.querySelector("script[type=module]").src;
@@ -71,6 +70,10 @@ def waiting(reason: str, detail: str) -> dict[str, object]:
     return task("pending", waiting_for=reason, waiting_detail=detail)
 
 
+def now() -> str:
+    return datetime.now(UTC).isoformat()
+
+
 def task(status: str, error: str | None = None, **fields: object) -> dict[str, object]:
     return {
         "id": "1",
@@ -79,7 +82,7 @@ def task(status: str, error: str | None = None, **fields: object) -> dict[str, o
         "status": status,
         "error": error,
         "deliveries": 1,
-        "started_at": NOW,
+        "started_at": now(),
     } | fields
 
 
@@ -210,7 +213,7 @@ def test_rates_cover_only_the_time_in_which_the_cluster_counted(tab, began, coun
 
 
 def test_a_failed_child_does_not_make_an_old_dead_letter_recent(tab: Page) -> None:
-    child = task("failed", parent="2", finished_at=NOW)
+    child = task("failed", parent="2", finished_at=now())
 
     assert verdict(tab, "ofCode", code(dead=1, latest=child), NO_HISTORY)[0] == "good"
 

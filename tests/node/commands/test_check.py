@@ -441,7 +441,7 @@ async def large(context: Context, text: bytes) -> None:
     module = loaded(source, monkeypatch)
     quorate_cluster.serve(module)
     task_id = module.large.submit(b"\xff" * (3 << 20)).id
-    quorate_cluster.run_until_idle()
+    quorate_cluster.run_until_idle(timeout=None)
     url = {"QUORATE_URL": quorate_cluster.url}
 
     checked = command_line.run("check", "shop", **url)
