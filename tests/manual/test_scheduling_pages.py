@@ -103,7 +103,9 @@ def test_a_rate_spreads_its_tasks_evenly(flow_control, quorate_cluster, units, s
 
 
 @pytest.mark.slow
-def test_each_customer_has_the_rate_of_its_plan(flow_control, quorate_cluster):
+def test_each_customer_has_the_rate_of_its_plan(flow_control, quorate_cluster, monkeypatch):
+    for plan in (flow_control.free, flow_control.paid):  # This counts as the handler's module.
+        monkeypatch.setitem(globals(), plan.name, plan)
     quorate_cluster.serve(flow_control.summarise)
     for customer in ("free", "also free", "paid") * 2:
         flow_control.summarise_for(customer, "text", pays=customer == "paid")
