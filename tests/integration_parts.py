@@ -71,6 +71,8 @@ SHARDS = {
 }
 # These share the engine's images and fixed ports, so only one of them runs at a time.
 WITH_DOCKER = {"image", "kubelet", "experiments", "docker", "newest-chaos"}
+# These judge how fast up to five nodes react, so no other part runs beside them.
+ALONE = {"experiments"}
 
 
 class Part(NamedTuple):
@@ -79,10 +81,15 @@ class Part(NamedTuple):
     name: str
     command: list[str]
     uses_docker: bool = False
+    runs_alone: bool = False
+
+    def fits_beside(self, other: Part) -> bool:
+        """Whether both may run at the same time."""
+        return not (self.runs_alone or other.runs_alone or (self.uses_docker and other.uses_docker))
 
 
 def all_parts() -> list[Part]:
-    """The parts, in the order in which they start."""
+    """The parts. The first that fits beside those that are running starts next."""
     flags = shlex.split(os.environ.get("TEST_FLAGS", ""))
     commands = {name: [*pytest_command(name), *flags] for name in PATHS} | COMMANDS
     return [part for name, command in commands.items() for part in shards(name, command)]
@@ -101,10 +108,10 @@ def pytest_command(name: str) -> list[str]:
 
 def shards(name: str, command: list[str]) -> list[Part]:
     """The parts that share the tests of *command*. `tests/suites.py` reads their variable."""
-    uses_docker = name in WITH_DOCKER
+    needs = (name in WITH_DOCKER, name in ALONE)
     if (count := SHARDS.get(name)) is None:
-        return [Part(name, command, uses_docker)]
+        return [Part(name, command, *needs)]
     return [
-        Part(f"{name}-{n}", ["env", f"QUORATE_TEST_SHARD={n}/{count}", *command], uses_docker)
+        Part(f"{name}-{n}", ["env", f"QUORATE_TEST_SHARD={n}/{count}", *command], *needs)
         for n in range(1, count + 1)
     ]

@@ -95,8 +95,8 @@ class Run:
                 os.killpg(pid, number)
 
     def _next(self) -> Part | None:
-        is_docker_free = not any(each.part.uses_docker for each in self._running.values())
-        ready = (part for part in self._waiting if is_docker_free or not part.uses_docker)
+        running = [each.part for each in self._running.values()]
+        ready = (part for part in self._waiting if all(map(part.fits_beside, running)))
         return next(ready, None)
 
     def _start(self, part: Part) -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests import integration_parts
-from tests.integration_parts import COMMANDS, PATHS, SHARDS, WITH_DOCKER
+from tests.integration_parts import ALONE, COMMANDS, PATHS, SHARDS, WITH_DOCKER
 
 pytestmark = pytest.mark.slow
 
@@ -22,7 +22,8 @@ PROGRAM = """
 import json, sys
 from tests.integrations import Part, main
 scripts = json.loads(sys.argv.pop())
-sys.exit(main([Part(name, ["sh", "-c", scripts[name]], "docker" in name) for name in scripts]))
+parts = [Part(n, ["sh", "-c", scripts[n]], "docker" in n, "alone" in n) for n in scripts]
+sys.exit(main(parts))
 """
 COMMIT = "git -c user.name=a -c user.email=a@example.com commit --quiet --allow-empty --message=a"
 
@@ -83,6 +84,13 @@ def test_parts_run_side_by_side_but_only_one_uses_docker(checkout):
     }
 
     assert run(checkout, scripts, "--processes=2") == (0, [f"{name} passed" for name in scripts])
+
+
+@pytest.mark.parametrize("names", [("alone", "other"), ("other", "alone")])
+def test_no_part_runs_beside_one_that_must_be_alone(checkout, names):
+    lines = start(checkout, dict.fromkeys(names, "true")).communicate()[0].splitlines()
+
+    assert [line.split()[1] for line in lines[:4]] == ["started", "passed"] * 2
 
 
 def test_parts_are_chosen_by_their_names_or_first_words(checkout):
@@ -149,7 +157,7 @@ def test_the_list_of_parts_names_only_what_exists():
     paths = [path for each in PATHS.values() for path in each]
 
     assert [path for path in paths if not (ROOT / path).exists() or paths.count(path) > 1] == []
-    assert {*SHARDS, *WITH_DOCKER} <= {*PATHS, *COMMANDS}
+    assert {*SHARDS, *WITH_DOCKER, *ALONE} <= {*PATHS, *COMMANDS}
     for name in PATHS.keys() & COMMANDS.keys():
         assert f"pytest {' '.join(PATHS[name])} " in (ROOT / COMMANDS[name][0]).read_text()
 
