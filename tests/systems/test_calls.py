@@ -18,8 +18,8 @@ ONLY_LINUX = {"chaos/targets/network_namespaces.py"}  # Elsewhere, it uses a con
 # The code that may use what Linux and macOS have in common, because Windows never runs those lines.
 POSIX = (
     "chaos/", "cluster/crash_points.py", "cluster/raft/log_thread.py", "cluster/snapshots/fork.py",
-    "cluster/system/limits.py", "node/local/", "node/queuesync/", "runtime/signals.py", "worker/processes/",
-    "runtime/child_process.py", "cluster/system/descendants.py",
+    "cluster/system/limits.py", "node/local/", "node/queuesync/", "runtime/signals.py",
+    "runtime/child_process.py", "worker/processes/", "cluster/system/descendants.py",
 )  # fmt: skip
 
 
