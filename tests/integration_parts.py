@@ -61,7 +61,7 @@ SHARDS = {
     "systems": 2,
     "installations": 2,
     "windows": 2,
-    "typescript": 2,
+    "typescript": 3,
     "browser": 2,
     "celery": 2,
     "python-3.15": 3,
