@@ -11,8 +11,15 @@ from pathlib import Path
 
 import pytest
 
-from tests import integration_parts
-from tests.integration_parts import ALONE, COMMANDS, PATHS, SHARDS, WITH_DOCKER
+from tests.integration_parts import (
+    ALONE,
+    COMMANDS,
+    PATHS,
+    SHARDS,
+    WITH_DOCKER,
+    pytest_command,
+    shards,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -162,21 +169,26 @@ def test_the_list_of_parts_names_only_what_exists():
         assert f"pytest {' '.join(PATHS[name])} " in (ROOT / COMMANDS[name][0]).read_text()
 
 
+def test_each_shard_has_a_part(monkeypatch):
+    monkeypatch.setitem(SHARDS, "a", 2)
+
+    parts = shards("a", ["printenv", "QUORATE_TEST_SHARD"])
+
+    given = {part.name: subprocess.check_output(part.command) for part in parts}
+    assert given == {"a-1": b"1/2\n", "a-2": b"2/2\n"}
+
+
 def collect(command):
     said = subprocess.check_output([*command, "--collect-only", "--quiet"], cwd=ROOT, text=True)
     return [line for line in said.splitlines() if re.match(r"\S+\.py::", line)]
 
 
 @pytest.mark.integration
+@pytest.mark.timeout(1200)  # It imports all tests twice.
 def test_every_test_of_the_suite_is_in_exactly_one_part():
     whole = collect([sys.executable, "-m", "pytest", "--suite=integration"])
 
-    in_parts = Counter(
-        test
-        for name in PATHS
-        for part in integration_parts.shards(name, integration_parts.pytest_command(name))
-        for test in collect(part.command)
-    )
+    in_parts = Counter(test for name in PATHS for test in collect(pytest_command(name)))
 
     assert whole
     assert in_parts == dict.fromkeys(whole, 1)
