@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-SNAPSHOT_VERSION = 6  # The newest version that this program supports.
+SNAPSHOT_VERSION = 7  # The newest version that this program supports.
 
 NumberedSection = tuple[Any, ...]  # The section's sequence number, its name, and its values.
 
@@ -51,4 +51,6 @@ def format_of(machine_version: int) -> Format:
         return Format(4, HEADER)
     if machine_version == 6:
         return Format(5, HEADER)
+    if machine_version == 7:
+        return Format(6, HEADER)
     return Format(SNAPSHOT_VERSION, HEADER)

@@ -597,5 +597,5 @@ def test_released_rules_keep_the_format_that_their_release_reads(driver, rules, 
 
 
 def test_a_dump_of_a_newer_program_is_not_guessed_at():
-    with pytest.raises(UnknownVersion, match="version 9; this program supports up to 6"):
+    with pytest.raises(UnknownVersion, match="version 9; this program supports up to 7"):
         load([(0, "header", 9, "something", "else")])
