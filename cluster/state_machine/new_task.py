@@ -93,6 +93,7 @@ class TaskSpec(NamedTuple):
     notify: Notify | None = None
     is_large: bool = False  # If true, `NewTask.payload` is the ticket of an upload.
     replay: int = FIRST_REPLAY  # The state machine sets it together with `has_steps`.
+    is_urgent: bool = False  # Only the state machine sets it: see `tasks/urgency.py`.
 
     @classmethod
     def of_plain(cls, values: Iterable[Any]) -> TaskSpec:
@@ -116,6 +117,7 @@ POLICY: Final = TaskSpec._fields.index("policy")
 _NOTIFY: Final = TaskSpec._fields.index("notify")
 _HAS_STEPS: Final = TaskSpec._fields.index("has_steps")
 _REPLAY: Final = TaskSpec._fields.index("replay")
+_IS_URGENT: Final = TaskSpec._fields.index("is_urgent")
 _SPEC_FIELDS: Final[int] = 7  # The number of leading `TaskSpec` fields that every release can read.
 SPEC_FIELDS_V3: Final[int] = 15  # The number of those that state machine version 3 has.
 _BLANK_SPEC: Final = TaskSpec("", "")
@@ -147,10 +149,18 @@ def with_steps(spec: TaskSpec, replay: int) -> TaskSpec:
     return changed
 
 
+def with_urgency(spec: TaskSpec, *, is_urgent: bool) -> TaskSpec:
+    """*spec* with `is_urgent` set."""
+    values: list[Any] = list(spec)
+    values[_IS_URGENT] = is_urgent
+    changed: TaskSpec = _new(TaskSpec, values)
+    return changed
+
+
 def replaceable_values(spec: TaskSpec) -> tuple[Any, ...]:
     """The values that the default options of a task type may replace."""
-    if spec.replay != FIRST_REPLAY:  # It is no option.
-        spec = with_steps(spec, FIRST_REPLAY)
+    if spec.replay != FIRST_REPLAY or spec.is_urgent:  # These are no options.
+        spec = spec._replace(replay=FIRST_REPLAY, is_urgent=False)
     newer = without_defaults(spec, _BLANK_SPEC, keep=SPEC_FIELDS_V3)[_NOTIFY:]
     return spec.queue, spec.priority, spec.policy, spec.requires, spec.limits, *newer
 

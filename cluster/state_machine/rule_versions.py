@@ -212,6 +212,9 @@ ROUND_ROBIN_FROM: Final = 5
 # fails only its step, and leaves room for the compensation (`step_space.py`).
 STEP_SPACE_FROM: Final = 5
 
+# A workflow that a timer, a signal or a cancel has woken goes first (`tasks/urgency.py`).
+URGENCY_FROM: Final = 8
+
 # A workflow can come back from a backup (`resubmitting/`, `tasks/dormancy.py`).
 RESUBMIT_FROM: Final = 7
 # A task gets a warning if a request to cancel it spares a compensation.

@@ -145,6 +145,7 @@ def _check_options(spec: TaskSpec, extras: Extras) -> None:
     check_type(spec.type)
     _require(spec.namespace == DEFAULT_NAMESPACE, "namespace")
     _require(FIRST_REPLAY <= spec.replay <= NEWEST_REPLAY, "replay")
+    _require(not spec.is_urgent, "urgency")
     spec_as_submitted(spec)  # It raises if `submitted` is too short.
     for option in STORED:
         if (stored := option.stored_in(spec, extras)) != option.unset:

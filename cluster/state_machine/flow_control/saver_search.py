@@ -108,7 +108,7 @@ def _search(state: State, claim: Claim, findings: Findings) -> Saving | None:
 
 def _is_before(saving: Saving, task: Task) -> bool:
     saver = saving.saver
-    return saver is None or savings.is_suspect(saver) or is_ahead(saver, task)
+    return saver is None or savings.is_suspect(saver) or savings.may_save_against(saver, task)
 
 
 def _known(state: State, likely: Saving | None, claim: Claim) -> Saving | None:

@@ -51,7 +51,7 @@ class Claim(NamedTuple):
 
 def saving_by(state: State, saver: Task, claim: Claim) -> Saving | None:
     """What a task in a sub-queue saves against *claim*, if anything."""
-    is_earlier = claim.is_last or is_ahead(saver, claim.task)
+    is_earlier = claim.is_last or may_save_against(saver, claim.task)
     units = units_at_risk(state, saver, claim) if is_earlier else 0
     if units and _may_save(state, saver, list_of(saver).offered_in(), claim.limiter):
         return Saving(claim.limiter, units, saver)
@@ -85,6 +85,11 @@ def units_at_risk(state: State, saver: Task, claim: Claim) -> int:
     return (
         units if has_slot and not claim.is_rider and _is_rate_needed(state, limiters, claim) else 0
     )
+
+
+def may_save_against(saver: Task, task: Task) -> bool:
+    """Children with limits must not keep an urgent parent from the units of its queue."""
+    return is_ahead(saver, task) and not (task.spec.is_urgent and not task.spec.limits)
 
 
 def is_ahead(one: Task, other: Task) -> bool:

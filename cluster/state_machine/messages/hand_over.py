@@ -79,7 +79,9 @@ def _start_next(state: State, task: Task) -> Task:
     extras = task.extras or NO_EXTRAS
     unique = extras.unique and extras.unique._replace(among=UniqueAmong.UNFINISHED, period_ms=0)
     extras = extras._replace(unique=unique, origin=task.id, depends_on=(), runs_anyway=False)
-    spec = task.spec.plain._replace(has_steps=False, replay=THIRD_REPLAY, schedule=None)
+    spec = task.spec.plain._replace(
+        has_steps=False, replay=THIRD_REPLAY, is_urgent=False, schedule=None
+    )
     new = NewTask(adding.unused_id(state, task), b"", spec, extras=extras)
     return adding.add_with_payload(state, new, task.payload)
 

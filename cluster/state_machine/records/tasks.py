@@ -63,6 +63,7 @@ class SharedSpec:
         "holds_key",
         "is_child",
         "is_limited",
+        "is_urgent",
         "level",
         "limiters",
         "limiters_version",
@@ -93,6 +94,7 @@ class SharedSpec:
         self.policy = plain.policy
         self.is_child = plain.is_child
         self.has_steps = plain.has_steps
+        self.is_urgent = plain.is_urgent
         self.notify = plain.notify
         self.requires = plain.requires + ability_tags(
             steps=plain.has_steps, large=plain.is_large, replay=plain.replay
@@ -109,7 +111,7 @@ class SharedSpec:
         self.level = queue.level(plain.priority)  # The queue's pending tasks of this priority.
         self.partition_key: PartitionKey = (plain.queue, self.requires)
         if plain.is_child or plain.has_steps:
-            self.partition_key += (plain.priority,)
+            self.partition_key += (plain.priority, plain.is_urgent)
         self.tasks = 0  # How many tasks share this record.
         # The wait and run times of this task type; None before the first run.
         self.durations: TypeDurations | None = None

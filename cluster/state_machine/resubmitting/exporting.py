@@ -122,7 +122,9 @@ def _tree(state: State, task: Task, *, is_awaited: bool) -> Iterator[list[_Recor
 def _new_task(state: State, task: Task) -> NewTask:
     extras = task.extras and task.extras._replace(debounce=None)
     payload, run_at_ms = state.answer(whole, task.payload, {}), calendar.run_date_ms(state, task)
-    return NewTask(task.id, payload, task.spec.plain, 0, run_at_ms, extras)
+    return NewTask(
+        task.id, payload, task.spec.plain._replace(is_urgent=False), 0, run_at_ms, extras
+    )
 
 
 def _run(state: State, task: Task, own: Steps, *, goes_on: bool) -> SavedRun:

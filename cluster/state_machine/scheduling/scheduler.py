@@ -22,13 +22,17 @@ from quorate.cluster.state_machine.records.items import RIDERS_MAX
 from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.rule_versions import KEYS_AHEAD_FROM, ONE_ORDER_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    KEYS_AHEAD_FROM,
+    ONE_ORDER_FROM,
+    URGENCY_FROM,
+)
 from quorate.cluster.state_machine.scheduling import assignments, batches, former_passes
 from quorate.cluster.state_machine.scheduling.agenda import Agenda
 from quorate.cluster.state_machine.scheduling.assignments import suspect_before
 from quorate.cluster.state_machine.scheduling.hidden_lists import with_room
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import leases
+from quorate.cluster.state_machine.tasks import leases, transitions
 
 # The maximum number of leases per scheduler pass. It is reached only if one command frees slots on
 # many workers.
@@ -102,12 +106,19 @@ def _serve_agenda(state: State, token_max: int) -> bool:
         worker = assignments.least_loaded(sub_queue)
         assert worker is not None, "a task that can start must have a worker"
         task, may_go_on = _next_task(state, sub_queue), state.newest_token < token_max
-        if may_go_on and assignments.may_begin_batch(task, worker):
-            agenda.close()  # A batch also takes tasks from lists that the agenda has hidden.
+        if may_go_on and _may_take_hidden(state, task, worker):
+            agenda.close()
             return assignments.assign(state, task, sub_queue, worker)
         may_go_on = may_go_on and assignments.assign(state, task, sub_queue, worker)
     agenda.close()
     return may_go_on
+
+
+def _may_take_hidden(state: State, task: Task, worker: Worker) -> bool:
+    """A batch takes tasks from hidden lists. So does an expiry that makes a workflow urgent."""
+    return assignments.may_begin_batch(task, worker) or (
+        state.machine_version >= URGENCY_FROM and transitions.is_expired(state, task)
+    )
 
 
 def _next_task(state: State, sub_queue: SubQueue) -> Task:

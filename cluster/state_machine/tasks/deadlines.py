@@ -12,7 +12,7 @@ from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
 from quorate.cluster.state_machine.rule_versions import FAILURES_COUNTED_FROM, OVERRUNS_FROM
 from quorate.cluster.state_machine.state import State, by_timeout, by_timer
 from quorate.cluster.state_machine.store.records import Store
-from quorate.cluster.state_machine.tasks import leases, outcomes, overruns, transitions
+from quorate.cluster.state_machine.tasks import leases, outcomes, overruns, transitions, urgency
 
 
 def next_timeout_ms(state: State) -> int | None:
@@ -63,6 +63,7 @@ def fire_timer(state: State) -> bool:
     elif transitions.is_expired(state, task):
         transitions.expire(state, task)
     else:
+        urgency.mark(state, task, is_urgent=True)
         transitions.make_ready(state, task)
     return True
 

@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.records.steps import (
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import OPEN, StepStatus
-from quorate.cluster.state_machine.tasks import step_limits, transitions
+from quorate.cluster.state_machine.tasks import step_limits, transitions, urgency
 from quorate.cluster.state_machine.workflows.records import Workflows
 
 STEPS_A_UNIT: Final = 10  # Changing one task takes about as long as changing this many steps.
@@ -147,8 +147,11 @@ def announce(state: State, task: Task, step: Step) -> None:
         return
     attempts = step.attempts if step.status is OPEN else None
     state.happened("step", task, None, None if attempts is None else attempts.failed + 1, step.name)
-    own = of(state, task)
+    own, is_urgent = of(state, task), urgency.is_urgent(step)
+    if is_urgent:  # The task may be pending already, because a child has ended.
+        urgency.mark(state, task, is_urgent=True)
     if own.wait is not None and own.wait.is_ended_by(step.name):
+        urgency.mark(state, task, is_urgent=is_urgent)
         wake(state, task)
     elif (
         task.status is RETRYING and own.failed_token == transitions.run_of(state, task).lease_token
@@ -186,6 +189,7 @@ def block(state: State, task: Task, until: Sequence[Sequence[str]]) -> None:
     stop_waiting(state, task)
     lists: dict[str, list[int]] = {}
     missing = [0] * len(until)
+    ended: list[Step] = []
     memory = 0
     for number, names in enumerate(until):
         for name in names:
@@ -197,7 +201,11 @@ def block(state: State, task: Task, until: Sequence[Sequence[str]]) -> None:
                 lists.setdefault(name if step is None else step.name, []).append(number)
                 missing[number] += 1
                 memory += sizes.AWAITED_BYTES + (sizes.text_bytes(name) if step is None else 0)
+            else:
+                ended.append(step)
     if 0 in missing or not missing:
+        if ended:
+            urgency.mark(state, task, is_urgent=any(map(urgency.is_urgent, ended)))
         wake(state, task)
         return
     packed = {name: _FIRST_LIST if each == [0] else tuple(each) for name, each in lists.items()}

@@ -26,6 +26,7 @@ from quorate.cluster.state_machine.model import (
     due_key,
     sort_key_of,
 )
+from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.records import keys, sizes
 from quorate.cluster.state_machine.records.ready.gathering import is_gathering
 from quorate.cluster.state_machine.records.steps import Step, children_of
@@ -75,6 +76,16 @@ def move(state: State, task: Task, status: TaskStatus, sort_key: int | None = No
     spec.tables.listing.moved(task, before)
     set_timer(state, task)
     if status is not PROCESSING:
+        enter(state, task)
+
+
+def change_spec(state: State, task: Task, plain: TaskSpec) -> None:
+    """Like `quota.change_spec`. A pending task keeps its place, and must keep its priority."""
+    is_pending = task.status is PENDING
+    if is_pending:
+        _leave(state, task)
+    quota.change_spec(state, task, plain)
+    if is_pending:
         enter(state, task)
 
 

@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.rule_versions import WAKING_FROM
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX, signal_step
-from quorate.cluster.state_machine.tasks import leases, steps
+from quorate.cluster.state_machine.tasks import leases, steps, urgency
 from quorate.cluster.state_machine.tasks.commands import Accepted, Wake
 
 
@@ -47,6 +47,7 @@ def is_wakeable(task: Task) -> bool:
 def request(state: State, task: Task, signal: str | None = None) -> None:
     """Wake a task for which `is_wakeable` holds. *signal* is the step that causes this."""
     state.happened("woken", task, error=signal)
+    urgency.mark(state, task, is_urgent=signal is not None)
     steps.wake(state, task)
 
 

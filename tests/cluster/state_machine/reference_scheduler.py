@@ -50,6 +50,7 @@ class Task:
     named: tuple[tuple[str, int], ...] = ()  # The limits that it names, also unknown ones.
     needs: dict[Limit, int] = field(default_factory=dict)  # With those of its queue and tenant.
     is_started: bool = False  # Whether it is a child, or has steps.
+    is_urgent: bool = False  # Whether it is a workflow that a timer, signal or cancel has woken.
     lacks_room: bool = False  # Whether the cluster has no room for its notification.
     avoids: tuple[str, ...] = ()  # The workers that could not start it.
     # For `reference_batches.py`.
@@ -67,8 +68,13 @@ class Task:
             self.type,
             self.requires,
             self.named,
-            self.is_started and (self.priority,),
+            self.is_started and (self.priority, self.is_urgent),
         )
+
+    @property
+    def stage(self):
+        """0 for a new task, 1 for started work, and 2 for an urgent workflow."""
+        return self.is_started + self.is_urgent
 
     @property
     def is_bare(self):
@@ -170,18 +176,16 @@ def first_of(cluster, tasks):
     if chosen.queue in (turns := cluster.round_robin):
         sharing = [task for task in leaders.values() if task.queue in turns]
         chosen = min(sharing, key=lambda task: (-task.priority, turns[task.queue], task.place))
-    if chosen.is_started:
-        return chosen
-    # 6. Started work takes the turn of a new task.
+    # 6. Started work takes the turn of a new task, and an urgent workflow that of both.
     started = [
         task
         for task in tasks
-        if task.is_started
+        if task.stage > chosen.stage
         and (task.priority, task.tenant) == (chosen.priority, chosen.tenant)
         and task.tenant == leaders[task.queue].tenant
         and (task.queue == chosen.queue or not cluster.queue_turns)
     ]
-    return min(started, key=lambda task: task.place, default=chosen)
+    return min(started, key=lambda task: (-task.stage, task.place), default=chosen)
 
 
 def in_line(cluster):
@@ -244,7 +248,7 @@ def saves(cluster, saver, limit, task):
     order = within_queue if saver.queue == task.queue else among_queues
     if limit not in saver.needs or not saver.named or order(cluster, saver) >= order(cluster, task):
         return False
-    if not may_save(cluster, saver, limit):
+    if not may_save(cluster, saver, limit) or (task.is_urgent and not task.named):
         return False
     has_slot = bool(free_workers(cluster, saver))
     if has_slot and is_admitted(cluster, saver) and saver.units <= task.units:

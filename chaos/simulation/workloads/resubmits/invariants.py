@@ -89,7 +89,8 @@ def _described(machine: StateMachine, task_id: str) -> Iterator[tuple[str, objec
     retried = (own.horizon, own.resumable) if own else (0, None)
     keys = page.restarts, dict(page.discarded)
     ends = task.status.is_final or (is_cancelled and not task.spec.has_steps)
-    yield task_id, None if ends else (task.spec.plain, is_cancelled, keys, page.seen, retried)
+    spec = task.spec.plain._replace(is_urgent=False)  # It is a place in line, and no option.
+    yield task_id, None if ends else (spec, is_cancelled, keys, page.seen, retried)
     for place, step in enumerate(sorted(page.steps, key=lambda each: each.added)):
         is_awaited = step.status is OPEN and step.task_id is not None
         if is_awaited and step.name.startswith("dependency:"):

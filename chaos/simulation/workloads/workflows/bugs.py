@@ -39,6 +39,7 @@ from quorate.cluster.state_machine.tasks import (
     steps,
     suspects,
     transitions,
+    urgency,
     waking,
 )
 from quorate.cluster.state_machine.tasks.commands import Accepted, Retry, Wake
@@ -308,6 +309,14 @@ def _full_disks_end_parents(stack: ExitStack) -> None:
 @_around(precedence, "started_first", "new-work-first", "started work goes before new tasks")
 def _new_work_first(_original: Any, chosen: Any, *_rest: Any) -> Any:
     return chosen
+
+
+_skipped(urgency, "mark", "deadlines-wait", "a timer, a signal or a cancel overtakes children")
+
+
+@_around(urgency, "is_urgent", "parents-always-first", "the end of a child overtakes nobody")
+def _parents_always_first(*_given: Any) -> bool:
+    return True
 
 
 @_around(precedence, "_has_turn", "started-work-unfair", "started work waits for its tenant's turn")

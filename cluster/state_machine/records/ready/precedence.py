@@ -34,12 +34,24 @@ def next_of(found: list[SubQueue]) -> SubQueue:
 def started_first(chosen: SubQueue, found: list[SubQueue]) -> SubQueue:
     """Give the turn of a new task to started work of the same priority and tenant, if there is any.
 
-    Otherwise a burst of workflows would all begin before the first of them could end.
+    Otherwise a burst of workflows would all begin before the first of them could end. Urgent
+    workflows take the turn of other started work too.
     """
-    if chosen.partition.started_priority is not None:
+    stage = _stage(chosen)
+    others = [each for each in found if _stage(each) > stage and _may_replace(each, chosen)]
+    if not others:
         return chosen
-    started = [each for each in found if _may_replace(each, chosen) and _has_turn(each, found)]
-    return min(started, key=by_sort_key, default=chosen)
+    return min([each for each in others if _has_turn(each, found)], key=_by_stage, default=chosen)
+
+
+def _stage(sub_queue: SubQueue) -> int:
+    """0 for new tasks, 1 for started work, and 2 for urgent workflows."""
+    partition = sub_queue.partition
+    return 0 if partition.started_priority is None else 1 + int(partition.is_urgent)
+
+
+def _by_stage(sub_queue: SubQueue) -> tuple[int, int]:
+    return -_stage(sub_queue), sub_queue.sort_key or 0
 
 
 def _first_of_each_queue(found: list[SubQueue]) -> list[SubQueue]:

@@ -11,7 +11,8 @@ by the sort key of their first task. So a worker that accepts all types finds it
 step, however many types there are.
 
 Children and tasks with steps are *started work*. They have partitions of their own, one for each
-priority, so that they can go before new tasks without counting as older than they are.
+priority, so that they can go before new tasks without counting as older than they are. In the
+same way, *urgent* workflows go before other started work.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
     from quorate.cluster.state_machine.records.ready.worker_pools import Pool, PoolKey
 
-# Queue and required tags. For started work, the priority follows.
+# Queue and required tags. For started work, the priority and the urgency follow.
 PartitionKey = tuple[Any, ...]
 SuspectsKey = tuple[str, str | None, Limits, int]  # Type, tenant, limits and `Run.suspects_max`.
 
@@ -407,6 +408,7 @@ class QueuePartition(Waiter):
         "in_order",
         "is_main",
         "is_paused",
+        "is_urgent",
         "key",
         "limited",
         "outdated",
@@ -420,6 +422,7 @@ class QueuePartition(Waiter):
         super().__init__()
         self.key = key
         self.started_priority: int | None = key[2] if key[2:] else None
+        self.is_urgent: bool = key[3] if key[2:] else False
         self.is_main = key[1:] == ((),)  # Each queue has one partition of new tasks without tags.
         self.is_paused = is_paused  # Whether the queue is paused, so that no task is leased.
         self.sub_queues: dict[str, SubQueue] = {}  # By type.

@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
     SuspendNode,
 )
 from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Submit
-from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
+from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep, Signal, Suspend
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 
 ENTRIES = 40
@@ -198,6 +198,30 @@ class CrowdedWork(Work):
         (command,) = super().queue()
         weights = self.rng.choice(((), (("a", 3),), (("a", 2), ("b", 5))))
         return [SetQueue(command.queue, command.settings._replace(tenant_weights=weights))]
+
+
+class UrgentWork(CrowdedWork):
+    """Workflows wait for a child, a timer or a signal, whichever comes first."""
+
+    def __init__(self, seed):
+        super().__init__(seed)
+        self.parents = []
+        self.steps += [self.race] * 10 + [self.interrupt] * 4
+
+    def race(self):
+        commands = []
+        for lease in self.leases():
+            children = tuple(self.new_task() for _ in range(3))
+            steps = [NewStep(child.id, task=at) for at, child in enumerate(children)]
+            steps.append(NewStep(f"s{self.count}", sleep_ms=self.rng.choice((100, 1_000))))
+            commands.append(AddSteps(*lease, tuple(steps), children, "json"))
+            commands.append(Suspend(*lease, tuple((step.name,) for step in steps)))
+            self.parents.append(lease[0])
+        return commands
+
+    def interrupt(self):
+        parent = self.rng.choice(self.parents[-5:] or ["t1"])
+        return [self.rng.choice((Cancel(parent), *[Signal(parent, "go", b"1", "json")] * 3))]
 
 
 class BatchWork(CrowdedWork):

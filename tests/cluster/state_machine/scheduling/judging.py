@@ -121,6 +121,7 @@ def task_of(state, task, limits, worker_ids):
         named=spec.limits,
         needs=limits.needs_of(spec),
         is_started=spec.is_child or spec.has_steps,
+        is_urgent=spec.is_urgent,
         lacks_room=notification_room.holds_back(state, task),
         avoids=tuple(worker_ids.get(each) for each in task.run.unstarted_by) if task.run else (),
         waited_ms=state.now.cluster_ms
@@ -221,3 +222,4 @@ class Judge:
             self.seen["turn"] += oldest.queue == task.queue and oldest.tenant != task.tenant
             self.seen["weight"] += oldest.queue != task.queue and bool(cluster.queue_turns)
             self.seen["started work"] += task.is_started and not oldest.is_started
+            self.seen["urgency"] += task.is_urgent and oldest.stage == 1

@@ -19,7 +19,12 @@ from quorate.cluster.state_machine.scheduling import batches, scheduler
 from quorate.cluster.state_machine.snapshot.writer import dump
 from tests.cluster.state_machine import workload
 from tests.cluster.state_machine.copying import copy_of, load
-from tests.cluster.state_machine.flow_control.busy_entries import BatchWork, CrowdedWork, Work
+from tests.cluster.state_machine.flow_control.busy_entries import (
+    BatchWork,
+    CrowdedWork,
+    UrgentWork,
+    Work,
+)
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 from tests.cluster.state_machine.scheduling.judging import Judge
 
@@ -125,6 +130,18 @@ def test_the_indexes_agree_with_the_rule(seeds):
 @pytest.mark.timeout(3 * WORKLOADS)
 def test_batches_agree_with_the_rule(seeds):
     assert compare_all(seeds, BatchWork) >= {"batch", "gathering"}
+
+
+@pytest.mark.parametrize(
+    "seeds",
+    [
+        pytest.param(range(12), id="some", marks=pytest.mark.slow),
+        pytest.param(range(SEED, SEED + WORKLOADS), id="new", marks=pytest.mark.search),
+    ],
+)
+@pytest.mark.timeout(3 * WORKLOADS)
+def test_urgent_workflows_agree_with_the_rule(seeds):
+    assert "urgency" in compare_all(seeds, UrgentWork)
 
 
 @pytest.mark.search

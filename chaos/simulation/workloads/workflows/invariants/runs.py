@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
+from quorate.chaos.simulation.workloads.workflows.invariants.order import Order
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
 from quorate.cluster.state_machine.model import PENDING
@@ -25,6 +26,7 @@ class RunPromises:
     def __init__(self) -> None:
         self._tasks: dict[str, TaskCopy] = {}
         self._children: defaultdict[str, list[str]] = defaultdict(list)
+        self._order = Order()
         self._incapable: set[str | None] = set()  # The workers that cannot run steps.
         self._limited: set[str] = set()  # The queues that have had settings.
         self._workers: dict[str, int] = {}  # With their versions of replays.
@@ -43,6 +45,7 @@ class RunPromises:
         for event in change.events:
             if task := change.after.get(event.task_id or ""):
                 yield from self._event(change, event, task)
+        self._order.note(change, self._tasks)
         for (task_id, rule), index in list(self._doomed.items()):
             task = self._tasks.get(task_id)
             if task is None or task.status.is_final or (task.cancel_requested and rule == _ORPHANS):
@@ -139,21 +142,9 @@ class RunPromises:
         if event.worker_id in self._incapable and task.spec.has_steps:
             yield "a task with steps needs a worker that runs them", f"{event}"
         # A new task may go first if a worker without steps asks for it, or if a limit saves units.
-        if self._incapable or _is_started(task) or task.is_picky or event.queue in self._limited:
+        if self._incapable or task.is_picky or event.queue in self._limited:
             return
         replay = min(self._workers.values())
         for other in (each for each in self._tasks.values() if each.spec.replay <= replay):
-            if other.status is PENDING and other.id not in change.after and _precedes(other, task):
-                yield "started work goes first", f"{task.id} started before {other.id}"
-
-
-def _is_started(task: TaskCopy) -> bool:
-    return task.spec.has_steps or task.spec.is_child
-
-
-def _precedes(task: TaskCopy, new: TaskCopy) -> bool:
-    """Whether a pending *task* is certainly ahead of the task *new*, which has not started."""
-    if not _is_started(task) or task.is_picky or task.spec.limits or task.extras.key is not None:
-        return False
-    one, other = task.spec, new.spec
-    return (one.queue, one.priority, one.tenant) == (other.queue, other.priority, other.tenant)
+            if other.status is PENDING and other.id not in change.after:
+                yield from self._order.check(change, task, other)
