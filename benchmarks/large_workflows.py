@@ -14,6 +14,7 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
+from datetime import datetime
 from urllib.parse import urlsplit
 
 from benchmarks import program
@@ -22,9 +23,11 @@ from benchmarks.results import Result, Results
 from benchmarks.workflow_systems.on_quorate import child, echo, parent, running
 from quorate import Client, Context, TaskCancelled, task
 from quorate.node.local.cluster import LocalCluster
+from quorate.protocol import types
 
 MODULE = "benchmarks.large_workflows"
 STEP_TIMER = ("benchmarks.task_cluster.step_timer",)
+CHILD_SECONDS = 0.1
 COUNTED = "counted-step"
 
 
@@ -34,6 +37,7 @@ class Effort:
     quiet_seconds: float = 25
     children: int = 10_000
     waits: int = 2_000
+    deadline_seconds: float = 10
     repeats: int = 1
 
 
@@ -46,6 +50,27 @@ async def sleeper(context: Context) -> None:
 async def unserved(context: Context, count: int) -> None:
     nobodys = child.using(queue="unserved")
     await context.all(context.step("child", nobodys, number) for number in range(count))
+
+
+@task("benchmark.slow_child")
+async def slow_child(_number: int) -> None:
+    await asyncio.sleep(CHILD_SECONDS)
+
+
+@task("benchmark.racing")
+async def racing(context: Context, count: int, deadline: float) -> float:
+    """Return the time at which the deadline or a signal has reached the handler."""
+
+    async def interrupted() -> float:
+        await context.first(context.sleep("deadline", deadline), context.signal("stop"))
+        return await context.step("now", time.time)
+
+    children = context.all(context.step("child", slow_child, number) for number in range(count))
+    waiting = asyncio.ensure_future(children)
+    try:
+        return await interrupted()
+    finally:
+        waiting.cancel()
 
 
 @task("benchmark.loop")
@@ -135,6 +160,32 @@ async def measure_children(effort: Effort) -> Results:
         }
 
 
+async def measure_urgency(effort: Effort) -> Results:
+    async with running(MODULE, workers=0) as (cluster, client):
+        worker = [sys.executable, "-m", "quorate", "worker", MODULE, "--url", cluster.urls[0]]
+        with in_new_directory() as processes:
+            processes.start("worker", [*worker, "--slots", "4"])
+            handle = await client.submit(racing, effort.children, effort.deadline_seconds)
+            reached = await handle.result()
+            (until,) = [each["until"] for each in await handle.steps() if each["until"]]
+            deadline = _lateness(
+                datetime.fromisoformat(until).timestamp(), reached, await handle.task()
+            )
+
+            handle = await client.submit(racing, effort.children, 3_600)
+            await _until(client, "default", "blocked", 1)
+            sent = time.time()
+            await handle.signal("stop")
+            signal = _lateness(sent, await handle.result(), await handle.task())
+    return {"deadline_late_seconds": deadline, "signal_late_seconds": signal}
+
+
+def _lateness(due: float, reached: float, ended: types.Task) -> Result:
+    end = datetime.fromisoformat(ended["finished_at"] or "").timestamp()
+    details = {"ended_after_seconds": round(end - due, 2), "children": ended["child_counts"]}
+    return Result(value=reached - due, bar=1 + CHILD_SECONDS, details=details)
+
+
 def _longest_step(cluster: LocalCluster, since: float) -> Result:
     """The longest step of any node's loop. `step_timer.py` reports none under 5 ms."""
     found = [(0.0, "")]
@@ -200,9 +251,10 @@ MEASUREMENTS = (
         ("parent_runs", "children_step_ms", "cancel_step_ms", "retry_step_ms", "delete_step_ms"),
         measure_children,
     ),
+    program.Measurement(("deadline_late_seconds", "signal_late_seconds"), measure_urgency),
     program.Measurement(("sends_per_step",), measure_loop),
     program.Measurement(("replay_ratio",), measure_replay),
 )
 
 if __name__ == "__main__":
-    sys.exit(program.main(__doc__, MEASUREMENTS, full=Effort(), quick=Effort(20, 0, 20, 20)))
+    sys.exit(program.main(__doc__, MEASUREMENTS, full=Effort(), quick=Effort(20, 0, 20, 20, 0.2)))

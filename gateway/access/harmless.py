@@ -53,7 +53,7 @@ FIELDS: Mapping[type, tuple[str, ...]] = {
     types.Stop: ("by",),
     types.Task: (
         "type", "queue", "tenant", "requires", "limits", "schedule", "submitted_by",
-        "code_version", "traceparent", "waiting_for", "step_counts",
+        "code_version", "traceparent", "waiting_for", "step_counts", "child_counts",
     ),
     types.TaskEvent: ("position", "kind", "by"),
     types.TaskPage: ("next",),

@@ -114,6 +114,7 @@ def _optional_fields(view: TaskView) -> types.OptionalTaskFields:
         shown["blocked_until"] = timestamps.written(view.blocked_until_ms)
     if view.children:
         shown["children"] = view.children
+        shown["child_counts"] = {name.value: count for name, count in view.child_counts}
     if view.has_lost_bodies:
         shown["body_unavailable"] = True
     return shown

@@ -57,6 +57,8 @@ export interface Task<Progress = unknown> {
 	/** How many attempts have failed. */
 	attempts: number;
 	last_progress: Progress | null;
+	/** Set once a workflow has children: how many have each status. */
+	child_counts?: Record<"open" | "completed" | "failed" | "cancelled", number>;
 	meta: Record<string, string>;
 	created_at: string;
 	started_at: string | null;

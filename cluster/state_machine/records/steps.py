@@ -30,6 +30,8 @@ _FAILED: Final = StepStatus.FAILED
 _CANCELLED: Final = StepStatus.CANCELLED
 _TASK: Final = StepKind.TASK
 
+StepCounts = tuple[tuple[StepStatus, int], ...]
+
 
 class StepOutcome(NamedTuple):
     """What a step has ended with."""
@@ -258,6 +260,9 @@ class Steps:
         "cancelled",
         "changes",
         "children",
+        "children_cancelled",
+        "children_failed",
+        "children_open",
         "discarded",
         "dormant_at",
         "ended",
@@ -301,7 +306,7 @@ class Steps:
         self.open = 0
         self.failed = 0
         self.cancelled = 0
-        self.children = 0
+        self.children = self.children_open = self.children_failed = self.children_cancelled = 0
         self.shared = 0  # How many steps have a shared outcome.
         self.size = 0  # What `STEPS_BYTES_MAX` limits before version 5.
         self.weight = 0  # What it limits since then.
@@ -353,25 +358,28 @@ class Steps:
             weight = outcome_weight(step.outcome)
         self.size += sign * (len(step.name) + size)
         self.weight += sign * (len(step.name) + weight)
-        if step.kind is _TASK and not step.is_dependency:
-            self.children += sign
+        children = sign if step.kind is _TASK and not step.is_dependency else 0
+        self.children += children
         if step.shared:
             self.shared += sign
         if step.status is OPEN:
             self.open += sign
+            self.children_open += children
         elif step.status is _FAILED:
             self.failed += sign
+            self.children_failed += children
         elif step.status is _CANCELLED:
             self.cancelled += sign
+            self.children_cancelled += children
 
-    def counts(self) -> tuple[tuple[StepStatus, int], ...]:
+    def counts(self) -> StepCounts:
         """How many steps have each status."""
-        completed = len(self.by_name) - self.open - self.failed - self.cancelled
-        return (
-            (OPEN, self.open),
-            (_COMPLETED, completed),
-            (_FAILED, self.failed),
-            (_CANCELLED, self.cancelled),
+        return _by_status(len(self.by_name), self.open, self.failed, self.cancelled)
+
+    def child_counts(self) -> StepCounts:
+        """Like `counts`, for the steps that are children."""
+        return _by_status(
+            self.children, self.children_open, self.children_failed, self.children_cancelled
         )
 
     def named(self, name: str) -> Step | None:
@@ -429,3 +437,8 @@ class Steps:
 
     def __repr__(self) -> str:
         return f"Steps({self.epoch}, {list(self.by_name.values())})"
+
+
+def _by_status(total: int, still_open: int, failed: int, cancelled: int) -> StepCounts:
+    completed = total - still_open - failed - cancelled
+    return (OPEN, still_open), (_COMPLETED, completed), (_FAILED, failed), (_CANCELLED, cancelled)

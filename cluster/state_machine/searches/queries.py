@@ -25,6 +25,7 @@ from quorate.cluster.state_machine.operations import filtered_actions
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, READ_BYTES_MAX, Query, Sees
+from quorate.cluster.state_machine.records.steps import StepCounts
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.records.text_search import with_text
@@ -43,7 +44,6 @@ from quorate.cluster.state_machine.searches.waiting import (
     waits_like_others,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import StepStatus
 
 _NUMBERS = 1 << 64  # Above the number of any task.
 _NO_RUN = Run()  # The default values for a task that has no `Run` record.
@@ -84,7 +84,7 @@ class TaskView(NamedTuple):
     exceptions: tuple[RaisedException, ...] = ()  # The exceptions of the newest failed attempts.
     code_version: str | None = None  # The version of the code that ran the task last.
     schedule: str | None = None  # The schedule that submitted the task.
-    step_counts: tuple[tuple[StepStatus, int], ...] | None = None
+    step_counts: StepCounts | None = None
     blocked_on: tuple[str, ...] = ()  # The first of the steps that a blocked task waits for.
     has_lost_bodies: bool = False  # Only in lists: some of its bodies are shown as null.
     payload_bytes: int | None = None  # The size of a large payload, which is left out.
@@ -92,6 +92,7 @@ class TaskView(NamedTuple):
     warnings: tuple[str, ...] = ()
     blocked_until_ms: int | None = None
     children: int = 0  # How many of its steps are children.
+    child_counts: StepCounts = ()
     next_task: str | None = None  # The task that has got its unread messages.
 
 
@@ -316,6 +317,7 @@ def task_view(state: State, task: Task) -> TaskView:
         warnings=() if run.steps is None else run.steps.warnings,
         blocked_until_ms=None if run.steps is None else blocked_until_ms(state, run.steps),
         children=0 if run.steps is None else run.steps.children,
+        child_counts=run.steps.child_counts() if run.steps and run.steps.children else (),
         next_task=None if run.steps is None else run.steps.next_task,
         payload_bytes=payloads.large_size(task.payload),
         result_bytes=payloads.large_size(run.result),

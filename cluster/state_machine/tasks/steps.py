@@ -301,6 +301,7 @@ def _count(state: State, task: Task, own: Steps, step: Step, sign: int) -> None:
 def _count_anew(state: State, task: Task, own: Steps) -> None:
     state.disk.count_task(task, -1)
     own.open = own.failed = own.cancelled = own.children = own.size = own.weight = own.stored = 0
+    own.children_open = own.children_failed = own.children_cancelled = 0
     for step in own.by_name.values():
         own.count(step, 1)
         own.stored += disk_use.step_bytes(step)

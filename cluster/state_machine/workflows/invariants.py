@@ -40,7 +40,8 @@ def _counts(task: Task, own: Steps) -> Iterator[str]:
         expected.count(step, 1)
         changes[step.added] = changes[step.changed] = step
     counted = attrgetter("open", "failed", "cancelled", "children", "shared", "size", "weight")
-    if counted(own) != counted(expected) or own.memory != sizes.steps_bytes(own):
+    is_right = counted(own) == counted(expected) and own.child_counts() == expected.child_counts()
+    if not is_right or own.memory != sizes.steps_bytes(own):
         yield f"task {task.id}: the counts of its steps are wrong"
     if changes != dict(enumerate(own.changes, start=1)):
         yield f"task {task.id}: the list of changes does not match its steps"

@@ -35,7 +35,7 @@ import {
 	undoingFrom,
 } from "./steps.js";
 import { actions, canRetry, retryAnew, retryFrom, retryStep, stoppedBy } from "./task_actions.js";
-import { dataOf, progressBar, reasonOf, took, waitOf } from "./task_table.js";
+import { childrenBar, dataOf, progressBar, reasonOf, took, waitOf } from "./task_table.js";
 import { valueBlock } from "./values.js";
 
 const COLUMNS = {
@@ -159,6 +159,7 @@ export const task = {
 			one.warnings.map((text) => callout("warn", [h("b", "Warning: "), text])),
 			one.waiting_for === "worker" && h("div.remedy", startWorker(one.queue, one.requires)),
 			one.status !== "completed" && progressBar(one.last_progress),
+			childrenBar(one),
 			childrenPart(tree, children),
 			stepsPart(tree, { phases: phasesOf(one, events), draw, retryFrom: retry }),
 			graphPart(tree, relatives, draw),

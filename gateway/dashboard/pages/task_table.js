@@ -132,14 +132,21 @@ export const reasonOf = ({ waiting_detail: text }) =>
 		.split(/(?<=task |dependency )([0-9a-f-]{36})/)
 		.map((piece, at) => (at % 2 ? link(["tasks", piece], `…${piece.slice(-6)}`) : piece));
 
+/** A bar for the children that have ended, while others have not. */
+export const childrenBar = ({ children: total, child_counts: counts }) =>
+	total > 1 &&
+	counts?.open > 0 &&
+	progressBar({ done: total - counts.open, total }, " children have ended");
+
 /** A bar for a report such as `0.4`, `{percent: 40}` or `{done: 2, total: 5}`, or else null. */
-export function progressBar(told) {
+export function progressBar(told, suffix = "") {
 	const { percent: hundredths, done, total } = told ?? {};
 	const value =
 		typeof told === "number" ? told : hundredths === undefined ? done / total : hundredths / 100;
 	if (!(value >= 0 && value <= 1)) return null;
 	const count =
-		[done, total].every(Number.isInteger) && h("span.quiet", `${number(done)} of ${number(total)}`);
+		[done, total].every(Number.isInteger) &&
+		h("span.quiet", `${number(done)} of ${number(total)}${suffix}`);
 	return h("p.progress", h("progress", { value, "aria-label": "Progress" }), percent(value), count);
 }
 

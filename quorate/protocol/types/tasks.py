@@ -103,6 +103,12 @@ class OptionalTaskFields(TypedDict):
         Annotated[Time, "When a sleep, a timeout or a backoff in `blocked_on` ends the wait."]
     ]
     children: NotRequired[Annotated[Count, "Set if some of its steps are children: how many."]]
+    child_counts: NotRequired[
+        Annotated[
+            dict[str, Count],
+            "With `children`: how many of them are `open`, `completed`, `failed` and `cancelled`.",
+        ]
+    ]
     content_hidden: NotRequired[
         Annotated[Literal[True], "For the role `monitor`: content is shown as `(hidden)`."]
     ]

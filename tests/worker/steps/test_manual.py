@@ -10,14 +10,15 @@ from types import ModuleType, SimpleNamespace
 import pytest
 
 from quorate import BlockingClient
-from tests.manual.pages import block, code
+from tests.manual.pages import ROOT, block, code
 from tests.worker.steps.trail import settle
 
+CHILDREN = "docs/workflows/children.md"
 FAILURES = "docs/workflows/failures.md"
 PAGES = [
     "docs/workflows/first-workflow.md",
     "docs/workflows/signals.md",
-    "docs/workflows/children.md",
+    CHILDREN,
     FAILURES,
     "docs/reference/workflows.md",
     "docs/reference/workflow-failures.md",
@@ -98,6 +99,14 @@ def test_a_book_is_counted_by_children_and_by_dependencies(quorate_cluster, page
     handles = [submit(["a b", "c"]) for submit in (page.count_in_time.submit, page.submit_book)]
 
     assert [each.result(timeout=30) for each in handles] == [3, 3]
+
+
+def test_watching_a_parent_ends_with_the_counts_of_the_page(quorate_cluster, page, capsys):
+    quorate_cluster.serve(page)
+
+    execute(block(CHILDREN, "handle.watch"), page)
+
+    assert f"\n{capsys.readouterr().out.splitlines()[-1]}\n" in (ROOT / CHILDREN).read_text()
 
 
 @pytest.mark.slow

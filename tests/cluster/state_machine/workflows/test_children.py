@@ -8,7 +8,7 @@ from quorate.cluster.state_machine.operations.commands import PurgeQueue, RetryD
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, RemoveDead, Retry, Submit
 from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline
-from tests.cluster.state_machine.workflows.conftest import LEASE_MS, new, saved
+from tests.cluster.state_machine.workflows.conftest import LEASE_MS, new, saved, sleep
 
 # For each way in which the task `c` can end without a result: the status and error of its step.
 ENDS = pytest.mark.parametrize(
@@ -222,3 +222,20 @@ def test_a_dependant_takes_its_place_for_a_key_when_it_becomes_due(driver):
     driver.worker(slots=3)
 
     assert driver.work_off() == ["x", "b", "a"]
+
+
+def test_a_parent_counts_its_children_by_status_and_no_other_step(driver):
+    driver.replay = 3
+    driver.succeed("dependency")
+    driver.block("a", saved("f"), sleep("s"), *map(new, "bcdeg"), depends_on=("dependency",))
+    driver.succeed("b")
+    driver.delete("b")
+    driver.give_up("c")
+    driver.do(Cancel("d"))
+    driver.reload()
+    counts = {"open": 2, "completed": 1, "failed": 1, "cancelled": 1}
+    assert dict(driver.task("a").child_counts) == counts
+
+    driver.do(Retry("c"))
+
+    assert dict(driver.task("a").child_counts) == counts | {"open": 3, "failed": 0}

@@ -1,0 +1,67 @@
+"""The progress bars of a fan-out move, in the manual's page and in the dashboard."""
+
+import os
+from threading import Event
+
+import pytest
+from playwright.sync_api import expect
+
+from quorate import task
+from tests.browser.visits import take_picture
+from tests.manual.pages import block
+
+pytestmark = pytest.mark.skipif(
+    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
+)
+
+PAGE = "docs/workflows/children.md"
+QUARTER_MS = 120_000
+
+
+@pytest.fixture
+def quarters():
+    """A row is imported once the event of its quarter is set."""
+    events = [Event() for _ in range(4)]
+    yield events
+    for each in events:
+        each.set()
+
+
+def open_recipe(opened, client, task_id):
+    """The browser's router takes the place of the reader's web framework."""
+    view, tab = {}, opened.tab
+    exec(block(PAGE, "def progress_of"), view)  # noqa: S102 - The code is our own.
+    html = block(PAGE, "<progress", "html")
+    tab.route("**/import", lambda route: route.fulfill(body=html, content_type="text/html"))
+    tab.route("**/progress/ID", lambda to: to.fulfill(json=view["progress_of"](client, task_id)))
+    tab.goto(f"{opened.url}/import")
+    return tab
+
+
+@pytest.mark.parametrize("rows", [8, pytest.param(10_000, marks=pytest.mark.integration)])
+@pytest.mark.timeout(600)
+def test_the_bars_move_while_the_parent_waits(visit, quorate_cluster, client, quarters, rows):
+    @task("rows.import")
+    def import_row(row: int):
+        quarters[4 * row // rows].wait()
+
+    @task("files.import")
+    async def import_file(context):
+        await context.all(context.step("row", import_row, row) for row in range(rows))
+
+    quorate_cluster.serve(import_file, import_row)
+    handle = import_file.submit()
+    recipe = open_recipe(visit(quorate_cluster.url), client, handle.id)
+    dashboard = visit(quorate_cluster.url).open(f"tasks/{handle.id}")
+
+    for number, quarter in enumerate(quarters, start=1):
+        quarter.set()
+        bar = recipe.locator("#bar")
+        expect(bar).to_have_js_property("position", number / 4, timeout=QUARTER_MS)
+        if number == 2:
+            shown = f"{rows // 2:,} of {rows:,} children have ended"
+            expect(dashboard.locator("#main")).to_contain_text(shown)
+            take_picture(dashboard, f"fan-out-{rows}")
+            take_picture(recipe, f"fan-out-recipe-{rows}")
+
+    assert handle.ended()["deliveries"] <= 2
