@@ -23,7 +23,7 @@ def task_fields(task: NewTask) -> dict[str, Any]:
     del spec["left_out"]  # This field is a bit mask, which people cannot read.
     del spec["submitted"]  # It only serves to recognize a repeated submission.
     del spec["replay"]  # No submission has it.
-    for name in ("limits", "holds_key", "is_child", "has_steps", "is_large"):
+    for name in ("limits", "holds_key", "is_child", "has_steps", "is_large", "is_urgent"):
         if not spec[name]:
             del spec[name]
     extras = (values.pop("extras") or NO_EXTRAS)._asdict()

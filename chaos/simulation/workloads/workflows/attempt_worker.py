@@ -60,7 +60,7 @@ class AttemptWorker(StepWorker):
         self.replay = FIRST_REPLAY if self._modernity < share else newer
         if self.plan.newest_replay >= THIRD_REPLAY:
             self.code = dice(0, self.name).choice("uvw")
-        if self.plan.knobs["has_trees"]:
+        if self.plan.knobs["has_trees"] and self.plan.step_workers > 1:
             self.slots = 8  # Otherwise few trees would end.
         await super().run()
 

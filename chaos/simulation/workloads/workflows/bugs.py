@@ -311,10 +311,22 @@ def _new_work_first(_original: Any, chosen: Any, *_rest: Any) -> Any:
     return chosen
 
 
-_skipped(urgency, "mark", "deadlines-wait", "a timer, a signal or a cancel overtakes children")
+_skipped(
+    urgency,
+    "mark",
+    "deadlines-wait",
+    "a timer, a signal or a cancel overtakes children",
+    "crowded-trees",
+)
 
 
-@_around(urgency, "is_urgent", "parents-always-first", "the end of a child overtakes nobody")
+@_around(
+    urgency,
+    "is_urgent",
+    "parents-always-first",
+    "the end of a child overtakes nobody",
+    "crowded-trees",
+)
 def _parents_always_first(*_given: Any) -> bool:
     return True
 

@@ -59,6 +59,10 @@ MENDING = TREES._replace(
     why="children are retried by themselves, are erased, or lie outside the queues of a retry",
     shape={**TREES.shape, "has_mending": (True,), "former_version": (6,)},
 )
+CROWDED_TREES = TREES._replace(
+    why="parents compete with waiting children for the slots of one worker",
+    shape={**TREES.shape, "nodes": (1,), "step_workers": (1,), "former_version": (7,)},
+)
 FULL_WORKFLOWS = SMALL_QUOTAS._replace(
     why="children end after the disk quota has shrunk below what is in use",
     shape={
@@ -75,6 +79,7 @@ WORKLOAD = Workload(
         "sagas": SAGAS,
         "trees": TREES,
         "mending": MENDING,
+        "crowded-trees": CROWDED_TREES,
         "full-workflows": FULL_WORKFLOWS,
     },
     knobs={"has_sagas": False, "has_trees": False, "has_mending": False},

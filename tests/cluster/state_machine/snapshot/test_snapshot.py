@@ -103,7 +103,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     assert set(QueuePartition.__slots__) == {
         "bundles", "outdated", "pools",
         "count", "groups", "in_order", "is_paused", "key", "limited", "sub_queues", "suspects",
-        "is_main", "started_priority",
+        "is_main", "is_urgent", "started_priority",
     }  # fmt: skip
     assert set(Waiter.__slots__) == {"closed_limiters", "limiters", "line_key", "line_queue"}
     assert set(TaskList.__slots__) == {

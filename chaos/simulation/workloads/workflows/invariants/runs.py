@@ -45,7 +45,7 @@ class RunPromises:
         for event in change.events:
             if task := change.after.get(event.task_id or ""):
                 yield from self._event(change, event, task)
-        self._order.note(change, self._tasks)
+        self._order.note(change)
         for (task_id, rule), index in list(self._doomed.items()):
             task = self._tasks.get(task_id)
             if task is None or task.status.is_final or (task.cancel_requested and rule == _ORPHANS):
