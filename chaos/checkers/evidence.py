@@ -110,6 +110,8 @@ class Workflows:
     deliveries: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     # For each lease, the task's version of replays at its end. Needed only if workers differ in it.
     replays: Mapping[int, int] = field(default_factory=dict)
+    # The leases whose tasks are known not to have been urgent. No event shows that.
+    unhurried: frozenset[int] = frozenset()
     recipients: Sequence[str] = ()  # The tasks that messages have started, and their next tasks.
 
     @property

@@ -178,9 +178,9 @@ class _Queues:
         elif task_id not in self._waiting:
             self._enqueue(task_id, event)
 
-    def overtaken(self, task_id: str) -> tuple[_Waiting, _Waiting] | None:
+    def overtaken(self, task_id: str, *, may_be_urgent: bool) -> tuple[_Waiting, _Waiting] | None:
         """If another task is certainly ahead of this one, return its position and this task's."""
-        if task_id not in self._waiting:
+        if task_id not in self._waiting or (may_be_urgent and task_id in self._with_steps):
             return None
         sub_queue = self._sub_queues[task_id]
         heap = self._heaps[sub_queue]
@@ -218,7 +218,7 @@ def order(evidence: Evidence) -> Verdict:
     them. A task keeps its position when it loses a worker. After a second loss in a row, or one
     beside a suspect, it may have to wait for a suitable worker, so it is not checked until a worker
     reports on it or it is cancelled. A task with an ordering key is not checked, because no event
-    says when it gets the key.
+    says when it gets the key. An urgent workflow may overtake the others.
     """
     asked = _asked(evidence)
     queues = _Queues(asked, evidence.workflows.replays)
@@ -227,7 +227,8 @@ def order(evidence: Evidence) -> Verdict:
         task_id = event.task_id
         if event.kind == "leased" and task_id is not None and task_id in asked:
             leases += 1
-            if overtaken := queues.overtaken(task_id):
+            may_be_urgent = event.lease_token not in evidence.workflows.unhurried
+            if overtaken := queues.overtaken(task_id, may_be_urgent=may_be_urgent):
                 first, mine = overtaken
                 why = f"task {task_id} was leased, but task {first.task_id} was next in the queue"
                 return broken(leases, why, str(first), str(mine), event)

@@ -257,6 +257,13 @@ def _workflows(
             for old in change.before.values()
             if old.lease_token is not None and old.id in change.after
         },
+        unhurried=frozenset(
+            event.lease_token or 0
+            for change in changes
+            for event in change.events
+            if event.kind == "leased" and event.task_id in change.after
+            if not change.after[event.task_id].spec.is_urgent
+        ),
     )
 
 
