@@ -311,13 +311,7 @@ def _new_work_first(_original: Any, chosen: Any, *_rest: Any) -> Any:
     return chosen
 
 
-_skipped(
-    urgency,
-    "mark",
-    "deadlines-wait",
-    "a timer, a signal or a cancel overtakes children",
-    "crowded-trees",
-)
+_skipped(urgency, "mark", "deadlines-wait", "a timer, a signal or a cancel overtakes children")
 
 
 @_around(
