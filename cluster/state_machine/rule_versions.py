@@ -124,6 +124,13 @@ THIRD_REPLAY_FROM: Final = 6
 # (`messages/`).
 MESSAGES_FROM: Final = 6
 
+# A retry of many tasks can keep the step keys (`Operation.keeps_keys`), and the errors that the
+# state stores advise a retry that keeps them.
+BULK_KEYS_FROM: Final = 8
+# A retry that keeps the keys treats failed functions like those with an unknown outcome, so they
+# leave traces. It counts discarded notes like any other retry (`step_retries.py`).
+KEPT_TRACES_FROM: Final = 8
+
 # Changed behaviour. Under earlier rules, the same command has another effect, so the code has both.
 
 # A run's progress is kept for the next run (`leases.grant`).

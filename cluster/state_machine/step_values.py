@@ -156,7 +156,7 @@ def advice_for_failed(parent: str | None) -> str:
     if parent is None:
         return "A retry would still run it. To prevent that, delete it"
     return (
-        "A retry would still run it. To cancel it, pause its queue, retry it by its id, cancel it, "
-        "and resume the queue. A retry of its parent would resume it even then, so mend its "
-        f"siblings with: quorate retry --parent {parent}"
+        "A retry would still run it. To cancel it, pause its queue, retry it by its id with "
+        "--keep-keys, cancel it, and resume the queue. A retry of its parent would resume it even "
+        f"then, so mend its siblings with: quorate retry --parent {parent} --keep-keys"
     )

@@ -128,7 +128,8 @@ def test_a_change_that_would_alter_the_past_stops_as_check_has_said(quorate_clus
     assert (paid, len(script.requests)) == ([7], 2)
 
 
-def test_a_retry_goes_on_after_another_agent_has_raised_an_alert(quorate_cluster):
+@pytest.mark.parametrize("keep_keys", [False, True])
+def test_a_retry_goes_on_after_another_agent_has_raised_an_alert(quorate_cluster, keep_keys):
     agent = Script(in_turn(GiveUp("down"), CALL), results).agent(refund)
     alert = Script(echo).agent(name="alert")
 
@@ -144,7 +145,7 @@ def test_a_retry_goes_on_after_another_agent_has_raised_an_alert(quorate_cluster
     quorate_cluster.serve(alerting)
     handle = alerting.submit()
     quorate_cluster.run_until_idle(raise_failures=False)
-    handle.retry()
+    handle.retry(keep_keys=keep_keys)
 
     assert (handle.result(timeout=30), paid) == ("paid", [7])
 
@@ -270,7 +271,8 @@ def test_after_exhausted_validation_the_error_names_the_step_to_retry_from(start
     assert (handle.result(timeout=30), paid) == ("please", [7])
 
 
-def test_a_mended_validator_accepts_the_saved_answer_of_a_dead_letter(quorate_cluster):
+@pytest.mark.parametrize("keep_keys", [False, True])
+def test_a_mended_validator_accepts_the_saved_answer_of_a_dead_letter(quorate_cluster, keep_keys):
     script = Script("no", "never")
     agents = [strict(script.agent())]
 
@@ -284,7 +286,7 @@ def test_a_mended_validator_accepts_the_saved_answer_of_a_dead_letter(quorate_cl
     agents.append(script.agent())
 
     assert problems_of(picky, handle) == []
-    handle.retry()
+    handle.retry(keep_keys=keep_keys)
     assert (handle.result(timeout=30), len(script.requests)) == ("never", 2)
 
 

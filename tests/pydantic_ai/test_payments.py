@@ -8,7 +8,7 @@ import pytest
 from pydantic import create_model
 from pydantic_ai import Agent, FunctionToolset, PromptedOutput, RunContext, Tool, UsageLimits
 
-from quorate import Context, task
+from quorate import Context, GiveUp, task
 from quorate.pydantic_ai import QuorateDurability, task_tool
 from tests.pydantic_ai.chats import Chat, findings_of, problems_of, results
 from tests.pydantic_ai.deployments.programs import OwnToolset
@@ -138,9 +138,10 @@ def test_a_replay_notices_that_deps_have_swapped(quorate_cluster, options):
 
 
 @pytest.mark.parametrize("change", ["name", "task", "toolset"])
-def test_a_call_with_an_unknown_outcome_gets_no_other_key(quorate_cluster, change):
+@pytest.mark.parametrize("error", [ConnectionResetError, GiveUp])
+def test_a_call_with_an_unknown_outcome_gets_no_other_key(quorate_cluster, change, error):
     def lost(order: int) -> str:
-        raise ConnectionResetError(refund(order))
+        raise error(refund(order))
 
     script, child = Script(CALL, results), task("refund")(refund)
     agents = [script.agent(Tool(lost, name="refund"))]
@@ -155,7 +156,7 @@ def test_a_call_with_an_unknown_outcome_gets_no_other_key(quorate_cluster, chang
     agents.append(agent_with(script, **changes[change]))
 
     assert any("stop" in each.text for each in findings_of(handler, handle))
-    handle.retry()
+    handle.retry(keep_keys=error is GiveUp)
     assert error_of(handle).startswith("steps_changed")
     assert len(set(keys)) == 1
 

@@ -143,7 +143,8 @@ def _retry_child(state: State, operation: Operation, relatives: Relatives, child
     if isinstance(path, Obstacle):
         operation.skipped += not path.is_resumed
         return True
-    if retries.carry_out(state, relatives, child, path, Retry(child.id, visible=visible)):
+    retry = Retry(child.id, keeps_keys=operation.keeps_keys, visible=visible)
+    if retries.carry_out(state, relatives, child, path, retry):
         return False
     operation.count(child)
     return True

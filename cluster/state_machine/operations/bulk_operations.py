@@ -42,6 +42,7 @@ from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
+    BULK_KEYS_FROM,
     CHILD_RETRIES_FROM,
     DEBOUNCE_FROM,
     ERASING_FROM,
@@ -102,6 +103,7 @@ def retry_dead(state: State, command: RetryDead) -> Started | Refused:
             end=_end_of(state, command),
             total=dead.count(queue=command.queue, type_=command.type),
             visible=command.visible,
+            keeps_keys=command.keeps_keys,
         ),
     )
 
@@ -160,6 +162,7 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
             descendants_in=command.descendants_in if reaches_children else None,
             may_be_alone=command.may_be_alone,
             visible=command.visible,
+            keeps_keys=command.keeps_keys,
         ),
     )
 
@@ -202,6 +205,8 @@ def start(state: State, operation: Operation) -> Started | Refused:
     Refused: OPERATION_CONFLICT when another operation has its id; OPERATIONS_FULL when too many
     operations are unfinished.
     """
+    if operation.keeps_keys and state.machine_version < BULK_KEYS_FROM:
+        return too_early(state.machine_version, "keeping the keys of many tasks", BULK_KEYS_FROM)
     known = state.of(Operations).find(operation.id)
     if known is not None:
         if _meaning(known) == _meaning(operation):
@@ -225,7 +230,7 @@ def start(state: State, operation: Operation) -> Started | Refused:
 
 
 def _meaning(operation: Operation) -> tuple[object, ...]:
-    return operation.kind, operation.queue, operation.type, _digest(operation)
+    return operation.kind, operation.queue, operation.type, _digest(operation), operation.keeps_keys
 
 
 def _digest(operation: Operation) -> bytes | None:
@@ -329,7 +334,7 @@ def _purge(state: State, _operation: Operation, task: Task) -> None:
 
 
 def _retry(state: State, operation: Operation, task: Task) -> None:
-    retries.begin_anew(state, task, visible=operation.visible)
+    retries.begin_anew(state, task, keeps_keys=operation.keeps_keys, visible=operation.visible)
 
 
 _SCANS: Mapping[OperationKind, _Scan] = MappingProxyType(

@@ -54,6 +54,7 @@ class RetryDead(Command[Started | Refused]):
     namespace: str = DEFAULT_NAMESPACE
     visible: tuple[str, ...] | None = field(default=None, metadata={"since": 7})  # As in `Retry`.
     ended_by: int | None = field(default=None, metadata={"since": 7})  # As in `ActOnTasks`.
+    keeps_keys: bool = field(default=False, metadata={"since": 8})  # As in `Retry`.
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +76,7 @@ class ActOnTasks(Command[Started | Refused]):
     visible: tuple[str, ...] | None = field(default=None, metadata={"since": 7})
     # `State.newest_arrival` when the sender checked the matches. Tasks that ended later stay.
     ended_by: int | None = field(default=None, metadata={"since": 7})
+    keeps_keys: bool = field(default=False, metadata={"since": 8})  # As in `Retry`.
 
     def described(self) -> dict[str, Any]:
         """The fields for `/cluster/log`, without the text that is searched for."""

@@ -127,10 +127,12 @@ def change(state: State, operation: Operation, task: Task) -> None:
     deletion = deleting.requested(state, operation.descendants_in, operation.id)
     if deletion is None:
         restoring.restore(state, task)
-        if operation.visible is None:
+        if operation.visible is None and not operation.keeps_keys:
             action_of(operation).act(state, task)
-        else:  # Only a retry has these queues.
-            retries.begin_anew(state, task, visible=operation.visible)
+        else:  # Only a retry has these options.
+            retries.begin_anew(
+                state, task, keeps_keys=operation.keeps_keys, visible=operation.visible
+            )
     elif _must_end_first(state, operation, task):
         deleting.doom(state, task, deletion)
         return

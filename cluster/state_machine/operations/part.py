@@ -24,7 +24,14 @@ from quorate.cluster.state_machine.state import State
 
 _OPERATIONS = Layout(
     Operation,
-    last={2: "finished_ms", 3: "by", 4: "is_cut_short", 5: "erase_before", 6: "hidden"},
+    last={
+        2: "finished_ms",
+        3: "by",
+        4: "is_cut_short",
+        5: "erase_before",
+        6: "hidden",
+        7: "visible",
+    },
     namespace_at=1,
 )
 

@@ -75,8 +75,9 @@ class Operation:
     children: int = 0  # How many of `done` were children.
     unfinished: int = 0  # How many children go once they have ended.
     hidden: int = 0  # How many stay, because they are in other queues.
-    may_be_alone: bool = False  # As in `Retry`, like the next.
+    may_be_alone: bool = False  # As in `Retry`, like the next two.
     visible: tuple[str, ...] | None = None
+    keeps_keys: bool = False
 
     def count(self, task: Task) -> None:
         """Count a task that the operation has changed."""

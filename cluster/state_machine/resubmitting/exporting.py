@@ -33,6 +33,7 @@ from quorate.cluster.state_machine.resubmitting.commands import (
     SavedRun,
     SavedStep,
 )
+from quorate.cluster.state_machine.rule_versions import BULK_KEYS_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import DORMANT, OPEN, StepKind, StepStatus
 from quorate.cluster.state_machine.uploads.queries import whole
@@ -63,7 +64,7 @@ def commands(
             some, size = [], 0
         some += records
         size += more
-    yield _command(state, root, some, _error(root, time))
+    yield _command(state, root, some, _error(state, root, time))
 
 
 def _command(state: State, root: Task, records: list[_Record], error: str) -> Resubmit:
@@ -79,7 +80,8 @@ def _command(state: State, root: Task, records: list[_Record], error: str) -> Re
     )
 
 
-def _error(root: Task, time: str) -> str:
+def _error(state: State, root: Task, time: str) -> str:
+    keys = " --keep-keys" if state.machine_version >= BULK_KEYS_FROM else ""
     earlier = (root.run or Run()).error if root.status is FAILED else f"it was {root.status}"
     return (
         f"{RESUBMITTED} this workflow is from a backup of {time}, which lacks all that came later. "
@@ -95,7 +97,7 @@ def _error(root: Task, time: str) -> str:
         "be missing or repeated: check that afterwards. "
         "Tenants that were erased or cancelled since are back: erase them before the retry, "
         "and pause the queues until you have cancelled them after it. If that is safe, go on with "
-        f"`quorate retry {root.id}`. In the backup: {earlier}"
+        f"`quorate retry {root.id}{keys}`. In the backup: {earlier}"
     )[:_ERROR_CHARACTERS_MAX]
 
 

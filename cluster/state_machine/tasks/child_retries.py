@@ -52,12 +52,12 @@ class Obstacle(NamedTuple):
         if self.instead is not None:
             text += (
                 ". To resume it with all other uncompleted children, retry that ancestor: "
-                f"quorate retry {self.instead}"
+                f"quorate retry {self.instead} --keep-keys"
             )
         if self.allows_alone:
             text += (
                 ". To run the child without its parent ever learning the outcome, retry it with "
-                f"`alone`: quorate retry {task_id} --alone"
+                f"`alone`: quorate retry {task_id} --keep-keys --alone"
             )
         return text
 

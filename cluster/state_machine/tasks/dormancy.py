@@ -43,7 +43,7 @@ def objection(state: State, task: Task, from_step: str | None = None) -> str | N
     if (task.spec.is_child or from_step is not None) and any(map(is_dormant, lineage)):
         return (
             f"task {task.id} is from a backup: first let its workflow go on as it was, with "
-            f"`quorate retry {root.id}`"
+            f"`quorate retry {root.id} --keep-keys`"
         )
     return None
 

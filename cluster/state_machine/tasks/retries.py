@@ -77,7 +77,7 @@ def check(state: State, relatives: Relatives, task: Task, command: Retry) -> Pat
     if task.status not in RETRYABLE:
         own, advice = steps_of(task), ""
         if own is not None and own.failed and own.children:
-            advice = f". To retry its failed children: quorate retry --parent {task.id}"
+            advice = f". To retry its failed children: quorate retry --parent {task.id} --keep-keys"
         return Refused(
             Refusal.NOT_RETRYABLE,
             f"task {task.id} is {task.status}: only a failed, cancelled or expired one is retried"
@@ -89,8 +89,8 @@ def check(state: State, relatives: Relatives, task: Task, command: Retry) -> Pat
     if task.spec.is_child and state.machine_version < CHILD_RETRIES_FROM:
         return Refused(
             Refusal.NOT_RETRYABLE,
-            f"task {task.id} is a child: retry its parent {(task.extras or NO_EXTRAS).parent}, "
-            "or retry the child after `quorate cluster upgrade`",
+            f"task {task.id} is a child: retry its parent {(task.extras or NO_EXTRAS).parent} "
+            "with --keep-keys, or retry the child after `quorate cluster upgrade`",
         )
     if state.of(DebounceKeys).may_be_outdated(task):
         return Refused(

@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.records.tasks import Run, Task, steps_of
 from quorate.cluster.state_machine.rule_versions import (
     CHILD_RETRIES_FROM,
     KEPT_KEYS_FROM,
+    KEPT_TRACES_FROM,
     UNSEEN_ENDS_FROM,
 )
 from quorate.cluster.state_machine.state import State
@@ -278,18 +279,24 @@ def _discard(state: State, task: Task, own: Steps, lost: list[Step], start: Step
     if lost:
         steps.discard(state, task, lost)
         step_output.retried(transitions.run_of(state, task), lost)
-    names = [step.name for step in lost if needs_new_key(task, step, keeps_keys=own.keeps_keys)]
+    names = [step.name for step in lost if _is_counted(state, task, own, step)]
     # By these, a worker finds the former name of a step that was renamed.
     names += [step.name for step in lost if step.name in (own.resumable or ())]
     if start is not None and task.spec.plain.replay != FIRST_REPLAY:
         names.append(RETRIES_FROM)  # Also a function that was never saved may have been undone.
     _remember(state, task, own, names)
-    on_path = _on_a_path(task, own, earlier)
+    on_path = _on_a_path(state, task, own, earlier)
     for step in [each for each in earlier if each.name in on_path or _undoes(each)]:
         _keep_beginning(state, task, own, step)
 
 
-def _on_a_path(task: Task, own: Steps, lost: list[Step]) -> dict[str, None]:
+def _is_counted(state: State, task: Task, own: Steps, step: Step) -> bool:
+    """A note has no key to keep. Its count tells the next run that there was a retry."""
+    is_note = step.name.startswith(NOTE_PREFIX) and state.machine_version >= KEPT_TRACES_FROM
+    return needs_new_key(task, step, keeps_keys=own.keeps_keys and not is_note)
+
+
+def _on_a_path(state: State, task: Task, own: Steps, lost: list[Step]) -> dict[str, None]:
     """The *lost* steps that show which path of a patch was taken.
 
     Code that has had a patch removed saves none, and code that still has it may run next.
@@ -300,17 +307,19 @@ def _on_a_path(task: Task, own: Steps, lost: list[Step]) -> dict[str, None]:
     found: dict[str, None] = {}
     for step in lost:
         is_work = step.kind in _WORK and not step.is_dependency
-        if is_work and (has_patch or _may_have_had_effect(task, step)):
+        if is_work and (has_patch or _may_have_had_effect(state, task, own, step)):
             found[step.name] = None
             if len(found) == _TRACES_MAX and not has_patch:
                 break
     return found
 
 
-def _may_have_had_effect(task: Task, step: Step) -> bool:
-    if step.kind is StepKind.FUNCTION:
+def _may_have_had_effect(state: State, task: Task, own: Steps, step: Step) -> bool:
+    if step.kind is not StepKind.FUNCTION:
+        return step.stake != NO_STAKE or step.status is StepStatus.CANCELLED
+    if state.machine_version < KEPT_TRACES_FROM:
         return not needs_new_key(task, step, keeps_keys=False)
-    return step.stake != NO_STAKE or step.status is StepStatus.CANCELLED
+    return not _is_counted(state, task, own, step)
 
 
 def _undoes(step: Step) -> bool:
@@ -374,7 +383,7 @@ def _keep_beginning(state: State, task: Task, own: Steps, lost: Step) -> None:
     if name not in own.by_name:
         step = Step(name, StepKind.FUNCTION, state.now.wall_ms)
         step.compensates = None if lost.compensates == CLEANUP else lost.compensates
-        has_key = lost.kind is StepKind.FUNCTION and _may_have_had_effect(task, lost)
+        has_key = lost.kind is StepKind.FUNCTION and _may_have_had_effect(state, task, own, lost)
         if has_key and state.machine_version >= KEPT_KEYS_FROM:
             step.inputs = lost.inputs
         steps.add_ended(state, task, step, StepStatus.COMPLETED, None)

@@ -31,7 +31,7 @@ from quorate.cluster.state_machine.records.steps import (
     Steps,
 )
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
-from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM
+from quorate.cluster.state_machine.rule_versions import BULK_KEYS_FROM, CHILD_RETRIES_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     CANCEL,
@@ -159,7 +159,7 @@ def stop(state: State, task: Task, stops: list[Stop]) -> None:
     own, lineage = steps.of(state, task), family.lineage(state, task)
     shows_all = state.machine_version >= CHILD_RETRIES_FROM
     root = next(filter(child_retries.is_alone, lineage), lineage[-1])
-    error = _error(root, stops) if shows_all else _former_error(root, stops)
+    error = _error(state, root, stops) if shows_all else _former_error(root, stops)
     steps.spend(state, len(own.by_name))
     if others := [step.name for step in own.open_steps() if step.kind is StepKind.TASK]:
         warning_texts.keep(state, task, (_warning(stops) if shows_all else error,))
@@ -319,15 +319,19 @@ def _warning(stops: list[Stop]) -> str:
     return text.replace("\n", " ")[:WARNING_CHARACTERS_MAX]
 
 
-def _error(root: Task, stops: list[Stop]) -> str:
+def _error(state: State, root: Task, stops: list[Stop]) -> str:
+    how, keys = ", and also with", ""
+    if state.machine_version >= BULK_KEYS_FROM:
+        keys = " --keep-keys"
+        how = f": `quorate retry CHILD{keys}`. If it has compensated, it needs"
     text = (
         f"{_told(stops, _NAMED_MAX)}\n`quorate retry {root.id} --dry-run` lists all uncompleted "
-        "children. One that is not gone can be retried by its own id, with the data that it has, "
-        "and also with `--from STEP`, which keeps its earlier steps."
+        "children. One that is not gone can be retried by its own id, with the data that it has"
+        f"{how} `--from STEP`, which keeps its earlier steps."
     )
     if advised := [each.task_id for each in stops[:_NAMED_MAX] if _REPEATS in each.reason]:
         options = "".join([_OPTION + each for each in advised])
-        text += f"\nTo repeat those steps in new tasks: quorate retry {root.id}{options}"
+        text += f"\nTo repeat those steps in new tasks: quorate retry {root.id}{keys}{options}"
     return text
 
 

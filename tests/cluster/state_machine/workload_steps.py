@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.messages.sending import Send
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, Notify, Unique, UniqueAmong
@@ -65,7 +67,7 @@ def draw(rng, machine, new_task):
             return command
         return workload_attempts.vary_third(rng, _resuming(rng, machine, command, new_task))
     if machine.version >= 7 and rng.random() < 0.3 and (retry := _child_retry(rng, tasks)):
-        return retry
+        return replace(retry, keeps_keys=machine.version >= 8 and rng.random() < 0.5)
     if machine.version >= 6 and rng.random() < 0.4 and (retry := _tree_retry(rng, tasks)):
         return retry
     task_id = rng.choice([task.id for task in tasks if task.run and task.run.steps] or ["task0"])

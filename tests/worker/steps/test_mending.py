@@ -163,7 +163,7 @@ def test_a_cancel_says_how_to_keep_a_failed_child_from_running(billing, run):
     billing.client.resume_queue("default")
     run(*advice_in(by_id.stderr))
 
-    assert "pause its queue, retry it by its id, cancel it" in by_id.stderr
+    assert "pause its queue, retry it by its id with --keep-keys, cancel it" in by_id.stderr
     assert advice_in(by_id.stderr) == advice_in(by_filter.stderr)
     assert billing.statuses() == "ann:cancelled bob:completed run:blocked slow:blocked"
 

@@ -109,7 +109,7 @@ def test_a_child_that_has_compensated_stops_the_retry_until_it_starts_anew(quora
     retried(quorate_cluster, handle, anew=[child])
 
     assert "has compensated" in error
-    assert f"quorate retry {handle.id} --anew {child}" in error
+    assert f"quorate retry {handle.id} --keep-keys --anew {child}" in error
     assert (before, effects[2:]) == (["reserve", "release"], ["reserve", "pay"])
     assert handle.task()["status"] == "completed"
 

@@ -21,11 +21,12 @@ from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NewTask, Notify, TypeOptions, Unique, UniqueAmong
-from quorate.cluster.state_machine.operations.commands import ActOnTasks
+from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.output.queries import GetOutput
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.rule_versions import (
+    BULK_KEYS_FROM,
     CHILD_RETRIES_FROM,
     DISCARDED_SIGNALS_FROM,
     STEPS_FROM,
@@ -43,6 +44,7 @@ from quorate.cluster.state_machine.workflows.resuming import named_in
 REPEATED = 0.3  # The share of signals that repeat an earlier one.
 _UNFINISHED = (TaskStatus.BLOCKED, TaskStatus.BLOCKED, TaskStatus.PROCESSING, None)
 _UNIQUE = Unique(b"running", UniqueAmong.UNFINISHED), Unique(b"workflow", UniqueAmong.WAITING)
+_BULK_RETRIES = (OperationKind.RETRY, OperationKind.RETRY_DEAD, *[OperationKind.RETRY_CHILDREN] * 2)
 _RETRYABLE = (TaskStatus.FAILED, TaskStatus.FAILED, TaskStatus.CANCELLED)
 
 
@@ -149,15 +151,22 @@ class WorkflowUser(Client):
         return replace(retry, anew=tuple(anew), keeps_keys=keeps_keys)
 
     async def _mend(self) -> None:
-        """Retry a task that is usually a child, or all failed children."""
+        """Retry a task that is usually a child, or many failed tasks."""
         if not self.knows(CHILD_RETRIES_FROM):
             return
         is_alone = self.dice.random() < 0.2
-        if self.dice.random() < 0.1:
-            kind, wanted = OperationKind.RETRY_CHILDREN, TaskFilter(TaskStatus.FAILED)
-            await self._send(ActOnTasks(self._new_name(), kind, wanted))
+        if self.dice.random() < 0.2:
+            await self._send(self._bulk_retry())
         for task_id in await self._some_task(_RETRYABLE):
             await self._send(await self._with_choices(Retry(task_id, may_be_alone=is_alone)))
+
+    def _bulk_retry(self) -> ActOnTasks | RetryDead:
+        keeps_keys = self.knows(BULK_KEYS_FROM) and self.dice.random() < 0.6
+        kind = self.dice.choice(_BULK_RETRIES)
+        if kind is OperationKind.RETRY_DEAD:
+            return RetryDead(self._new_name(), keeps_keys=keeps_keys)
+        wanted = TaskFilter(TaskStatus.FAILED)
+        return ActOnTasks(self._new_name(), kind, wanted, keeps_keys=keeps_keys)
 
     async def _erase(self) -> None:
         if self.knows(CHILD_RETRIES_FROM) and (tenant := self.dice.choice(TENANTS)):

@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any
 
 from quorate.chaos.simulation.workloads.workflows import bugs as workflows
+from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.tasks import (
     child_retries,
     erased_children,
@@ -30,6 +31,7 @@ _skipped(step_retries, "warn_of_kept_key", "keys-shared-silently", "a key with o
 _overridden(AddSteps, "stops-come-early", "a stop waits for further children", has_more=False)
 _overridden(Retry, "children-always-alone", "a child runs alone on request", may_be_alone=True)
 _overridden(Retry, "hidden-children-resumed", "a retry keeps to its token's queues", visible=None)
+_overridden(ActOnTasks, "filters-renew-keys", "a retry by filters can keep keys", keeps_keys=False)
 
 
 @_around(child_retries, "_reaction", "reactions-ignored", "a handled failure stays")
@@ -51,3 +53,9 @@ def _abandoned_siblings_ignored(original: Any, own: Any) -> Any:
 @_around(resuming, "siblings", "stops-hold-siblings", "a stop keeps no sibling from resuming")
 def _stops_hold_siblings(*_given: Any) -> dict[str, None]:
     return {}
+
+
+@_around(step_retries, "_may_have_had_effect", "kept-keys-untraced", "a kept key leaves a trace")
+def _kept_keys_untraced(original: Any, state: Any, task: Any, own: Any, step: Any) -> bool:
+    has_raised = step_retries.needs_new_key(task, step, keeps_keys=False)
+    return not has_raised and original(state, task, own, step)

@@ -76,7 +76,7 @@ def driver():
 def test_a_child_goes_on_in_place_while_its_sibling_waits(driver):
     driver.fail_child(new("c"))
     sibling = driver.task("c")
-    assert "quorate retry --parent a" in driver.do(Retry("a")).detail
+    assert "quorate retry --parent a --keep-keys" in driver.do(Retry("a")).detail
 
     driver.do(Retry("b"))
 
@@ -146,7 +146,7 @@ def _complete_without_it(driver):
         (lambda driver: driver.succeed("a"), "has completed"),
         (lambda driver: driver.break_down("a", saved("refund")), "has added a step"),
         (lambda driver: driver.do(Cancel("a")), "was cancelled"),
-        (lambda driver: driver.do(Cancel("a", force=True)), "quorate retry a."),
+        (lambda driver: driver.do(Cancel("a", force=True)), "quorate retry a --keep-keys."),
         (lambda driver: driver.delete("a", queues=("other",)), "is gone"),
         (_restart, "has restarted"),
         (_complete_without_it, "has completed without it"),
@@ -163,7 +163,7 @@ def test_a_child_runs_only_alone_after_its_parent_has_gone_on(driver, act, reaso
     driver.do(Retry("b"))
     driver.succeed("b")
 
-    assert (reason in refused.detail, refused.detail.endswith("b --alone")) == (True, True)
+    assert (reason in refused.detail, refused.detail.endswith("-keys --alone")) == (True, True)
     assert driver.find("a") == before
 
 
@@ -226,7 +226,7 @@ def test_only_siblings_that_the_parent_has_cancelled_need_its_retry(driver, is_b
 
     reply = driver.do(Retry("b"))
 
-    assert ("quorate retry a." in getattr(reply, "detail", "")) == is_by_parent
+    assert ("quorate retry a --keep-keys." in getattr(reply, "detail", "")) == is_by_parent
     assert driver.status("c") == "cancelled"
 
 
@@ -275,6 +275,60 @@ def test_a_filter_retries_exactly_the_failed_children_that_can_go_on(driver, blo
     assert driver.statuses("a", "b", "y") == ["blocked", "pending", "failed"]
     driver.operate(replace(IN_BULK, operation_id="p", may_be_alone=True))
     assert driver.statuses("x", "y", "z") == ["completed", "pending", "cancelled"]
+
+
+each_bulk_retry = pytest.mark.parametrize(
+    "command", [IN_BULK, replace(IN_BULK, action=OperationKind.RETRY), RetryDead("o")]
+)
+
+
+@archived_or_not
+@each_bulk_retry
+@pytest.mark.parametrize("keeps_keys", [True, False])
+def test_a_retry_of_many_tasks_can_keep_the_keys(driver, block_rows, command, keeps_keys):
+    driver.fail_both(RAISED)
+    driver.archive(block_rows)
+
+    driver.operate(replace(command, keeps_keys=keeps_keys))
+    if command != IN_BULK:
+        driver.replay_child()
+
+    assert (driver.status("b"), not driver.page("b").discarded) == ("pending", keeps_keys)
+
+
+@each_bulk_retry
+def test_a_retry_with_other_keys_is_no_repetition_of_an_operation(driver, command):
+    driver.operate(command)
+
+    assert driver.do(replace(command, keeps_keys=True)).refusal is Refusal.OPERATION_CONFLICT
+
+
+@each_bulk_retry
+def test_earlier_rules_cannot_keep_the_keys_of_many_tasks(command):
+    assert Mender(7).do(replace(command, keeps_keys=True)).refusal is Refusal.UPGRADE_PENDING
+
+
+@pytest.mark.parametrize(
+    ("version", "left", "counted"), [(7, [], ()), (8, ["begun:ship"], (("note:end", 1),))]
+)
+def test_a_retry_with_the_old_keys_does_not_hide_from_the_next_run(version, left, counted):
+    driver = Mender(version)
+    driver.fail_both(RAISED, RAISED._replace(name="note:end"))
+
+    driver.do(Retry("b", keeps_keys=True))
+
+    assert (list(driver.steps("b")), driver.page("b").discarded) == (left, counted)
+
+
+@pytest.mark.parametrize(("version", "option"), [(7, ""), (8, " --keep-keys")])
+def test_a_stopped_retry_advises_to_keep_the_keys_of_the_other_children(version, option):
+    driver = Mender(version)
+    driver.fail_both(saved("charge"), RAISED)
+    driver.entry(DeleteTask("b"), Retry("a"))
+
+    driver.replay_child()
+
+    assert driver.task("a").error.endswith(f"quorate retry a{option} --anew b")
 
 
 def test_a_full_cluster_cuts_the_retry_of_archived_children_short(driver):

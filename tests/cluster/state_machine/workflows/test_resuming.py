@@ -235,7 +235,7 @@ def test_a_stop_below_reaches_the_root_unseen_and_lets_siblings_finish(driver):
     driver.succeed("c")
     driver.replay_child()
 
-    assert driver.task("a").error.endswith("quorate retry a --anew g")
+    assert driver.task("a").error.endswith("quorate retry a --keep-keys --anew g")
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from tests.worker.steps.generated.mending_rules import lineage
 from tests.worker.steps.generated.user import Plan, User
 
 MENDS = ("child", "child", "parent", "erase", "restore", "field")
-_ADVICE = re.compile(r": quorate retry ([-\w]+)((?: --anew [-\w]+| --alone)*)")
+_ADVICE = re.compile(r": quorate retry ([-\w]+) --keep-keys((?: --anew [-\w]+| --alone)*)")
 
 
 def mending_plans(program, alone, settings):

@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, Extras, TaskSpec
 from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound
+from quorate.cluster.state_machine.operations.records import Operation, Operations
 from quorate.cluster.state_machine.output.queries import GetOutput, OutputPage
 from quorate.cluster.state_machine.records.steps import DETACHED, ERASED, Steps
 from quorate.cluster.state_machine.records.tasks import Run
@@ -116,6 +117,7 @@ class Change(NamedTuple):
     is_last: bool  # Whether it ends its entry.
     reply: Any = None
     erased: tuple[str, ...] = ()  # The tasks that an erasure has removed.
+    operations: tuple[str, ...] = ()  # The ids of those that have changed tasks.
 
     @property
     def accepted(self) -> Command[Any] | None:
@@ -197,6 +199,7 @@ class _Replay:
         self._machine = StateMachine()
         self._tasks: dict[str, TaskCopy] = {}
         self._changes: list[Change] = []  # Of the current entry.
+        self._done: dict[Operation, int] = {}  # How far each unfinished operation had come.
 
     def apply(self, index: int, applied: Applied) -> Iterator[Change]:
         if applied.command is None:
@@ -258,8 +261,10 @@ class _Replay:
                 machine.version,
                 is_last=command is None,
                 erased=tuple(each for each in before if is_erasure and each not in after),
+                operations=tuple(each.id for each, done in self._done.items() if each.done > done),
             )
         )
+        self._done = {each: each.done for each in machine.state.of(Operations).open.values()}
 
     def _copy(self, task_id: str, old: TaskCopy | None) -> TaskCopy | None:
         task = self._machine.state.answer(read_task, task_id, {})

@@ -13,6 +13,8 @@ from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.model import FAILED, PROCESSING
+from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
+from quorate.cluster.state_machine.rule_versions import KEPT_TRACES_FROM
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     CANCEL,
@@ -55,6 +57,7 @@ class TreePromises:
         self._anew: defaultdict[str, set[str]] = defaultdict(set)  # By the retried task.
         self._above_erased: set[str] = set()  # The erased tasks, and their ancestors.
         self._keeping: set[str] = set()  # The tasks whose last retry keeps all keys.
+        self._bulk_keeping: set[str] = set()  # The operations that were asked to.
         self._uncertain: set[tuple[str, str]] = set()  # Each is a task and its step.
         self._resumed: dict[str, set[int | None]] = {}  # With the positions of their steps then.
         self._hidden: set[str] = set()  # The children whose end no run of their parent may see.
@@ -64,6 +67,7 @@ class TreePromises:
         self._tasks.update(change.after)
         if change.version < TREES_FROM:
             return
+        self._note_operation(change)
         for task_id, old in change.before.items():
             if new := change.after.get(task_id):
                 yield from _check_cut_off(change, old, new)
@@ -84,6 +88,10 @@ class TreePromises:
                 yield from self._event(event.kind, task)
         for task in change.after.values():
             yield from self._check_hidden(task)
+
+    def _note_operation(self, change: Change) -> None:
+        if isinstance(started := change.accepted, ActOnTasks | RetryDead) and started.keeps_keys:
+            self._bulk_keeping.add(started.operation_id)
 
     def _lineage(self, task: TaskCopy) -> list[str]:
         parent = self._tasks.get(task.extras.parent or "")
@@ -123,7 +131,9 @@ class TreePromises:
     def _retried(self, change: Change, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
         command = change.command if isinstance(change.command, Retry) else Retry(old.id)
         start = old.start_of_retry(command.from_step)
-        keeps_keys = command.keeps_keys
+        # If several operations have run, any of them may have retried the task.
+        asked = {each in self._bulk_keeping for each in change.operations} or {command.keeps_keys}
+        keeps_keys = asked.pop() if len(asked) == 1 else new.keeps_keys
         if isinstance(change.command, AddSteps):
             self._resumed[old.id] = _positions(new)
             keeps_keys = old.extras.parent in self._keeping
@@ -147,6 +157,8 @@ class TreePromises:
             if step.status is OPEN or step.name not in new.steps:
                 earlier[step.name] = _Earlier(step.task_id or "", step.inputs, is_before, is_before)
         yield from _check_traces(old, new, start)
+        if keeps_keys and change.version >= KEPT_TRACES_FROM:
+            yield from _check_kept(old, new)
 
     def _check_keys(self, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
         for name, step in old.steps.items():
@@ -214,6 +226,12 @@ def _check_traces(old: TaskCopy, new: TaskCopy, start: StepView | None) -> Itera
             yield "a retry leaves a trace of each step if there is a patch", what
         if step.compensates == CLEANUP and name in new.steps and new.steps[name].compensates:
             yield "a retry may go on past a cleanup", what
+
+
+def _check_kept(old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
+    for name, step in old.steps.items():
+        if step.kind is StepKind.FUNCTION and not {name, BEGUN_PREFIX + name} & new.steps.keys():
+            yield "a function that keeps its key leaves a trace", f"{name} of {old.id}"
 
 
 def _check_cut_off(change: Change, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
