@@ -469,7 +469,8 @@ class HandlerRun:
             effect = "stopping it" if can_stop else _THREAD_GOES_ON
             log.warning("%s timed out after %g s: %s", task, self._lease.get("timeout"), effect)
         elif reason == "lease lost":
-            log.warning("%s lost its lease %d: stopping it", task, self.context.lease_token)
+            # This is routine, as when a child is retried. A lost session has its own warning.
+            log.info("the cluster took %s back: stopping this run", task)
 
     def _log(self, failed: Failed, error: BaseException) -> None:
         """Log the failure with the traceback, which may come from the handler's process."""

@@ -409,13 +409,14 @@ class HeldLeases:
                 held.outcome = instead[0]
                 self._report(held)
                 return
-            log.warning("task %s: the call %r was rejected: %s", held.task_id, ask.name, detail)
+            code = value.get("code")
+            if (ask.name, code) != ("suspend", "lease_lost"):  # That run wanted to end anyway.
+                log.warning("task %s: the call %r was rejected: %s", held.task_id, ask.name, detail)
             if ask.name == "complete" and status not in {404, 409, 410}:
                 # Another attempt would produce the same invalid result.
                 held.outcome = failure(UnreportableError(detail))
                 self._report(held)
                 return
-            code = value.get("code")
             if ask.name in ("suspend", "restart") and code not in ("lease_lost", "task_unknown"):
                 held.outcome = unsuspended(code, detail)
                 self._report(held)

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorate.worker.outcomes import Completed, Failed
+from quorate.worker.outcomes import Completed, Failed, Suspended
 from quorate.worker.session.actions import Action, Ask, Joined, MoveOn, Start, Stop
 from quorate.worker.session.description import Description
 from quorate.worker.session.held_leases import FAILURES_MAX
@@ -89,6 +89,16 @@ def wire() -> Wire:
     wire.actions()
     wire.answer("offer")
     return wire
+
+
+def test_a_suspension_of_a_task_that_was_taken_back_is_no_warning(wire: Wire, caplog) -> None:
+    wire.lease(1)
+    wire.session.finished(1, Suspended("suspend", {"until": [["part#1"]]}))
+    wire.actions()
+
+    wire.answer("suspend", 409, {"code": "lease_lost"})
+
+    assert not caplog.records
 
 
 def test_a_retry_that_an_older_node_refuses_is_reported_as_a_plain_failure(wire: Wire) -> None:
