@@ -13,11 +13,10 @@ from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import retries, searches
 from quorate.gateway.resources.operations import started
 from quorate.gateway.resources.previews import deleted
-from quorate.gateway.resources.retry_previews import confined
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.tasks import shown_task
 from quorate.gateway.routing.calls import Call
-from quorate.gateway.routing.resource import EMPTY_BODY, LOCATION, OWN_QUEUES, Resource, members_of
+from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, members_of
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import read_headers
 from quorate.gateway.schema.problems import Problem
@@ -35,7 +34,7 @@ PAGING = queries.paging_by_number("d", limit=queries.LIST_LIMIT)
 
 QUEUE = Field("queue", check_name, "Only dead letters of this queue.")
 TYPE = Field("type", check_type, "Only dead letters of this type.")
-FILTER = Shape("DeadFilter", QUEUE, TYPE)
+FILTER = Shape("DeadFilter", QUEUE, TYPE, retries.KEEP_KEYS)
 
 
 def _listing_of(members: Members) -> tuple[ListDead, Reading]:
@@ -71,19 +70,22 @@ async def list_dead_letters(
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
     is_audited=True,
-    body=EMPTY_BODY,
+    body=members_of(Shape("DeadLetterRetry", retries.KEEP_KEYS)),
     statuses=[202],
-    problems=["task_unknown", "not_retryable"],
+    problems=["task_unknown", "not_retryable", "upgrade_pending"],
 )
-async def retry_dead_letter(call: Call, task_id: str) -> Reply[types.RetriedTask]:
+async def retry_dead_letter(call: Call, task_id: str, body: Members) -> Reply[types.RetriedTask]:
     """Retry a dead letter."""
     task = (await call.service.read(GetStatus(task_id), FRESH)).value
     if task is not None and task.status is not TaskStatus.FAILED:
         raise Problem("not_retryable", f"task {task_id} is {task.status}, not a dead letter")
     if task is not None and task.is_child:
-        detail = f"task {task_id} is a child, not a dead letter: quorate retry {task_id}"
+        detail = (
+            f"task {task_id} is a child, not a dead letter: quorate retry {task_id} --keep-keys"
+        )
         raise Problem("not_retryable", detail)
-    return await retries.plain_retry(call, await retries.checked(call, Retry(task_id)))
+    command = Retry(task_id, keeps_keys=body[retries.KEEP_KEYS])
+    return await retries.plain_retry(call, await retries.checked(call, command))
 
 
 @resource.route(
@@ -109,10 +111,11 @@ async def delete_dead_letter(call: Call, task_id: str) -> Reply[types.Deleted]:
     is_audited=True,
     body=members_of(FILTER),
     statuses=[202],
-    problems=["operations_full"],
+    problems=["operations_full", "upgrade_pending"],
     response_headers=LOCATION,
 )
 async def retry_dead_letters(call: Call, body: Members) -> Reply[types.Started]:
     """Retry all dead letters, or those of one queue or type."""
-    command = RetryDead(new_id(), queue=body.get(QUEUE, None), type=body.get(TYPE, None))
-    return await started(call, await confined(call.service, command))
+    queue, type_ = body.get(QUEUE, None), body.get(TYPE, None)
+    command = RetryDead(new_id(), queue, type_, keeps_keys=body[retries.KEEP_KEYS])
+    return await started(call, await retries.checked_bulk(call.service, command))

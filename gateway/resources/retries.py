@@ -5,7 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import cast
 
+from quorate.client.older_nodes import KEYS_ONLY_BY_ID
 from quorate.cluster.state_machine.rule_versions import (
+    BULK_KEYS_FROM,
     CHILD_RETRIES_FROM,
     DISCARDED_SIGNALS_FROM,
     STEPS_FROM,
@@ -22,14 +24,16 @@ from quorate.cluster.state_machine.workflows.queries import (
 from quorate.gateway.access.permits import acting_as, renewed_caller
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import previews, retry_previews
+from quorate.gateway.resources.retry_previews import Bulk
 from quorate.gateway.resources.tasks import TASK_ID, moved
 from quorate.gateway.responses.steps import check_step_name
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource, members_of
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import known, read_headers
-from quorate.gateway.schema.problems import FieldError, invalid, of_refusal
+from quorate.gateway.schema.problems import FieldError, Problem, invalid, of_refusal
 from quorate.gateway.schema.responses import Reply
+from quorate.gateway.server.service import Service
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.fields import Field, Members, Shape
@@ -38,7 +42,9 @@ from quorate.protocol.wire.retry_safety import RetrySafety
 resource = Resource("/tasks", key=TASK_ID)
 
 FROM_STEP = Field(
-    "from", check_step_name, "Discard this step and all that were added later, except signals."
+    "from",
+    check_step_name,
+    "Discard this step and all that were added later, except signals. Not with `keep_keys`.",
 )
 SIGNALS = Field(
     "signals",
@@ -54,7 +60,8 @@ ANEW = Field(
 KEEP_KEYS = Field(
     "keep_keys",
     field_types.boolean,
-    "`true`: the functions that have failed keep their keys, also in children. Not with `from`.",
+    "`true`: the local steps that have failed keep their step keys, also in children. Try this "
+    "first, because a new key can repeat a step's side effect.",
     default=False,
 )
 ALONE = Field(
@@ -88,8 +95,6 @@ async def retry(call: Call, task_id: str, body: Members) -> Reply[types.RetriedT
     anew, keeps_keys = tuple(body[ANEW]), body[KEEP_KEYS]
     if keeps_keys and start is not None:
         raise invalid([FieldError(KEEP_KEYS.name, "cannot be combined with from")])
-    if anew or keeps_keys:
-        await call.service.check_rules(THIRD_REPLAY_FROM, "a retry with anew or keep_keys")
     if body[ALONE]:
         await call.service.check_rules(CHILD_RETRIES_FROM, "a retry with alone")
     command = Retry(task_id, from_step=start, discards_signals=discards, anew=anew)
@@ -112,6 +117,8 @@ async def checked(call: Call, command: Retry) -> Retry:
 
     The state machine comes to those children only during the replay, and then stops the retry.
     """
+    if command.anew or command.keeps_keys:
+        await call.service.check_rules(THIRD_REPLAY_FROM, "a retry with anew or keep_keys")
     caller = renewed_caller()
     may_be_wrong = command.anew or (caller is not None and caller.queues is not None)
     if may_be_wrong and (found := await retry_previews.read(call.service, command)):
@@ -119,6 +126,15 @@ async def checked(call: Call, command: Retry) -> Retry:
     if command.anew:
         await _check_descendants(call, command.task_id, command.anew)
     return replace(command, visible=await call.service.retryable_queues())
+
+
+async def checked_bulk(service: Service, command: Bulk) -> Bulk:
+    """Like `checked`, for a retry of many tasks."""
+    if command.keeps_keys and service.rules < BULK_KEYS_FROM:
+        await service.learn_rules()
+        if service.rules < BULK_KEYS_FROM:
+            raise Problem("upgrade_pending", KEYS_ONLY_BY_ID)
+    return await retry_previews.confined(service, command)
 
 
 async def plain_retry(call: Call, command: Retry) -> Reply[types.RetriedTask]:

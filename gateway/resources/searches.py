@@ -42,8 +42,7 @@ from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import workers
 from quorate.gateway.resources.operations import started
 from quorate.gateway.resources.previews import preview
-from quorate.gateway.resources.retries import ALONE
-from quorate.gateway.resources.retry_previews import confined
+from quorate.gateway.resources.retries import ALONE, KEEP_KEYS, checked_bulk
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.resources.tasks import FORCE
 from quorate.gateway.responses.steps import check_signal_name
@@ -448,7 +447,8 @@ def _action_of(members: Members, kind: OperationKind) -> _Action:
     elif kind is OperationKind.WAKE:  # An index finds these.
         wanted = wanted._replace(status=TaskStatus.BLOCKED)
     operation_id = members.get(OPERATION_ID, "") or new_id()
-    command = ActOnTasks(operation_id, kind, wanted)
+    keeps_keys = kind is OperationKind.RETRY and members[KEEP_KEYS]
+    command = ActOnTasks(operation_id, kind, wanted, keeps_keys=keeps_keys)
     if kind is OperationKind.RETRY and (members[ONLY_CHILDREN] or wanted.parent is not None):
         command = replace(command, action=OperationKind.RETRY_CHILDREN, may_be_alone=members[ALONE])
     return _Action(command, members[DRY_RUN])
@@ -480,7 +480,7 @@ _RETRY = _action_shape(
     TaskStatus.FAILED,
     TaskStatus.CANCELLED,
     TaskStatus.EXPIRED,
-    options=(ONLY_CHILDREN, ALONE),
+    options=(ONLY_CHILDREN, ALONE, KEEP_KEYS),
 )
 _CANCELLATION = _action_shape("TaskCancellation", *(s for s in TaskStatus if not s.is_final))
 _DELETION = _action_shape(
@@ -496,7 +496,7 @@ async def retry_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStar
     """
     if action.command.action is OperationKind.RETRY_CHILDREN:
         await call.service.check_rules(CHILD_RETRIES_FROM, "retrying children")
-    command = await confined(call.service, action.command)
+    command = await checked_bulk(call.service, action.command)
     return await _act(call, action._replace(command=command))
 
 

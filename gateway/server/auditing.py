@@ -27,7 +27,7 @@ VALUE_CHARACTERS_MAX = 1_000  # As JSON. A longer value is not kept.
 KEPT_FIELDS = frozenset({
     # Actions on tasks, and their filters.
     "force", "signals", "all", "status", "queue", "type", "worker", "code_version", "schedule",
-    "tenant", "origin", "parent", "needs_limit", "damaged", "children", "alone",
+    "tenant", "origin", "parent", "needs_limit", "damaged", "children", "alone", "keep_keys",
     "created_after", "created_before", "finished_after", "finished_before",
     # Queues and limits.
     "max_concurrency", "rate", "max_length", "weight", "tenant_concurrency", "tenant_rate",

@@ -20,6 +20,7 @@ from quorate.node.commands.listings import limit_options, print_pages
 from quorate.node.commands.options import client_options
 from quorate.node.commands.repeats import Filter
 from quorate.node.commands.retry_notices import Previewer, tell_of_retry, warn_of_workflows
+from quorate.node.commands.step_keys import key_options, warn_of_new_keys
 from quorate.node.commands.task_actions import confirm_children, each, removed
 from quorate.protocol import types
 
@@ -83,6 +84,7 @@ def dlq(
 )
 @queue_option
 @type_option
+@key_options
 @wait_option
 @client_options
 def retry(
@@ -91,6 +93,7 @@ def retry(
     wants_all: bool,
     queue: str | None,
     type_: str | None,
+    keep_keys: bool | None,
     waits: bool,
     url: str,
     patience: float,
@@ -105,9 +108,11 @@ def retry(
 
     async def work(client: Client) -> int:
         if task_ids:
-            return await each(task_ids, partial(_retry_one, client), wants_json=wants_json)
-        await warn_of_workflows(client, filters)
-        operation_id = await client.retry_dead_letters(**filters)
+            one = partial(_retry_one, client, keep_keys=bool(keep_keys))
+            return await each(task_ids, one, wants_json=wants_json)
+        if await warn_of_workflows(client, filters) and keep_keys is None:
+            warn_of_new_keys()
+        operation_id = await client.retry_dead_letters(keep_keys=bool(keep_keys), **filters)
         return await operated(client, operation_id, "retried", waits=waits, wants_json=wants_json)
 
     return with_client(url, patience, work)
@@ -134,8 +139,8 @@ def delete(
     return with_client(url, patience, work)
 
 
-async def _retry_one(client: Client, task_id: str) -> types.RetriedTask:
+async def _retry_one(client: Client, task_id: str, *, keep_keys: bool) -> types.RetriedTask:
     await Previewer().announce(client, task_id, asks=False)
-    task = await client.retry_dead_letter(task_id)
+    task = await client.retry_dead_letter(task_id, keep_keys=keep_keys)
     tell_of_retry(task, has_chosen=True)
     return task

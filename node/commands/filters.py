@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from functools import wraps
 from typing import Any
 
@@ -123,6 +123,13 @@ def filter_options(
         return added
 
     return add
+
+
+def as_arguments(filters: Mapping[str, Any]) -> list[str]:
+    """The words of a command line that give these *filters*."""
+    pairs = [(name, value) for name, value in filters.items() if name != "meta"]
+    pairs += [("meta", f"{name}={value}") for name, value in filters.get("meta", {}).items()]
+    return [word for name, value in pairs for word in (f"--{name.replace('_', '-')}", value)]
 
 
 def _entries(pairs: Iterable[str]) -> dict[str, str] | None:

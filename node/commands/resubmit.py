@@ -262,7 +262,7 @@ def _report(
         lines.append(
             f"workflows among them: {counts['workflows']:,}, with {counts['children']:,} "
             f"descendants, as of {time}. Each is a dead letter: read its error with "
-            "`quorate task ID`, and go on with `quorate retry ID`"
+            "`quorate task ID`, and go on with `quorate retry ID --keep-keys`"
         )
     if counts["repeated"] or counts["replaced"]:
         lines.append(

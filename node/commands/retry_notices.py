@@ -9,34 +9,39 @@ from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
 from quorate.node.commands.calls import cluster_name, confirm
 from quorate.node.commands.output import as_json, table_lines
+from quorate.node.commands.step_keys import SECOND_STEP, advised_retry, ask_to_keep_keys
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
 _ASKED_MAX = 20  # The children that a question lists.
 _CHILD_COLUMNS = ("id", "type", "tenant", "status", "action", "completed_steps", "step")
 _SAMPLED_MAX = 100
+_NO_FILTERS = ("all", "children", "alone", "keep_keys")
 
 
-async def warn_of_workflows(client: Client, filters: Any) -> None:
-    """Say what a retry by *filters* does to workflows, if one is among the newest matches."""
-    wanted = {name: e for name, e in filters.items() if name not in ("all", "children", "alone")}
+async def warn_of_workflows(client: Client, filters: Any) -> bool:
+    """Say what a retry by *filters* does to workflows. Return False if it certainly has none."""
+    if not await _may_match_workflows(client, filters):
+        return False
+    echo(
+        "quorate: a retried workflow runs its cancelled and deleted children again. One that has"
+        " compensated fails again, and needs --from. With an ID, --dry-run shows this for one task",
+        err=True,
+    )
+    return True
+
+
+async def _may_match_workflows(client: Client, filters: Any) -> bool:
+    wanted = {name: value for name, value in filters.items() if name not in _NO_FILTERS}
     wants_children = bool(filters.keys() & {"children", "parent"})
     with suppress(RequestRefused):  # The token may lack the role `read`.
         async with aclosing(client.tasks(**{"status": "failed", **wanted})) as found:
             for _ in range(_SAMPLED_MAX):
                 if (task := await anext(found, None)) is None:
-                    return
+                    return False
                 if task.get("step_counts") and bool(task.get("parent")) == wants_children:
-                    echo(
-                        "quorate: a step that has raised gets a new step key, unless it has timed"
-                        " out or lost its connection. If one may have had its effect, retry its"
-                        " task by id with --keep-keys",
-                        "quorate: each retried task runs its cancelled and deleted children again."
-                        " One that has compensated fails again, and needs --from."
-                        f" To see all this for one task: quorate retry {task['id']} --dry-run",
-                        err=True,
-                    )
-                    return
+                    break
+    return True
 
 
 def tell_of_retry(task: types.RetriedTask, *, has_chosen: bool) -> None:
@@ -56,25 +61,27 @@ class Previewer(NamedTuple):
     from_step: str | None = None
     anew: tuple[str, ...] = ()
     is_alone: bool = False
-    keeps_keys: bool = False
+    keeps_keys: bool | None = None  # None if the user has not chosen.
     wants_json: bool = False
 
-    async def announce(self, client: Client, task_id: str, *, asks: bool) -> None:
-        """Speak up if the retry concerns other tasks, or repeats steps."""
+    async def announce(self, client: Client, task_id: str, *, asks: bool) -> bool:
+        """Speak up if the retry concerns other tasks, or repeats steps. Return `keep_keys`."""
+        keeps_keys = bool(self.keeps_keys)
         try:
             found = await client.retry_preview(task_id, from_step=self.from_step, anew=self.anew)
         except RequestRefused:  # The retry reports the reason, unless the node is only too old.
-            return
+            return keeps_keys
         is_refused = found["needs_alone"] and not self.is_alone
         is_weighty = found["children"] or found["discarded_steps"] or found["undone"]
         if is_refused or not (is_weighty or self.from_step):
-            return
+            return keeps_keys
         if not asks:
             echo(f"quorate: {task_id}: {found['summary']}", err=True)
-            return
+            return keeps_keys
         for line in self._details(found, _ASKED_MAX):
             echo(line, err=True)
         confirm(f"Retry {task_id} ({found['summary']})?", cluster=await cluster_name(client))
+        return ask_to_keep_keys() if self._has_choice(found) else keeps_keys
 
     async def show(self, client: Client, task_ids: tuple[str, ...]) -> int:
         """Print the answer of a dry run."""
@@ -93,14 +100,25 @@ class Previewer(NamedTuple):
             echo(as_json({**await client.preview("retry", *task_ids), "retries": previews}))
         for each, found in () if self.wants_json else previews.items():
             echo(f"{each} would be retried: {found['summary']}", *self._details(found, None))
+            if self._has_choice(found):
+                echo(f"To keep the step keys: {self._command(each)}", SECOND_STEP)
         return 0
 
     def _details(self, found: types.RetryPreview, most: int | None) -> list[str]:
         lines = _child_lines(found, most)
         if found["new_keys"] and not self.keeps_keys:
-            lines.append(f"these would run with a new step key: {', '.join(found['new_keys'])}")
-            lines.append("if one has raised after its effect, that is repeated without --keep-keys")
+            names = ", ".join(found["new_keys"])
+            lines.append(f"unless the keys are kept, these run with a new step key: {names}")
         return lines
+
+    def _has_choice(self, found: types.RetryPreview) -> bool:
+        """`new_keys` covers only the first children, so any child counts."""
+        is_open = self.keeps_keys is None and self.from_step is None
+        return is_open and bool(found["new_keys"] or found["children"])
+
+    def _command(self, task_id: str) -> str:
+        anew = [word for each in self.anew for word in ("--anew", each)]
+        return advised_retry(task_id, *anew, *["--alone"] * self.is_alone)
 
 
 def _child_lines(found: types.RetryPreview, most: int | None) -> list[str]:

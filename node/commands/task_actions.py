@@ -29,6 +29,7 @@ from quorate.node.commands.filters import filter_options
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, as_json
 from quorate.node.commands.retry_notices import Previewer, tell_of_retry, warn_of_workflows
+from quorate.node.commands.step_keys import ask_to_keep_keys, key_options, warn_of_new_keys
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
@@ -107,11 +108,7 @@ def cancel(*, force: bool, **given: Any) -> int:
     help="With one ID: run this child or descendant again from its start, instead of resuming it. "
     "Repeat it for more.",
 )
-@click.option(
-    "--keep-keys",
-    is_flag=True,
-    help="With IDs: let the local steps that have failed keep their step keys, also in children.",
-)
+@key_options
 @click.option(
     "--children",
     is_flag=True,
@@ -134,7 +131,7 @@ def retry(
     from_step: str | None,
     signals: SignalChoice | None,
     anew: tuple[str, ...],
-    keep_keys: bool,
+    keep_keys: bool | None,
     children: bool,
     alone: bool,
     **given: Any,
@@ -146,7 +143,7 @@ def retry(
 
     A retry does not bring back the dependants that the task's failure has cancelled. Retry them
     afterwards, in the order of their graph, with
-    `quorate retry --status cancelled --text 'its dependency'`.
+    `quorate retry --status cancelled --text 'its dependency' --keep-keys`.
     """
     if from_step is not None and not given["task_ids"]:
         raise click.UsageError("--from requires IDs")
@@ -154,19 +151,20 @@ def retry(
         raise click.UsageError("--signals requires --from")
     if anew and len(given["task_ids"]) != 1:
         raise click.UsageError("--anew requires one ID")
-    if keep_keys and (from_step is not None or not given["task_ids"]):
-        raise click.UsageError("--keep-keys requires IDs, and cannot be combined with --from")
+    if keep_keys and from_step is not None:
+        raise click.UsageError("--keep-keys cannot be combined with --from, which gives new keys")
     if alone and not (given["task_ids"] or children or "parent" in given["filters"]):
         raise click.UsageError("--alone requires IDs, --parent or --children")
     if not given["task_ids"] and (given["filters"] or given["all"]):
         given["filters"] |= dict.fromkeys(["children"] * children + ["alone"] * alone, True)
+        given["filters"] |= {} if keep_keys is None else {"keep_keys": keep_keys}
     preview = Previewer(from_step, anew, alone, keep_keys, given["wants_json"])
     asks = not given["yes"] and _is_terminal()
 
     async def one(client: Client, task_id: str) -> types.RetriedTask:
         choice = signals or (await _ask_about_signals(client, task_id, from_step))
-        await preview.announce(client, task_id, asks=asks)
-        options: Any = {"anew": anew, "keep_keys": keep_keys, "alone": alone}
+        keeps = await preview.announce(client, task_id, asks=asks)
+        options: Any = {"anew": anew, "keep_keys": keeps, "alone": alone}
         task = await client.retry(task_id, from_step=from_step, signals=choice or "keep", **options)
         tell_of_retry(task, has_chosen=choice is not None)
         return task
@@ -255,14 +253,11 @@ def _run(
             if not yes:
                 await confirm_children(client, action.name, task_ids)
             return await each(task_ids, partial(action.one, client), wants_json=wants_json)
-        if action.name == "cancel" and filters:
-            await _warn_of_ended(client, filters)
-        if action.name == "retry" and filters:
-            await warn_of_workflows(client, filters)
+        skips = await _prepare(client, action, filters, asks=not (yes or dry_run))
+        if skips is not None:
+            return int(skips and is_strict)
         if dry_run:
             return await _dry(client, action, task_ids, filters, wants_json=wants_json)
-        if not yes and (skips := await _ask(client, action, filters)) is not None:
-            return int(skips and is_strict)
         operation_id = await action.many(client, **filters)
         return await operated(
             client,
@@ -274,6 +269,17 @@ def _run(
         )
 
     return with_client(url, patience, work)
+
+
+async def _prepare(client: Client, action: _Action, filters: Any, *, asks: bool) -> bool | None:
+    """Warn of what an action by *filters* does, and ask if wanted. Returns what `_ask` does."""
+    if action.name == "cancel" and filters:
+        await _warn_of_ended(client, filters)
+    has_keys = action.name == "retry" and filters and await warn_of_workflows(client, filters)
+    skips = await _ask(client, action, filters) if asks else None
+    if skips is None and has_keys and "keep_keys" not in filters:
+        warn_of_new_keys()
+    return skips
 
 
 async def _dry(
@@ -290,7 +296,10 @@ async def _dry(
 
 
 async def _ask(client: Client, action: _Action, filters: Any) -> bool | None:
-    """Return None if the user agrees. If there is nothing to do, return whether tasks are left."""
+    """Return None if the user agrees. If there is nothing to do, return whether tasks are left.
+
+    The choice of step keys is added to *filters*.
+    """
     found = await client.preview(action.name, **filters)
     skips = action is _DELETE and await _warn_of_running(client, filters)
     if found["matching"] == 0:
@@ -298,6 +307,8 @@ async def _ask(client: Client, action: _Action, filters: Any) -> bool | None:
         return skips or "reach" in found
     if action.name != "retry" or "reach" in found:
         confirm(_question(action.name, found), cluster=await cluster_name(client))
+        if action.name == "retry" and "keep_keys" not in filters:
+            filters["keep_keys"] = ask_to_keep_keys()
     return None
 
 

@@ -18,10 +18,11 @@ from quorate.node.checking.exports import write_export
 from quorate.node.checking.saved_tasks import read_task
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.events import when
-from quorate.node.commands.filters import filter_options
+from quorate.node.commands.filters import as_arguments, filter_options
 from quorate.node.commands.listings import limit_options, note_more_groups, print_pages
 from quorate.node.commands.options import FILE, client_options
 from quorate.node.commands.output import Row, as_json, print_object, print_table
+from quorate.node.commands.step_keys import SECOND_STEP, advised_retry
 from quorate.node.commands.waiting import finished, wait_options
 from quorate.node.commands.workflows import print_steps, print_tree
 from quorate.protocol import types
@@ -199,6 +200,8 @@ def list_failures(
     --json, only --children lists those.
     """
 
+    advice: list[str] = []
+
     async def show(client: Client, *, of_children: bool) -> None:
         body = {
             "limit": limit,
@@ -210,21 +213,30 @@ def list_failures(
         if of_children and not children:
             if not rows:
                 return
-            echo(
-                "",
-                "Children of workflows (retry them with `quorate retry --children --type TYPE`):",
-            )
+            echo("", "Children of workflows:")
         print_table(rows, FAILURE_COLUMNS, least_first=FAILURE_LEAST_FIRST, wants_json=wants_json)
         if answer["others"]:
             command = "tasks --status failed" if of_children else "dlq"
-            advice = f"add a filter, or list the tasks with `quorate {command} --all`"
-            note_more_groups(len(rows), tasks=answer["others"], otherwise=advice)
+            rest = f"add a filter, or list the tasks with `quorate {command} --all`"
+            note_more_groups(len(rows), tasks=answer["others"], otherwise=rest)
+        if rows:  # Children come first, because a parent's retry resumes cancelled children too.
+            advice.insert(0, _how_to_retry(rows, filters, of_children=of_children))
 
     async def work(client: Client) -> int:
         await show(client, of_children=children)
         if not (children or wants_json):
             with suppress(InvalidRequest):  # Nodes of 0.5 and earlier cannot list children.
                 await show(client, of_children=True)
+        if advice and not wants_json:
+            echo("", "When you have fixed the cause, retry", *advice, SECOND_STEP, err=True)
         return 0
 
     return with_client(url, patience, work)
+
+
+def _how_to_retry(groups: list[Row], filters: Any, *, of_children: bool) -> str:
+    first, *others = {each["type"] for each in groups}
+    arguments = as_arguments({**filters, "type": "TYPE" if others else first})
+    if of_children:
+        return f"  the children: {advised_retry('--children', *arguments)}"
+    return f"  the dead letters: {advised_retry(*arguments)}"

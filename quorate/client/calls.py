@@ -10,8 +10,10 @@ from collections.abc import AsyncGenerator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack, overload
 
 from quorate.client.callers import Callers, DefaultCallers
+from quorate.client.errors import InvalidRequest, RequestRefused
 from quorate.client.failover import ANSWER_SECONDS, Caller
 from quorate.client.large_values import download
+from quorate.client.older_nodes import KEYS_ONLY_BY_ID, UPGRADE_PENDING
 from quorate.client.signals import Signal, as_sent
 from quorate.protocol import types
 from quorate.protocol.types.values import StatusAlias
@@ -79,6 +81,19 @@ class Calls:
             answer_seconds=answer_seconds,
         )
         return answer.value
+
+    async def _action(
+        self, name: str, body: Mapping[str, object], answer_seconds: float = ANSWER_SECONDS
+    ) -> Any:
+        """Make a call that may have `keep_keys`, which nodes of 0.6 know only in `retry`."""
+        sent = {key: value for key, value in body.items() if (key, value) != ("keep_keys", False)}
+        try:
+            return await self.call(name, sent, answer_seconds=answer_seconds)
+        except InvalidRequest as error:
+            keeps_keys = name.startswith("retry") and sent.get("keep_keys") is True
+            if keeps_keys and any(each["field"] == "keep_keys" for each in error.errors):
+                raise RequestRefused(409, {**UPGRADE_PENDING, "detail": KEYS_ONLY_BY_ID}) from None
+            raise
 
     async def _all(
         self, name: str, member: str, filters: Mapping[str, object]
@@ -152,6 +167,7 @@ class RetryFilters(ActionFilters, total=False):
 
     children: bool  # The children that match, instead of the other tasks. `parent` implies this.
     alone: bool  # Also the children for which their parents cannot wait again.
+    keep_keys: bool  # The local steps that have failed keep their `step_key`, as in `Client.retry`.
 
 
 class PreviewFilters(DeletionFilters, RetryFilters, total=False):
@@ -333,8 +349,9 @@ class Pages(Calls):
                 `reused_signals` or `discarded_signals`.
             anew: the ids of children, at any depth, that run again from their start. The other
                 children that have not completed are resumed.
-            keep_keys: whether the local steps that have failed keep their `step_key`. Otherwise the
-                task names those that get a new one in `new_keys`.
+            keep_keys: whether the local steps that have failed keep their `step_key`. Try this
+                first, because a new key can repeat a step's side effect. Otherwise the task names
+                the steps that get a new key in `new_keys`.
             alone: run a child even if its parent cannot wait for it again, and never learns of it.
 
         Raises:
@@ -500,7 +517,8 @@ class Pages(Calls):
         """Start an operation that retries all matching failed tasks. Returns the operation's id.
 
         To retry cancelled or expired tasks instead, set *status* to "cancelled" or "expired". To
-        retry children, give their *parent* or `children=True`.
+        retry children, give their *parent* or `children=True`. For workflows, first try
+        `keep_keys=True`, because a new `step_key` can repeat a step's side effect.
 
         Args:
             **filters: the `RetryFilters` that a task must match, or `all=True`.
@@ -511,7 +529,7 @@ class Pages(Calls):
 
         Examples:
             ```python
-            operation_id = await client.retry_tasks(type="shop.charge", text="card declined")
+            operation_id = await client.retry_tasks(type="shop.charge", keep_keys=True)
             print((await client.operation(operation_id))["done"])
             ```
         """
@@ -588,11 +606,11 @@ class Pages(Calls):
         name, body = f"{action}_tasks", {"dry_run": True, "id": new_id()}
         if task_ids:
             name, body = "preview", {"action": action, "ids": ",".join(task_ids)}
-        answer: types.Matching = await self.call(
+        answer: types.Matching = await self._action(
             name, {**as_members(filters), **body}, answer_seconds=SEARCH_SECONDS
         )
         return answer
 
     async def _act_on_tasks(self, name: str, filters: Mapping[str, Any]) -> str:
         # The id makes the request safe to repeat on another node.
-        return str((await self.call(name, {**as_members(filters), "id": new_id()}))["operation"])
+        return str((await self._action(name, {**as_members(filters), "id": new_id()}))["operation"])

@@ -48,6 +48,11 @@ UPGRADE_PENDING: Body = {
     "detail": "workflows cannot be used yet: first install this version on all nodes, then run "
     "`quorate cluster upgrade`",
 }
+KEYS_ONLY_BY_ID = (
+    "this retry cannot keep the step keys yet: first install this version on all nodes, then run "
+    "`quorate cluster upgrade`. Tasks without steps do not need keep_keys. Until then, retry "
+    "workflows by their ids: quorate retry ID --keep-keys"
+)
 
 
 def for_older_node(name: str, body: Body, protocol: str | None) -> Body | None:

@@ -85,17 +85,22 @@ class Queues(Calls):
         async for task in self._all("dead_letters", "tasks", filters):
             yield task
 
-    async def retry_dead_letter(self, task_id: str) -> types.RetriedTask:
+    async def retry_dead_letter(
+        self, task_id: str, *, keep_keys: bool = False
+    ) -> types.RetriedTask:
         """Queue one dead letter again. Returns the task.
 
         Args:
             task_id: the task's id.
+            keep_keys: whether the local steps that have failed keep their `step_key`.
 
         Raises:
             RequestRefused: the task is no dead letter (`not_retryable`).
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
-        return await self.call("retry_dead_letter", {"id": task_id})
+        body = {"id": task_id, "keep_keys": keep_keys}
+        task: types.RetriedTask = await self._action("retry_dead_letter", body)
+        return task
 
     async def delete_dead_letter(self, task_id: str) -> types.Reach | None:
         """Delete one dead letter permanently, with its descendants.
@@ -112,16 +117,20 @@ class Queues(Calls):
         answer: types.Deleted = await self.call("delete_dead_letter", {"id": task_id})
         return answer.get("reach")
 
-    async def retry_dead_letters(self, **filters: Unpack[DeadFilters]) -> str:
+    async def retry_dead_letters(
+        self, *, keep_keys: bool = False, **filters: Unpack[DeadFilters]
+    ) -> str:
         """Start an operation that retries all matching dead letters. Returns the operation's id.
 
         Args:
+            keep_keys: whether the local steps that have failed keep their `step_key`.
             **filters: only those of this `queue` or `type`.
 
         Raises:
             RequestRefused: too many operations are in progress (`operations_full`).
         """
-        return str((await self.call("retry_dead_letters", filters))["operation"])
+        body = {**filters, "keep_keys": keep_keys}
+        return str((await self._action("retry_dead_letters", body))["operation"])
 
     async def operation(self, operation_id: str) -> types.Operation:
         """Return an operation's progress: `done`, `total` and `finished`.

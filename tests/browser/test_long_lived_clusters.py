@@ -2,47 +2,20 @@
 
 import os
 import re
-from contextlib import AsyncExitStack, contextmanager
 from datetime import timedelta
 
 import pytest
 from playwright.sync_api import expect
 
-from quorate import BlockingClient
-from quorate.client.portal import Portal
-from quorate.cluster.replica import Replica
-from quorate.cluster.settings import ReplicaSettings
-from quorate.cluster.state_machine.commands import RaiseVersion
 from tests.browser.test_dashboard import PAGES
 from tests.browser.visits import take_picture
-from tests.gateway.conftest import serve_replica
+from tests.lone_node import node
 from tests.waiting import until
 
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.skipif(not os.environ.get("QUORATE_TEST_BROWSER"), reason="it needs a browser"),
 ]
-
-
-@contextmanager
-def node(data, **options):
-    """Run a node with these settings. Yields its URL and a client."""
-    address = "127.0.0.1:0"
-    settings = ReplicaSettings(
-        node_id="node1", members={"node1": address}, data=data, http=address, **options
-    )
-    portal, stack = Portal("node"), AsyncExitStack()
-    try:
-        replica = portal.run(Replica.start(settings))
-        stack.push_async_callback(replica.stop)
-        portal.run(replica.propose(RaiseVersion(settings.newest_version)))
-        runner = portal.run(serve_replica(replica))
-        stack.push_async_callback(runner.cleanup)
-        url = f"http://127.0.0.1:{runner.addresses[0][1]}"
-        with BlockingClient(url) as client:
-            yield url, client
-    finally:
-        portal.close(stack.aclose())
 
 
 def test_a_week_is_shown_and_compared_with_the_week_before(visit, quorate_cluster, client):

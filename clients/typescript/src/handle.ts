@@ -44,6 +44,7 @@ export interface RetryOptions extends Abortable {
 	signals?: "keep" | "discard";
 	/** The ids of children that run again from their start. */
 	anew?: readonly string[];
+	/** Failed steps keep their step keys. Try this first: a new key can repeat a side effect. */
 	keep_keys?: boolean;
 	/** Run a child even if its parent cannot wait for it again, and so never learns of it. */
 	alone?: boolean;

@@ -1,0 +1,70 @@
+"""The choice between the old step keys and new ones, in the commands that retry.
+
+An old key can at worst repeat an error, while a new one can repeat a payment. So all advice begins
+with the old keys.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable
+from functools import wraps
+from typing import Any
+
+import click
+
+from quorate.runtime.terminal import echo
+
+SECOND_STEP = (
+    "If the same error comes back, and you have checked that the step had no side effect, use"
+    " --new-keys instead."
+)
+_KEEP = click.option(
+    "--keep-keys",
+    is_flag=True,
+    help="Let the local steps that have failed keep their step keys, also in children. Try this "
+    "first, because a new key can repeat a payment.",
+)
+_NEW = click.option(
+    "--new-keys",
+    is_flag=True,
+    help="Give new step keys to the local steps that have raised, unless their outcome is unknown. "
+    "This is the default, except where the command asks.",
+)
+
+
+def key_options(command: Callable[..., int]) -> Callable[..., int]:
+    """Add both options. The command gets `keep_keys`, which is None if neither was given."""
+
+    @wraps(command)
+    def with_choice(*, keep_keys: bool, new_keys: bool, **given: Any) -> int:
+        if keep_keys and new_keys:
+            raise click.UsageError("--keep-keys cannot be combined with --new-keys")
+        return command(keep_keys=keep_keys if keep_keys or new_keys else None, **given)
+
+    return _KEEP(_NEW(with_choice))
+
+
+def ask_to_keep_keys() -> bool:
+    """Let the user choose on the terminal. Enter keeps the keys."""
+    echo(
+        "A new step key can repeat the side effect of a failed step, such as a payment.",
+        "Choose new keys only if the old keys have brought the same error back.",
+        err=True,
+    )
+    choices = click.Choice(["keep", "new"], case_sensitive=False)
+    return bool(click.prompt("Step keys", type=choices, default="keep", err=True) == "keep")
+
+
+def advised_retry(*arguments: str) -> str:
+    """The command to try first."""
+    return shlex.join(["quorate", "retry", *arguments, "--keep-keys"])
+
+
+def warn_of_new_keys() -> None:
+    """Tell a user who has not chosen what a retry of many tasks does."""
+    echo(
+        "quorate: in workflows, a step that has raised gets a new step key, which can repeat its"
+        f" side effect. To prevent that, use --keep-keys. {SECOND_STEP}",
+        err=True,
+    )

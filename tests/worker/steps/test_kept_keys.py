@@ -1,0 +1,215 @@
+"""A bug raises after the charge. Each retry can keep the step keys, and all advice does."""
+
+import asyncio
+import logging
+import os
+import pty
+import re
+import shlex
+import subprocess
+import sys
+import threading
+from collections import Counter
+
+import pytest
+
+from quorate import BlockingClient, InvalidRequest, Submission, task
+from tests.lone_node import node
+from tests.runs_by_hand import run_next
+from tests.waiting import until
+
+pytestmark = pytest.mark.slow
+
+
+class Shop:
+    """A month with a child for each customer, and a bank that honours the keys."""
+
+    def __init__(self, cluster):
+        self.cluster, self.by_key, self.answer = cluster, {}, {}
+
+        async def charge(context, customer):
+            self.by_key[context.step_key] = customer
+            return self.answer["receipt"]
+
+        @task("bill", max_attempts=1)
+        async def bill(context, customer):
+            await context.step("charge", charge, context, customer)
+
+        @task("month")
+        async def month(context, count):
+            await context.all(context.step(f"c{n}", bill, n) for n in range(count))
+
+        cluster.serve(bill, month, slots=50)
+        self._month = month
+
+    def fail(self, customers=2):
+        """Let all children fail after their charge, and then fix the bug."""
+        self.handle = self._month.using(meta={"month": "May 1"}).submit(customers)
+        assert self.handle.ended(timeout=300)["status"] == "failed"
+        self.answer["receipt"] = 1
+        return self.handle.id
+
+    def charges(self):
+        """How many customers were charged how often, once the month has completed."""
+        assert self.handle.ended(timeout=300)["status"] == "completed"
+        return Counter(Counter(self.by_key.values()).values())
+
+
+@pytest.fixture
+def shop(quorate_cluster):
+    return Shop(quorate_cluster)
+
+
+@pytest.fixture
+def client(quorate_cluster):
+    with BlockingClient(quorate_cluster.url) as client:
+        yield client
+
+
+@pytest.fixture
+def run(quorate_cluster, command_line):
+    def run(command):
+        done = command_line.run(*shlex.split(command), "--url", quorate_cluster.url)
+        return done.stdout + done.stderr
+
+    return run
+
+
+def first_advice(text):
+    return re.search(r"quorate (retry [-\w =']+)", text)[1].replace("TYPE", "bill")
+
+
+@pytest.mark.parametrize("count", [5, pytest.param(1_000, marks=pytest.mark.integration)])
+def test_the_advice_for_failed_children_charges_nobody_twice(shop, run, count):
+    shop.fail(count)
+
+    said = run(first_advice(run("failures")))
+
+    assert shop.charges() == {1: count}
+    assert said.startswith(f"{count:,} tasks retried\n")
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "failures --children",
+        "failures --type month --meta 'month=May 1'",
+        "retry {month} --dry-run",
+        "retry {child} --dry-run",
+        "dlq retry {child}",
+        "cancel {child}",
+    ],
+)
+def test_all_other_advice_keeps_the_keys_too(shop, run, command):
+    month, child = shop.fail(1), shop.handle.steps()[0]["task_id"]
+
+    run(first_advice(run(command.format(month=month, child=child))))
+
+    assert shop.charges() == {1: 1}
+
+
+def test_the_advice_selects_no_more_than_was_listed(shop, run):
+    shop.fail(1)
+
+    said = run("failures --queue default --meta 'month=May 1'")
+
+    assert "retry --queue default --type month --meta 'month=May 1' --keep-keys" in said
+
+
+@pytest.mark.parametrize(("option", "times"), [("--keep-keys", 1), ("--new-keys", 2), ("", 2)])
+@pytest.mark.parametrize(
+    "command", ["retry {}", "retry --parent {}", "retry --all", "dlq retry {}", "dlq retry --all"]
+)
+def test_each_retry_takes_both_options_and_scripts_get_new_keys(shop, run, command, option, times):
+    run(f"{command.format(shop.fail())} {option}")
+
+    assert shop.charges() == {times: 2}
+
+
+@pytest.mark.parametrize(
+    ("command", "typed", "times"),
+    [
+        ("{}", "y\n\n", 1),
+        ("--all", "y\n\n", 1),
+        ("--all", "y\nnew\n", 2),
+        ("{} --new-keys", "y\n", 2),
+    ],
+)
+def test_a_confirmation_preselects_the_old_keys(shop, command, typed, times):
+    arguments = ["retry", *command.format(shop.fail()).split(), "--url", shop.cluster.url]
+    screen, terminal = pty.openpty()
+    os.write(screen, typed.encode())
+
+    program = [sys.executable, "-m", "quorate", *arguments]
+    subprocess.run(program, stdin=terminal, stderr=terminal, timeout=60, check=True)
+    os.close(screen)
+    os.close(terminal)
+
+    assert shop.charges() == {times: 2}
+
+
+def test_a_workflow_behind_many_newer_failures_gets_its_warning(shop, run, client):
+    shop.fail(1)
+    client.submit_many(Submission("mail", max_attempts=1) for _ in range(100))
+    for each in client.lease(client.register(types=["mail"], slots=100)["worker_id"], slots=100):
+        client.fail(each["id"], each["lease_token"], "broken")
+
+    assert "--keep-keys" in run("retry --all --dry-run")
+
+
+def test_the_audit_trail_has_the_choice(run):
+    run("retry --all --keep-keys")
+
+    assert "keep_keys" in run("audit --json")
+
+
+def test_contradictory_and_invalid_choices_are_refused(run, client):
+    assert "cannot be combined with --new-keys" in run("dlq retry --all --keep-keys --new-keys")
+    assert "cannot be combined with --from" in run("retry a --from charge --keep-keys")
+    assert "give either IDs, or filters" in run("retry --keep-keys")
+    with pytest.raises(InvalidRequest, match="keep_keys"):
+        client.retry_tasks(all=True, keep_keys="yes")
+
+
+@pytest.mark.parametrize("command", ["retry --all", "dlq retry --all"])
+def test_before_the_upgrade_the_refusal_names_the_way_by_id(tmp_path, command_line, command):
+    with node(tmp_path / "data", newest_version=7) as (url, client):
+        client.submit("bill")
+        task_id = run_next(client, "bill", {"name": "charge#1", "error": "no"}, error="no")
+
+        refused = command_line.run(*command.split(), "--keep-keys", "--url", url)
+        assert (refused.returncode, client.task(task_id)["status"]) == (1, "failed")
+        advice = first_advice(refused.stderr).replace("ID", task_id)
+        done = command_line.run(*advice.split(), "--url", url)
+
+    assert (done.stdout, done.stderr) == (f"{task_id}  pending\n", "")
+
+
+def test_retrying_the_child_of_a_running_parent_logs_no_warning(quorate_cluster, client, caplog):
+    divisors, has_failed, is_retried = [0, 1], threading.Event(), threading.Event()
+
+    @task("part", max_attempts=1)
+    async def part():
+        return 1 / divisors.pop(0)
+
+    @task("whole")
+    async def whole(context):
+        await asyncio.gather(context.step("part", part), return_exceptions=True)
+        has_failed.set()
+        await asyncio.to_thread(is_retried.wait, 60)
+        await context.step("sum", int)
+
+    quorate_cluster.serve(part, whole)
+    handle = whole.submit()
+    until(has_failed.is_set)
+    caplog.clear()
+
+    client.retry(handle.steps()[0]["task_id"])
+    is_retried.set()
+    quorate_cluster.run_until_idle(raise_failures=False)
+    quorate_cluster.stop_workers()
+
+    assert not [
+        e.message for e in caplog.records if e.levelno >= logging.WARNING and "lease" in e.message
+    ]
+    assert handle.steps()[0]["status"] == "completed"
