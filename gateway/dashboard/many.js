@@ -8,13 +8,28 @@ import { may } from "./grants.js";
 
 const POLL_MS = 500;
 const WERE = ["task was", "tasks were"];
+
+/** An old key can at worst repeat an error, while a new one can repeat a payment. */
+export const KEYS = {
+	name: "keys",
+	legend: "Failed steps of workflows run again with",
+	options: {
+		keep: "Their old step keys. Try this first.",
+		new: "New step keys, if the same error came back. This can repeat a payment.",
+	},
+	chosen: "keep",
+};
+
+/** The field of a retry for the answer to `KEYS`. */
+export const keysIn = ({ keys }) => (keys === "keep" ? { keep_keys: true } : {});
+
 const ACTIONS = {
 	retry: {
 		verb: "Retry",
-		request: (id) => ["POST", `tasks/${id}/retry`],
+		request: (id, answers) => ["POST", `tasks/${id}/retry`, keysIn(answers)],
+		choice: KEYS,
 		past: "put back into the queue",
-		detail:
-			"Each runs again, and its attempts count from 0. Completed steps are kept. A step that has failed for certain gets a new step key.",
+		detail: "Each runs again, and its attempts count from 0. Completed steps are kept.",
 		more: " Cancelled and deleted children run again too.",
 	},
 	cancel: {
@@ -49,8 +64,10 @@ export async function changeAll(action, wanted) {
 		const { matching, reach } = await dryRun(action, filter);
 		if (!matching)
 			return tell(reach ? `This reaches ${reach.summary}.` : "No task matches any more.");
-		if (!(await confirmed(action, matching, reach, queue))) return;
-		const { operation } = await change("POST", `tasks/${action}`, { ...filter, id: newId() });
+		const answers = await confirmed(action, matching, reach, queue);
+		if (!answers) return;
+		const body = { ...filter, ...keysIn(answers), id: newId() };
+		const { operation } = await change("POST", `tasks/${action}`, body);
 		follow(operation, ACTIONS[action].past);
 	} catch (problem) {
 		tellFailure(problem);
@@ -84,9 +101,10 @@ async function chooseQueue(action, filter) {
 export async function changeEach(action, ids) {
 	const { matching, reach } = await preview(action, ids);
 	const count = reach ? matching : ids.length;
-	if (!(await confirmed(action, count, reach))) return false;
+	const answers = await confirmed(action, count, reach);
+	if (!answers) return false;
 	const { request, past } = ACTIONS[action];
-	const outcomes = await Promise.allSettled(ids.map((id) => change(...request(id))));
+	const outcomes = await Promise.allSettled(ids.map((id) => change(...request(id, answers))));
 	// A selected child may have gone with its selected parent.
 	const isGone = (problem) => reach && action === "delete" && problem.code === "task_unknown";
 	const problems = outcomes.flatMap(({ reason }) => (reason && !isGone(reason) ? reason : []));
@@ -116,6 +134,7 @@ export function confirmed(action, count, reach, queue) {
 	return agreed({
 		question: queue ? `${verb} in ${queue}?` : `${verb}?`,
 		detail: withReach(reach, ACTIONS[action].detail + ((reach && ACTIONS[action].more) ?? "")),
+		choice: ACTIONS[action].choice,
 		verb,
 		isDangerous: ["cancel", "delete"].includes(action),
 	});

@@ -144,7 +144,7 @@ def test_a_workflow_is_retried_from_the_step_that_failed(opened, quorate_cluster
     expect(tab.locator(".facts").last).to_contain_text("this error is not retried")
     expect(tab.get_by_role("button", name="Retry")).to_have_count(1)
     take_picture(tab, "failed-workflow")
-    tab.get_by_role("button", name="Retry from charge#1").click()
+    tab.get_by_role("button", name="Retry").click()
     tab.get_by_role("dialog").get_by_role("button", name="Retry").click()
 
     expect(tab.get_by_role("heading", level=1)).to_contain_text("completed")

@@ -147,7 +147,6 @@ def test_a_task_that_has_compensated_offers_no_retry_past_that(visit, client, qu
 
     expect(tab.locator(".callout.warn")).to_contain_text("other inputs")
     expect(tab.get_by_role("row").filter(has_text="release#1")).to_contain_text("compensation")
-    expect(tab.get_by_role("button", name="Retry from charge#1")).to_have_count(0)
     take_picture(tab, "compensated")
     step(tab, "charge#1").click()
     tab.get_by_role("button", name="Retry from this step charge#1").click()

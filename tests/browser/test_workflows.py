@@ -165,6 +165,7 @@ def test_a_failed_child_is_found_and_retried_while_its_sibling_waits(
     opened.open(f"tasks/{billing.id}")
 
     tab.get_by_role("button", name="Retry the child ann#1").click()
+    tab.get_by_role("dialog").get_by_role("button", name="Retry").click()
 
     rows = tab.get_by_role("table", name="Children").get_by_role("row")
     expect(rows).to_contain_text(["no address", "paused", "waits for the signal go"])

@@ -199,14 +199,6 @@ export const failedStep = (tree) =>
 				.some((rest) => !/^\d/.test(rest)),
 	);
 
-/** Whether a retry from this step is a plain retry: it is a function after completed steps only. */
-export const isOnlyStepLeft = (step, tree) =>
-	step.kind === "function" &&
-	!step.compensates &&
-	inOrder(tree).every(
-		(each) => each === step || (each.added < step.added && each.status === "completed"),
-	);
-
 /** The first compensation that a retry from the step of this name would discard. */
 export const undoingFrom = (tree, name) =>
 	inOrder(tree).find(

@@ -26,15 +26,8 @@ import { childrenPart, loadChildren } from "./children.js";
 import { graphPart } from "./graph.js";
 import { loadLogs, loadOutput, logsPart, outputPart } from "./output.js";
 import { phasesOf, timeOf } from "./phases.js";
-import {
-	failedStep,
-	isOnlyStepLeft,
-	loadRelatives,
-	loadSteps,
-	stepsPart,
-	undoingFrom,
-} from "./steps.js";
-import { actions, canRetry, retryAnew, retryFrom, retryStep, stoppedBy } from "./task_actions.js";
+import { failedStep, loadRelatives, loadSteps, stepsPart, undoingFrom } from "./steps.js";
+import { actions, canRetry, retryAnew, retryFrom, stoppedBy } from "./task_actions.js";
 import { childrenBar, dataOf, progressBar, reasonOf, took, waitOf } from "./task_table.js";
 import { valueBlock } from "./values.js";
 
@@ -101,28 +94,18 @@ export const task = {
 		const anew = stoppedBy(one);
 		const step = one.status === "failed" && anew.length === 0 && failedStep(tree);
 		const undoing = step && undoingFrom(tree, step.name);
-		const hasRetry = mayRetry && !(step && isOnlyStepLeft(step, tree));
 		const failing = [...tree.steps.values()].find((each) => each.until && each.failed_attempts);
 		const approvals = approvalsOf(one, output, tree);
 		const isLive = one.status === "processing";
 		return [
 			crumbs(link(["tasks"], "Tasks"), link(["types", one.type], brief(one.type, 40))),
-			titled([one.type, status(one.status)], actions(one, { hasRetry, approvals })),
+			titled([one.type, status(one.status)], actions(one, { mayRetry, approvals })),
 			step
-				? callout(
-						"bad",
-						["It failed at the step ", h("b", step.name), `: ${brief(step.error, 200)}`],
-						retry &&
-							!undoing &&
-							!step.task_id && // That would repeat all later children too.
-							button(
-								`Retry from ${brief(step.name, 24)}`,
-								() => (hasRetry ? retry(step.name) : retryStep(one, step.name)),
-								{
-									class: !hasRetry && "main",
-								},
-							),
-					)
+				? callout("bad", [
+						"It failed at the step ",
+						h("b", step.name),
+						`: ${brief(step.error, 200)}`,
+					])
 				: h("p.why", isUndoing(one) && "It is being cancelled. ", why(one, queue, workers)),
 			anew.length > 0 &&
 				callout(
@@ -147,14 +130,8 @@ export const task = {
 			step &&
 				!undoing &&
 				!step.task_id &&
-				hasRetry &&
-				h(
-					"p.hint",
-					h("b", "Retry"),
-					" keeps all completed steps. ",
-					h("b", "Retry from"),
-					" a step repeats that step and all later ones, even completed ones.",
-				),
+				mayRetry &&
+				h("p.hint", h("b", "Retry"), " keeps all completed steps, and runs the failed ones again."),
 			approvals.map((each) => approvalPart(one, each)),
 			one.warnings.map((text) => callout("warn", [h("b", "Warning: "), text])),
 			one.waiting_for === "worker" && h("div.remedy", startWorker(one.queue, one.requires)),

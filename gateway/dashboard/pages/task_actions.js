@@ -4,7 +4,7 @@ import { change, get, newId, part, read, readWhole } from "../api.js";
 import { act, agreed, ask, tell, tellFailure } from "../ask.js";
 import { h } from "../dom.js";
 import { brief, counted, number } from "../format.js";
-import { preview, withReach } from "../many.js";
+import { KEYS, keysIn, preview, withReach } from "../many.js";
 import { actionButton, DANGER, OPEN, rowButton } from "../parts.js";
 import { given, go, to } from "../route.js";
 import { toolOf } from "./approvals.js";
@@ -12,7 +12,7 @@ import { toolOf } from "./approvals.js";
 export const canRetry = (one) => ["failed", "cancelled", "expired"].includes(one.status);
 
 /** Retry is last, so that no button that cancels appears under the pointer after a click on it. */
-export const actions = (one, { hasRetry, approvals }) => [
+export const actions = (one, { mayRetry, approvals }) => [
 	changes(one, approvals.length > 0 ? undefined : awaited(one)),
 	// The data of a Celery task is only a description of its message.
 	!one.data_bytes &&
@@ -21,7 +21,7 @@ export const actions = (one, { hasRetry, approvals }) => [
 			role: "submit",
 			queue: one.queue,
 		}),
-	hasRetry &&
+	mayRetry &&
 		actionButton("Retry", () => retry(one), { queue: one.queue, key: "retry", class: "main" }),
 ];
 
@@ -74,31 +74,6 @@ export async function retryFrom(one, from, undoing) {
 	});
 }
 
-/** Unlike `retryFrom`, this is a plain retry: a step whose outcome is unknown keeps its key. */
-export async function retryStep(one, name) {
-	const found = await previewOf(one);
-	if (!found) return;
-	await ask({
-		question: `Retry from ${name}?`,
-		detail: withPreview(
-			found,
-			"It gets a new step key if it has failed for certain. If it may have had its effect, keep the key.",
-		),
-		choice: {
-			name: "keys",
-			legend: "Its step key",
-			options: { usual: "New, unless its outcome is unknown", keep: "Keep it" },
-			chosen: "usual",
-		},
-		run: ({ keys }) =>
-			change("POST", `${path(one)}/retry`, {
-				...(keys === "keep" && { keep_keys: true }),
-				...aloneIf(found),
-			}),
-		done: RETRIED,
-	});
-}
-
 /** The children that the error of a stopped retry names. */
 export const stoppedBy = ({ status, error }) =>
 	status === "failed" && error?.startsWith("retry_stopped") ? error.split(" --anew ").slice(1) : [];
@@ -114,7 +89,9 @@ export async function retryAnew(one, anew) {
 		),
 		verb: "Retry",
 		isDangerous: true,
-		run: () => change("POST", `${path(one)}/retry`, { anew, ...aloneIf(found) }),
+		choice: { ...KEYS, legend: "All other failed steps run again with" },
+		run: (answers) =>
+			change("POST", `${path(one)}/retry`, { anew, ...keysIn(answers), ...aloneIf(found) }),
 		done: RETRIED,
 	});
 }
@@ -182,14 +159,24 @@ const reachOf = async (action, one) =>
 	one.children || one.parent ? (await preview(action, [one.id])).reach : undefined;
 
 export async function retry(one) {
-	const found = one.step_counts || one.parent ? await previewOf(one) : { children: [] };
-	if (!found) return;
-	if (found.needs_alone || found.children.length > 0) {
-		const verb = found.needs_alone ? "Retry it alone" : "Retry the workflow";
-		if (!(await agreed({ question: `${verb}?`, detail: withPreview(found), verb }))) return;
-	}
-	const run = () => change("POST", `${path(one)}/retry`, aloneIf(found));
+	const found = one.step_counts || one.parent ? await previewOf(one) : {};
+	const answers = found && (await confirmedRetry(found));
+	if (!answers) return;
+	const run = () => change("POST", `${path(one)}/retry`, { ...keysIn(answers), ...aloneIf(found) });
 	await act(run, RETRIED, undo(one, "Cancel it", stop));
+}
+
+/** Ask only if there is something to decide. `new_keys` covers only the first children. */
+function confirmedRetry(found) {
+	const hasKeys = found.new_keys?.length > 0 || found.children?.length > 0;
+	if (!hasKeys && !found.needs_alone) return {};
+	const verb = found.needs_alone ? "Retry it alone" : "Retry the workflow";
+	return agreed({
+		question: `${verb}?`,
+		detail: withPreview(found),
+		choice: hasKeys && KEYS,
+		verb,
+	});
 }
 
 const stop = (one) =>
