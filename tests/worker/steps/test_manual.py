@@ -278,7 +278,8 @@ def test_a_retry_changes_the_key_unless_it_is_kept(quorate_cluster, page, comman
     settle(quorate_cluster)
     assert len(page.keys) == 1
 
-    for line in block(FAILURES, "--dry-run", "sh").replace("ID", page.handle.id).splitlines():
-        command_line.run(*shlex.split(line, comments=True)[1:], QUORATE_URL=quorate_cluster.url)
-    settle(quorate_cluster)
-    assert len(page.keys) == 2
+    for option, keys in (("--dry-run", 1), ("--new-keys", 2)):
+        for line in block(FAILURES, option, "sh").replace("ID", page.handle.id).splitlines():
+            command_line.run(*shlex.split(line, comments=True)[1:], QUORATE_URL=quorate_cluster.url)
+        settle(quorate_cluster)
+        assert len(page.keys) == keys
