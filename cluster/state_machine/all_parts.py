@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.owners.part import OWNERS
 from quorate.cluster.state_machine.parts import Parts
 from quorate.cluster.state_machine.schedules.part import SCHEDULES
 from quorate.cluster.state_machine.scheduling.part import QUEUES, SCHEDULER, WORKERS
-from quorate.cluster.state_machine.statistics.part import REFUSED_STARTS, STATISTICS
+from quorate.cluster.state_machine.statistics.part import LAPSES, REFUSED_STARTS, STATISTICS
 from quorate.cluster.state_machine.store.part import STORE
 from quorate.cluster.state_machine.tasks.part import EVICTION, TASKS
 from quorate.cluster.state_machine.tasks.required_encryption import REQUIRED_ENCRYPTION
@@ -68,4 +68,5 @@ PARTS = Parts(
     ORPHANS,
     REQUIRED_ENCRYPTION,
     MESSAGES,
+    LAPSES,
 )

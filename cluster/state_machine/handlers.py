@@ -46,6 +46,7 @@ import quorate.cluster.state_machine.searches.reach
 import quorate.cluster.state_machine.searches.retry_preview
 import quorate.cluster.state_machine.searches.waits
 import quorate.cluster.state_machine.statistics.queries
+import quorate.cluster.state_machine.statistics.symptoms
 import quorate.cluster.state_machine.store.queries
 import quorate.cluster.state_machine.store.writes
 import quorate.cluster.state_machine.submitting.submissions

@@ -250,3 +250,7 @@ CHILD_RETRIES_FROM: Final = 7
 UNSEEN_ENDS_FROM: Final = 7
 # A task gets a warning if a function has kept its key through a retry, but not its inputs.
 KEPT_KEYS_FROM: Final = 7
+
+# Lapses are counted, and the archive's summaries tell which failed children are kept
+# (`statistics/symptoms.py`).
+SYMPTOMS_FROM: Final = 8

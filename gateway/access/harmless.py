@@ -51,6 +51,7 @@ FIELDS: Mapping[type, tuple[str, ...]] = {
     types.Step: ("code_version", "limits"),
     types.StepPage: ("next", "after", "type"),
     types.Stop: ("by",),
+    types.SymptomGroup: ("queue", "type", "schedule"),
     types.Task: (
         "type", "queue", "tenant", "requires", "limits", "schedule", "submitted_by",
         "code_version", "traceparent", "waiting_for", "step_counts", "child_counts",

@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.statistics.queries import (
     TableView,
 )
 from quorate.cluster.state_machine.statistics.records import RANGES_MS
+from quorate.cluster.state_machine.statistics.symptoms import GetSymptoms
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.searches import QUEUE, TENANT, TYPE
@@ -22,10 +23,10 @@ from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import read_headers
-from quorate.gateway.schema.queries import STALE, QueryParser, Reading
+from quorate.gateway.schema.queries import READING, STALE, QueryParser, Reading
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
-from quorate.gateway.statistics import breakdowns, throughput
+from quorate.gateway.statistics import breakdowns, symptoms, throughput
 from quorate.gateway.statistics.window import RANGES, Window
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
@@ -84,6 +85,19 @@ async def get_queue_statistics(call: Call, wanted: _Wanted) -> Reply[types.Queue
     return await _answer(call, wanted, breakdowns.by_queue)
 
 
+@resource.get("/symptoms", roles=MONITOR, scope=OWN_QUEUES, query=READING)
+async def get_symptoms(call: Call, reading: Reading) -> Reply[types.Symptoms]:
+    """Count the work that was not done: failed and expired tasks, and skipped occurrences."""
+    answered = await call.service.read(GetSymptoms(_now_ms(call.service)), reading)
+    return Reply(symptoms.summarize(answered.value), headers=read_headers(answered, reading))
+
+
+def _now_ms(service: Service) -> int:
+    """The wall time. This node's system clock may be wrong, and the newest entry may be old."""
+    machine = service.replica.machine
+    return machine.wall_time_ms + max(0, service.replica.cluster_now_ms() - machine.cluster_time_ms)
+
+
 async def _answer(
     call: Call, wanted: _Wanted, summarize: Callable[[TableView, Window, int], Awaitable[T]]
 ) -> Reply[T]:
@@ -91,9 +105,7 @@ async def _answer(
     await service.check_rules(STATISTICS_FROM, "statistics")
     answered = await service.read(wanted.query, wanted.reading)
     view, machine = answered.value, service.replica.machine
-    # This node's system clock may be wrong, and the newest entry may be old.
-    idle_ms = max(0, service.replica.cluster_now_ms() - machine.cluster_time_ms)
-    now_ms = machine.wall_time_ms + idle_ms
+    now_ms = _now_ms(service)
     window = Window(RANGES[tier], RANGES_MS[tier], view.step_ms, now_ms, machine.calendar_offset_ms)
 
     async def compute() -> Reply[T]:
@@ -114,4 +126,4 @@ def _metrics(service: Service) -> list[Metric]:
     )
     for row in service.replica.machine.answer(ListRefusedStarts()):
         refused.add_metric([row.type, row.code_version], row.starts)
-    return [refused]
+    return [refused, symptoms.metric(service.replica.machine.answer(GetSymptoms(_now_ms(service))))]

@@ -357,6 +357,7 @@ class BlockingClient(BlockingSchedules):
     type_statistics = blocking(Client.type_statistics)
     tenant_statistics = blocking(Client.tenant_statistics)
     queue_statistics = blocking(Client.queue_statistics)
+    symptoms = blocking(Client.symptoms)
     set_limit = blocking(Client.set_limit)
     limits = blocking(Client.limits)
     limit = blocking(Client.limit)

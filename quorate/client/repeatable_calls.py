@@ -16,6 +16,7 @@ READS = frozenset({
     "later_signals", "maintenance", "operations", "waits", "audit", "erasure", "preview",
     "retry_preview",
     "task_chunk", "statistics", "type_statistics", "tenant_statistics", "queue_statistics",
+    "symptoms",
     "encryption_rules", "issuer", "issuers",
 })  # fmt: skip
 _ALWAYS = READS | {

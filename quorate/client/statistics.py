@@ -60,6 +60,10 @@ class Statistics(Calls):
         """
         return await self._statistics("queue_statistics", **{"queue": name, **selection})
 
+    async def symptoms(self) -> types.Symptoms:
+        """Count the work that was not done: failed and expired tasks, and skipped occurrences."""
+        return await self._statistics("symptoms")
+
     async def _statistics(self, route: str, /, **query: object) -> Any:
         given = {name: value for name, value in query.items() if value is not None}
         return await self.call(route, given)

@@ -21,6 +21,7 @@ NEVER: Final = 1 << 62
 # The numbers of two sections. Each higher one has the other tasks with a similar retention.
 KEYS: Final = 0
 DEAD: Final = 1
+KEPT: Final = 23  # The section of the retention `NEVER`: children that are kept without an end.
 
 _BLOCK_BYTES: Final = 1_300
 _ITEM_BYTES: Final = 100  # Of a class of tasks, a page of the listing or a range in a summary.

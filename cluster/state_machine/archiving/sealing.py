@@ -16,6 +16,7 @@ from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.archive import blocks, rows, summaries, terms
 from quorate.cluster.state_machine.archive.records import (
     DEAD,
+    KEPT,
     KEYS,
     NEVER,
     Archive,
@@ -25,13 +26,17 @@ from quorate.cluster.state_machine.archive.records import (
 )
 from quorate.cluster.state_machine.idempotency.records import KEYS_MAX, Keys
 from quorate.cluster.state_machine.memory import disk_quota, quota
-from quorate.cluster.state_machine.model import by_sort_key
+from quorate.cluster.state_machine.model import FAILED, by_sort_key
 from quorate.cluster.state_machine.packing import Packer
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import children_of
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter, steps_of
-from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM, BOUNDED_BLOCKS_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    ARCHIVE_FROM,
+    BOUNDED_BLOCKS_FROM,
+    SYMPTOMS_FROM,
+)
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.store.records import Store
@@ -191,22 +196,41 @@ def stage(state: State, task: Task) -> bool:
         return False
     if own is not None and task.spec.is_child and _has_unfinished_descendant(state, task):
         return False
-    archive = state.of(Archive)
-    section = DEAD
-    if not is_dead_letter(task):  # Each section's retentions are four times those of the last.
-        expiry_ms = blocks.expiry_of(task)
-        retention_ms = NEVER if expiry_ms == NEVER else expiry_ms - blocks.finished_ms(task)
-        section += 1 + (retention_ms >> 20).bit_length() // 2
+    archive, section = state.of(Archive), _section_of(task)
+    is_full = _add(archive, section, task, size) >= archive.settings.block_rows * ROW_BYTES
+    if is_full:
+        _seal(state, section)
+    return is_full
+
+
+def _section_of(task: Task) -> int:
+    """Each section's retentions are four times those of the last."""
+    if is_dead_letter(task):
+        return DEAD
+    expiry_ms = blocks.expiry_of(task)
+    if expiry_ms == NEVER:
+        return KEPT
+    return DEAD + 1 + (expiry_ms - blocks.finished_ms(task) >> 20).bit_length() // 2
+
+
+def _add(archive: Archive, section: int, task: Task, size: int) -> int:
+    """Add *task* to the staged tasks of a section, and return the size of them all."""
     staged = archive.staged.get(section)
     if staged is None:
         staged = archive.staged[section] = Staged()
     staged.sort_keys.pop(task.id, None)
     staged.sort_keys[task.id] = task.sort_key
     staged.size += max(size, ROW_BYTES)
-    is_full = staged.size >= archive.settings.block_rows * ROW_BYTES
-    if is_full:
-        _seal(state, section)
-    return is_full
+    return staged.size
+
+
+def _is_misplaced(state: State, section: int, task: Task) -> bool:
+    """Whether the retention of a failed child has changed since it was staged.
+
+    `statistics/symptoms.py` counts the failed children in the section `KEPT` without reading them.
+    """
+    is_counted = task.status is FAILED and state.machine_version >= SYMPTOMS_FROM
+    return is_counted and (section == KEPT) != (_section_of(task) == KEPT)
 
 
 def _has_unfinished_descendant(state: State, task: Task) -> bool:
@@ -242,6 +266,9 @@ def _seal(state: State, section: int) -> None:
     for task_id, sort_key in archive.staged.pop(section).sort_keys.items():
         task = state.task(task_id)
         if task is None or task.sort_key != sort_key or not task.status.is_final:
+            continue
+        if _is_misplaced(state, section, task):
+            _add(archive, _section_of(task), task, sizes.task_bytes(task))
             continue
         if room <= 0:
             archive.staged[section] = rest

@@ -53,6 +53,12 @@ class DeadLetters:
         """The number of dead letters, optionally of one queue, one type or both."""
         return self._counts.get((queue, type_), 0)
 
+    def by_queue_and_type(self) -> Iterator[tuple[str, str, int]]:
+        """Each queue and type that has dead letters, and their number."""
+        for (queue, type_), count in self._counts.items():
+            if queue is not None and type_ is not None:
+                yield queue, type_, count
+
     def first(self) -> Task | None:
         """The task that failed first."""
         return self._tasks.first

@@ -15,7 +15,7 @@ from itertools import islice
 from operator import attrgetter
 from typing import Final, NamedTuple, TypeVar
 
-from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.model import FAILED, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.records.error_patterns import (
     PATTERN_WORK,
@@ -78,12 +78,13 @@ class Page:
 class Listing:
     """All pages that contain tasks."""
 
-    __slots__ = ("_order", "_pages", "children")
+    __slots__ = ("_order", "_pages", "children", "failed_children")
 
     def __init__(self) -> None:
         self._pages: dict[int, Page] = {}
         self._order: Ordered[Page] = Ordered(_number)
         self.children: dict[str, list[Task]] = {}  # In order, by the id of their parent.
+        self.failed_children: dict[int, Task] = {}  # By number, in no particular order.
 
     def __iter__(self) -> Iterator[Task]:
         """All tasks, in the order of submission."""
@@ -164,6 +165,8 @@ class Listing:
             page.types[spec.type] = page.types.get(spec.type, 0) + 1
             if spec.is_child:
                 insort(self.children.setdefault(_parent_of(task), []), task, key=_number)
+                if task.status is FAILED:
+                    self.failed_children[task.number] = task
 
     def insert(self, task: Task) -> list[Task]:
         """Add a task at its place, and return the tasks before and after it."""
@@ -186,9 +189,14 @@ class Listing:
         statuses = self._pages[task.number >> PAGE_BITS].statuses
         statuses[before] -= 1
         statuses[task.status] += 1
+        if before is FAILED:
+            self.failed_children.pop(task.number, None)
+        if task.status is FAILED and task.spec.is_child:
+            self.failed_children[task.number] = task
 
     def drain(self) -> Iterator[None]:
         """Remove all tasks, one page per step."""
+        self.failed_children.clear()  # This frees no task, because the pages still have them.
         yield from self._order.drain()
         while self.children:
             for _ in range(min(len(self.children), 1 << PAGE_BITS)):
@@ -201,6 +209,7 @@ class Listing:
     def remove(self, task: Task) -> None:
         """Remove a task."""
         if task.spec.is_child:
+            self.failed_children.pop(task.number, None)
             siblings = self.children[_parent_of(task)]
             del siblings[bisect_left(siblings, task.number, key=_number)]
             if not siblings:

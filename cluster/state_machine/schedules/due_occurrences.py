@@ -35,6 +35,7 @@ from quorate.cluster.state_machine.scope import (
     all_queues,
 )
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.statistics import counting, lapses
 from quorate.cluster.state_machine.submitting import submissions
 from quorate.cluster.state_machine.tasks import cancellation
 from quorate.cluster.state_machine.tasks.commands import Cancel, SubmittedTask
@@ -194,6 +195,7 @@ def _skip_if_refused(state: State, schedule: Schedule) -> bool:
 def _skip(state: State, schedule: Schedule, why: str) -> None:
     schedule.skipped += 1
     state.of(Schedules).skipped_ever += 1
+    _count_lapses(state, lapses.SKIPPED, schedule, 1)
     happened(state, "schedule_skipped", schedule, why)
 
 
@@ -248,10 +250,17 @@ def _drop_occurrences(schedule: Schedule, count: int) -> None:
 def _miss(state: State, schedule: Schedule, count: int) -> None:
     schedule.missed += count
     state.of(Schedules).missed_ever += count
+    _count_lapses(state, lapses.MISSED, schedule, count)
     occurrences = "1 moment" if count == 1 else f"{count} moments"
     happened(
         state, "schedule_missed", schedule, f"{occurrences} passed during an outage or a pause"
     )
+
+
+def _count_lapses(state: State, kind: str, schedule: Schedule, count: int) -> None:
+    spec = schedule.definition.spec
+    queue = state.of(OptionsByType).queue_of(spec)
+    counting.lapsed(state, lapses.Group(kind, queue, spec.type, schedule.name), count)
 
 
 def happened(state: State, kind: str, schedule: Schedule, why: str | None = None) -> None:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
 from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, is_dead_letter
-from quorate.cluster.state_machine.rule_versions import REFUSED_STARTS_FROM
+from quorate.cluster.state_machine.rule_versions import REFUSED_STARTS_FROM, SYMPTOMS_FROM
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.statistics.lapses import Group, Lapses
 from quorate.cluster.state_machine.statistics.records import Statistics
 from quorate.cluster.state_machine.statistics.refused_starts import RefusedStarts
 
@@ -58,6 +59,12 @@ def failed(state: State, task: Task, run: Run) -> None:
     statistics.types.row((spec.queue, spec.type, run.code_version or "")).failed += 1
     if spec.tenant is not None:
         statistics.tenants.row((spec.queue, spec.tenant, "")).failed += 1
+
+
+def lapsed(state: State, group: Group, count: int) -> None:
+    """Count tasks that have expired, or occurrences that got no task."""
+    if state.machine_version >= SYMPTOMS_FROM:
+        state.of(Lapses).add(group, count, state.now.wall_ms)
 
 
 def _is_counted(state: State) -> bool:

@@ -1,4 +1,4 @@
-"""The statistics, and the counts of refused starts, as parts of the state."""
+"""The statistics, and the counts of refused starts and of lapses, as parts of the state."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from typing import Any
 
 from quorate.cluster.state_machine.parts import Contents, Loading, Part, Row, Section, batches
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.statistics.lapses import Group, Lapses
 from quorate.cluster.state_machine.statistics.records import Period, Statistics, merged, pack
 from quorate.cluster.state_machine.statistics.refused_starts import RefusedRow, RefusedStarts
 
@@ -67,4 +68,23 @@ REFUSED_STARTS = Part(
     free=None,
     check=None,
     bytes_used=None,  # It has a fixed number of rows at most.
+)
+
+
+def _dump_lapses(state: State) -> Contents:
+    minutes = state.of(Lapses).minutes.items()
+    return batches((minute, n, *group) for minute, counts in minutes for group, n in counts.items())
+
+
+def _load_lapses(loading: Loading, *rows: Row) -> None:
+    for minute, count, *group in rows:
+        loading.state.of(Lapses).minutes.setdefault(minute, {})[Group(*group)] = count
+
+
+LAPSES = Part(
+    records=Lapses,
+    sections=(Section("lapses", _dump_lapses, _load_lapses),),
+    free=None,
+    check=None,
+    bytes_used=None,  # It limits the number of its minutes and their groups.
 )

@@ -41,7 +41,7 @@ from quorate.cluster.state_machine.records.tasks import (
 )
 from quorate.cluster.state_machine.rule_versions import CHILDREN_KEPT_FROM, TREES_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.statistics import counting
+from quorate.cluster.state_machine.statistics import counting, lapses
 from quorate.cluster.state_machine.step_values import StepStatus
 from quorate.cluster.state_machine.workflows.records import KeptChildren, Release
 
@@ -264,6 +264,7 @@ def set_error(state: State, run: Run, error: str | None) -> None:
 
 def expire(state: State, task: Task) -> None:
     """End a task whose TTL has run out."""
+    counting.lapsed(state, lapses.Group(lapses.EXPIRED, task.spec.queue, task.spec.type), 1)
     finish(state, task, TaskStatus.EXPIRED)
 
 

@@ -14,6 +14,7 @@ from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.commands import Command, Noted
+from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS
 from quorate.cluster.state_machine.operations import deleting
 from quorate.cluster.state_machine.operations.archived_tasks import Selection
@@ -151,7 +152,8 @@ def _check(state: State) -> Iterator[str]:
     for task in tables.listing:
         if task.spec.is_child:
             expected.setdefault((task.extras or NO_EXTRAS).parent or "", []).append(task)
-    if tables.listing.children != expected:
+    failed = {each.number: each for each in tasks if each.spec.is_child and each.status is FAILED}
+    if (tasks.children, tasks.failed_children) != (expected, failed):
         yield "the listing has the wrong children"
 
 

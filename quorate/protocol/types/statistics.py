@@ -148,3 +148,27 @@ class TenantStatistics(Breakdown):
 
 class QueueStatistics(Breakdown):
     queues: list[QueueFigures]
+
+
+SymptomKind = Literal[
+    "failed_children", "dead_letters", "expired_tasks", "skipped_occurrences", "missed_occurrences"
+]
+
+
+class SymptomGroup(TypedDict):
+    queue: str
+    type: str
+    schedule: Annotated[str | None, "Only for occurrences."]
+    count: Count
+
+
+class Symptom(TypedDict):
+    kind: SymptomKind
+    level: Annotated[Literal["notice", "warning"], "What is only a `notice` may be intended."]
+    count: Annotated[Count, "The failed tasks that remain, or the others of the last hour."]
+    groups: Annotated[list[SymptomGroup], "The ten largest."]
+
+
+class Symptoms(TypedDict):
+    symptoms: Annotated[list[Symptom], "One for each kind that occurs."]
+    unchecked: Annotated[list[SymptomKind], "The kinds that could not be counted in full."]

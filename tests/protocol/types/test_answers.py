@@ -125,7 +125,7 @@ async def use_lists(client):
     await client.events(from_oldest=True)
     for method in (
         "tasks", "tasks_page", "queues", "limits", "schedules", "buckets", "health", "cluster",
-        "statistics", "type_statistics", "tenant_statistics", "queue_statistics",
+        "statistics", "type_statistics", "tenant_statistics", "queue_statistics", "symptoms",
     ):  # fmt: skip
         await getattr(client, method)()
 

@@ -1,0 +1,68 @@
+"""Says how serious each kind of symptom is, and shows the counts as a response and as a metric."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import Literal
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+
+from quorate.cluster.state_machine.records.durations import OTHER
+from quorate.cluster.state_machine.statistics.lapses import EXPIRED, MISSED, SKIPPED, Group
+from quorate.cluster.state_machine.statistics.symptoms import (
+    DEAD_LETTERS,
+    FAILED_CHILDREN,
+    Symptoms,
+)
+from quorate.protocol import types
+
+GROUPS_MAX = 10  # Of one kind in a response.
+TYPES_MAX = 100  # Of one kind in the metric.
+# Lapses may be intended, and many teams keep their dead letters.
+LEVELS: Mapping[types.SymptomKind, Literal["notice", "warning"]] = {
+    FAILED_CHILDREN: "warning",
+    DEAD_LETTERS: "notice",
+    EXPIRED: "notice",
+    SKIPPED: "notice",
+    MISSED: "notice",
+}
+
+
+def summarize(found: Symptoms) -> types.Symptoms:
+    """The kinds that occur, each with its largest groups."""
+    symptoms: list[types.Symptom] = []
+    for kind, level in LEVELS.items():
+        if groups := _largest_first(found, kind):
+            shown = [_shown(group, count) for group, count in groups if group.queue][:GROUPS_MAX]
+            total = sum(count for _, count in groups)
+            symptoms.append({"kind": kind, "level": level, "count": total, "groups": shown})
+    return {"symptoms": symptoms, "unchecked": [kind for kind in LEVELS if kind in found.unchecked]}
+
+
+def metric(found: Symptoms) -> Metric:
+    """The counts by kind and type. An unchecked kind has no series, because 0 would reassure."""
+    family = GaugeMetricFamily(
+        "quorate_symptoms",
+        "Work that was not done: the failed_children and dead_letters that remain, and the "
+        "expired_tasks, skipped_occurrences and missed_occurrences of the last hour.",
+        labels=["kind", "type"],
+    )
+    for kind in (each for each in LEVELS if each not in found.unchecked):
+        counts = Counter({OTHER: 0})
+        for group, count in _largest_first(found, kind):
+            has_room = group.type in counts or len(counts) <= TYPES_MAX
+            counts[group.type if group.type and has_room else OTHER] += count
+        for type_, count in counts.items():
+            family.add_metric([kind, type_], count)
+    return family
+
+
+def _largest_first(found: Symptoms, kind: str) -> list[tuple[Group, int]]:
+    groups = [each for each in found.counts.items() if each[0].kind == kind]
+    return sorted(groups, key=lambda each: (-each[1], each[0]))
+
+
+def _shown(group: Group, count: int) -> types.SymptomGroup:
+    schedule = group.schedule or None
+    return {"queue": group.queue, "type": group.type, "schedule": schedule, "count": count}
