@@ -1,0 +1,1 @@
+"""The counts of work that was not done."""

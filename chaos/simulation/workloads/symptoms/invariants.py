@@ -1,0 +1,79 @@
+"""Checks the counts of symptoms against the events, and against a search of the tasks."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.cluster.state_machine.archive.records import Archive
+from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.model import FAILED
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import SYMPTOMS_FROM
+from quorate.cluster.state_machine.searches.failures import ListFailures
+from quorate.cluster.state_machine.statistics.lapses import EXPIRED, MISSED, SKIPPED
+from quorate.cluster.state_machine.statistics.symptoms import FAILED_CHILDREN, GetSymptoms
+
+_KINDS = {"expired": EXPIRED, "schedule_skipped": SKIPPED, "schedule_missed": MISSED}
+_HOUR_MS = 3_600_000
+
+
+class SymptomPromises:
+    """Each lapse counts once, and the failed children are those that a search lists."""
+
+    def __init__(self, machine: StateMachine) -> None:
+        self._machine = machine
+        self._newest_block = 0
+        self._has_older_blocks = False  # Earlier rules may have misplaced their failed children.
+        self._begin()
+
+    def after(self, _answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+        """Check an entry that was just applied."""
+        if self._version < SYMPTOMS_FROM:
+            self._begin()
+            return
+        if lapses := [each for each in events if each.kind in _KINDS]:
+            yield from self._check_lapses(lapses)
+        archive = self._machine.state.of(Archive)
+        before, self._newest_block = self._newest_block, archive.newest_block
+        if before != self._newest_block and not self._has_older_blocks:
+            counted, listed = self._counts()[FAILED_CHILDREN], self._listed_children()
+            if counted != listed:
+                yield "failed children count while they are listed", f"{listed} count as {counted}"
+
+    def _begin(self) -> None:
+        archive = self._machine.state.of(Archive)
+        self._version, self._newest_block = self._machine.version, archive.newest_block
+        self._has_older_blocks = any(e.is_child and e.status is FAILED for e in archive.classes)
+        self._expected = self._counts()
+        self._began_ms = self._machine.wall_time_ms
+
+    def _check_lapses(self, events: list[Event]) -> Iterator[Finding]:
+        now_ms, counts = self._machine.wall_time_ms, self._counts()
+        self._began_ms = self._began_ms or now_ms
+        for event in events:
+            kind = _KINDS[event.kind]
+            self._expected[kind] += int((event.error or "").split()[0]) if kind == MISSED else 1
+        for kind in _KINDS.values():
+            if counts[kind] != self._expected[kind] and now_ms < self._began_ms + _HOUR_MS:
+                yield (
+                    "a lapse counts once",
+                    f"{self._expected[kind]} {kind} count as {counts[kind]}",
+                )
+
+    def _counts(self) -> Counter[str]:
+        counts: Counter[str] = Counter()
+        for group, count in self._machine.answer(GetSymptoms(0)).counts.items():
+            counts[group.kind] += count
+        return counts
+
+    def _listed_children(self) -> int:
+        count, cursor = 0, None
+        while True:
+            query = ListFailures(TaskFilter(status=FAILED), cursor, of_children=True)
+            groups, cursor = self._machine.answer(query)
+            count += sum(each.failures for each in groups)
+            if cursor is None:
+                return count
