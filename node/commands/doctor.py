@@ -7,6 +7,7 @@ import json
 import shutil
 import sys
 import textwrap
+from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -73,11 +74,12 @@ def _show(findings: Sequence[Finding]) -> None:
         for line in (*_wrapped(said), *_wrapped(advice or "")):
             echo(head + line)
             head = " " * len(head)
-    errors, warnings = (
-        sum(finding.level is level for finding in findings)
-        for level in (Level.ERROR, Level.WARNING)
-    )
-    echo("", f"errors: {errors}, warnings: {warnings}")
+    counts = Counter(finding.level for finding in findings)
+    totals = [f"errors: {counts[Level.ERROR]}", f"warnings: {counts[Level.WARNING]}"]
+    for level, name in ((Level.NOTICE, "notices"), (Level.UNKNOWN, "unknown")):
+        if counts[level]:
+            totals.append(f"{name}: {counts[level]}")
+    echo("", ", ".join(totals))
 
 
 def _wrapped(text: str) -> list[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.node.doctor import cluster_checks, host_checks
+from quorate.node.doctor import cluster_checks, host_checks, task_checks
 from quorate.node.doctor.findings import Finding, Level, merged
 from quorate.node.doctor.survey import Survey
 
@@ -15,6 +15,7 @@ _CHECKS = (
     ("clocks", cluster_checks.clocks, "the clocks agree"),
     ("maintenance", cluster_checks.maintenance, "nothing is held or refused"),
     ("workers", cluster_checks.workers, "no task has waited 5 minutes without a worker"),
+    ("tasks", task_checks.tasks, "no failed task remains, and none expired or was skipped lately"),
     ("space", host_checks.space, "the disks and the quotas have room"),
     ("disks", host_checks.disks, "syncs are quick, and no file is damaged"),
     ("backups", host_checks.backups, "no regular backup is overdue"),
@@ -22,6 +23,7 @@ _CHECKS = (
     ("tokens", host_checks.tokens, "none expires within two weeks"),
     ("protection", host_checks.protection, "nothing is missing"),
 )
+_NEED_METRICS = frozenset({"maintenance", "space", "disks", "backups", "tokens"})
 
 
 def examine(survey: Survey) -> list[Finding]:
@@ -33,5 +35,13 @@ def examine(survey: Survey) -> list[Finding]:
     return [
         finding._replace(check=name)
         for name, check, if_sound in (_CHECKS if is_one_cluster else _CHECKS[:1])
-        for finding in merged(check(survey)) or [Finding(Level.OK, if_sound)]
+        for finding in merged(check(survey)) or [_nothing_found(survey, name, if_sound)]
     ]
+
+
+def _nothing_found(survey: Survey, check: str, if_sound: str) -> Finding:
+    unread = tuple(node.id for node in survey.answering if not node.samples)
+    if unread and check in _NEED_METRICS:
+        advice = "Add the node's own address to --url, and use a token for all queues."
+        return Finding(Level.UNKNOWN, "its metrics could not be read", advice, unread)
+    return Finding(Level.OK, if_sound)

@@ -19,6 +19,7 @@ class Level(StrEnum):
 
     OK = "ok"
     UNKNOWN = "unknown"  # It could not be checked.
+    NOTICE = "notice"  # It may be intended.
     WARNING = "warning"
     ERROR = "error"
 

@@ -162,8 +162,6 @@ _ACCESS_FAULTS = {
 
 def tokens(survey: Survey) -> Iterator[Finding]:
     """The settings of access work, and no token expires within two weeks, which may be meant."""
-    if not any(node.samples for node in survey.answering):
-        yield Finding(Level.UNKNOWN, "no node has shown its metrics, which have the tokens' dates")
     advice = "Replace it if it is still needed, and delete it from the tokens file."
     for node in survey.answering:
         for name, labels, left, *_ in node.samples:

@@ -68,6 +68,7 @@ class Survey:
     waiting: list[Object] | None = None
     has_more_waiting: bool = False
     blocked_workers: list[Object] = field(default_factory=list)  # Those with blocked slots.
+    symptoms: Object = field(default_factory=dict)  # Empty if they could not be read.
     now_ms: int = field(default_factory=wall_ms)
 
     @property
@@ -131,11 +132,13 @@ class _Surveyor:
                 await asyncio.gather(*map(self._ask_members, self._routes.values()))
         served = dict.fromkeys(url for url in self._routes.values() if url.startswith("https:"))
         await asyncio.gather(*map(self._read_certificate, served))
-        led = (url for id_, url in self._routes.items() if self._nodes[id_].view["quorum"])
-        if url := next(led, None):
+        led = [url for id_, url in self._routes.items() if self._nodes[id_].view["quorum"]]
+        for url in led:  # During an upgrade, only some nodes may have the route.
+            found.symptoms = found.symptoms or await self._optional(url, "/statistics/symptoms")
+        if led:
             with contextlib.suppress(*_FAILURES):
-                found.blocked_workers = await self._read_blocked_workers(url)
-                found.waiting = await self._read_waiting(url)
+                found.blocked_workers = await self._read_blocked_workers(led[0])
+                found.waiting = await self._read_waiting(led[0])
         return found
 
     async def _read_blocked_workers(self, url: str) -> list[Object]:

@@ -9,6 +9,9 @@ import pytest
 import trustme
 
 from quorate.cluster.errors import QuorateError
+from quorate.cluster.state_machine.new_task import NewTask, Policy
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.cluster.transport.auth import TlsFiles
 from quorate.gateway.access import tls
 from quorate.gateway.access.authenticator import Authenticator
@@ -58,7 +61,7 @@ def https_of(files):
 
 
 @pytest.mark.slow
-async def test_a_protected_cluster_with_backups_has_no_findings(doctor, tmp_path):
+async def test_a_protected_cluster_with_backups_has_no_findings(doctor, command_line, tmp_path):
     token, tokens = with_token(tmp_path, role="monitor")
     https, authority = certificate(tmp_path, HOST, days=90), trustme.CA()
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
@@ -81,8 +84,17 @@ async def test_a_protected_cluster_with_backups_has_no_findings(doctor, tmp_path
 
         status, found = await doctor(first, QUORATE_TOKEN=token, QUORATE_CA_FILE=https.authority)
         refused, why = await doctor(first, QUORATE_CA_FILE=https.authority)
+        variables = {"QUORATE_TOKEN": token, "QUORATE_CA_FILE": https.authority}
+        expiring = NewTask.of("late", "t", b"1", "application/json", policy=Policy(ttl_ms=1))
+        leader = nodes.replicas[nodes.leader]
+        await leader.propose(Submit((expiring,)))
+        await until(lambda: leader.machine.answer(GetTask("late")).status == "expired")
+        arguments = ("doctor", "--url", *first, "--timeout", "30", "--strict")
+        strict = await asyncio.to_thread(command_line.run, *arguments, **variables)
 
-    assert (status, len(found)) == (0, 13)
+    assert strict.stdout.endswith("notices: 1\n")
+    assert strict.returncode == ("warning  disks" in strict.stdout)  # The notice does not count.
+    assert (status, len(found)) == (0, 14)
     assert [each for findings in found.values() for each in findings if each["level"] != "ok"] == []
     assert (refused, list(why)) == (1, ["nodes"])
     assert "QUORATE_TOKEN" in why["nodes"][0]["detail"]

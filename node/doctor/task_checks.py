@@ -1,0 +1,68 @@
+"""The check for work that was not done. The nodes count it, and say how serious it is."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from quorate.client.failover import Object
+from quorate.node.doctor.findings import Finding, Level
+from quorate.node.doctor.survey import Survey
+
+_FAILURES = "`quorate failures` shows the errors, and how to retry the tasks."
+# For each kind: what follows the count 1, what follows other counts, and the advice.
+_TEXTS = {
+    "failed_children": (
+        "child of an uncompleted workflow has failed",
+        "children of uncompleted workflows have failed",
+        _FAILURES,
+    ),
+    "dead_letters": ("task has failed permanently", "tasks have failed permanently", _FAILURES),
+    "expired_tasks": (
+        "task expired in the last hour",
+        "tasks expired in the last hour",
+        (
+            "See `quorate tasks --status expired`. Unless you intend this, add workers, or raise "
+            "the tasks' ttl or limits."
+        ),
+    ),
+    "skipped_occurrences": (
+        "scheduled run was skipped in the last hour",
+        "scheduled runs were skipped in the last hour",
+        (
+            "An earlier task or one of its children had not ended, or the type was refused. See "
+            "`quorate tasks --schedule NAME`."
+        ),
+    ),
+    "missed_occurrences": (
+        "scheduled run was missed in the last hour",
+        "scheduled runs were missed in the last hour",
+        (
+            "The schedule was paused, or the cluster could accept no task. Its catch_up decides "
+            "how many runs are made up."
+        ),
+    ),
+}
+
+
+def tasks(survey: Survey) -> Iterator[Finding]:
+    """No failed task waits for a person, and in the last hour nothing expired or was skipped."""
+    if not survey.symptoms:
+        advice = "This check needs a leader, and a node that is newer than 0.6."
+        yield Finding(Level.UNKNOWN, "failed, expired and skipped work could not be read", advice)
+        return
+    yield from map(_finding, survey.symptoms["symptoms"])
+    if kinds := ", ".join(survey.symptoms["unchecked"]).replace("_", " "):
+        advice = "Finish the upgrade with `quorate cluster upgrade`, or use a token for all queues."
+        yield Finding(Level.UNKNOWN, f"these could not all be counted: {kinds}", advice)
+
+
+def _finding(symptom: Object) -> Finding:
+    kind, count, groups = symptom["kind"], symptom["count"], symptom["groups"]
+    one, many, advice = _TEXTS.get(kind, (kind, kind, None))  # A newer node may know more kinds.
+    named = [
+        f"{e['schedule'] or e['type']} in the queue {e['queue']}: {e['count']:,}" for e in groups
+    ]
+    if others := count - sum(each["count"] for each in groups):
+        named.append(f"others: {others:,}")
+    message = f"{count:,} {one if count == 1 else many}"
+    return Finding(Level(symptom["level"]), message, advice, detail="; ".join(named))

@@ -1,0 +1,76 @@
+"""`quorate doctor` says `ok` only about what it has seen."""
+
+import asyncio
+
+import pytest
+
+from quorate import Client
+from quorate.cluster.state_machine.tasks.queries import GetCounts
+from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.node.doctor.checks import examine
+from quorate.node.doctor.survey import survey
+from quorate.testing.cluster import MemoryCluster
+from tests.served_nodes import ServedNodes
+
+
+async def findings(url, *checks):
+    found = examine(await survey([url], timeout_seconds=30, with_log=False))
+    return [(each.level, each.detail) for each in found if each.check in checks]
+
+
+async def expire(client, name):
+    handle = await client.submit(name, queue=name, ttl=0.001)
+    assert (await client.task(handle.id, wait=30))["status"] == "expired"
+
+
+@pytest.fixture
+async def monitored(tmp_path, monkeypatch):
+    """A task has expired in each of two queues. The doctor's token may monitor one of them."""
+    token, admin = new_token(), new_token()
+    entries = (
+        token_of("m", digest_of(token), ["monitor"], ["shop"]),
+        token_of("a", digest_of(admin), ["admin"], []),
+    )
+    (tmp_path / "tokens.toml").write_text("\n\n".join(map(described, entries)))
+    with MemoryCluster(tokens_file=tmp_path / "tokens.toml") as cluster:
+        async with Client(cluster.url, token=admin) as client:
+            await asyncio.gather(expire(client, "shop"), expire(client, "secret"))
+        monkeypatch.setenv("QUORATE_TOKEN", token)
+        yield cluster.url
+
+
+async def test_a_monitor_learns_of_its_own_queues_only(monitored):
+    assert await findings(monitored, "tasks") == [("notice", "shop in the queue shop: 1")]
+
+
+async def test_checks_that_need_metrics_are_unknown_without_them(monitored):
+    assert await findings(monitored, "maintenance", "disks", "tokens") == [("unknown", None)] * 3
+
+
+async def test_dead_letters_are_a_notice_until_they_are_gone(quorate_cluster):
+    async with Client() as client:
+        await client.submit("mail", max_attempts=1)
+        (lease,) = await client.lease((await client.register())["worker_id"], wait=30)
+        await client.fail(lease["id"], lease["lease_token"], "no address")
+        before = await findings(quorate_cluster.url, "tasks")
+
+        await client.delete_task(lease["id"])
+
+    assert before == [("notice", "mail in the queue default: 1")]
+    assert await findings(quorate_cluster.url, "tasks") == [("ok", None)]
+
+
+@pytest.mark.slow
+async def test_a_notice_outlasts_a_restart_and_its_leader(tmp_path):
+    async with ServedNodes(tmp_path, 3) as nodes:
+        await nodes.start_all()
+        leader = nodes.leader
+        async with Client(nodes.urls[leader]) as client:
+            await expire(client, "shop")
+
+        restarted = await nodes.restart(leader)
+        await nodes.settled()
+        await restarted.read(GetCounts())
+
+        for url in nodes.urls.values():
+            assert await findings(url, "tasks") == [("notice", "shop in the queue shop: 1")]
