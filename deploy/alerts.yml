@@ -218,6 +218,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Tasks have failed permanently in the last ten minutes"
+      - alert: QuorateChildrenFailed
+        expr: max by (quorate_cluster, type) (quorate_symptoms{kind="failed_children"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}{{ $value }} children of the type {{ $labels.type }} have failed, and their workflows have not completed"
+      - alert: QuorateTasksExpire
+        expr: max by (quorate_cluster, type) (quorate_symptoms{kind="expired_tasks"}) > 0
+        labels: {severity: info}
+        annotations:
+          summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}{{ $value }} tasks of {{ $labels.type }} expired in the last hour"
       - alert: QuorateAttemptsFail
         expr: >-
           max by (quorate_cluster, type) (rate(quorate_task_attempts_total{outcome="failed"}[10m]))
@@ -246,6 +257,6 @@ groups:
           summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Handlers that do not stop block {{ $value }} slots of workers"
       - alert: QuorateScheduleWithoutTask
         expr: max by (quorate_cluster) (increase(quorate_schedule_moments_total{outcome!="submitted"}[1h])) > 0
-        labels: {severity: warning}
+        labels: {severity: info}
         annotations:
           summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}A schedule was due in the last hour, but submitted no task"

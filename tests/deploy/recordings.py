@@ -64,17 +64,13 @@ class Recording:
                 },
             ],
         }
-        file = folder / "alerts-test.yml"  # JSON is also YAML.
-        rules = [str(ROOT / "deploy" / "alerts.yml")]
-        file.write_text(json.dumps({"rule_files": rules, "tests": [test]}))
-        done = promtool("test", "rules", str(file))
-        assert done.returncode == 0, done.stdout + done.stderr
+        _run(folder, test)
 
     def _series(self, *, goes_on: bool) -> list[dict[str, str]]:
         scrapes = [self._scrapes[0]] * BEFORE_MINUTES + self._scrapes
         series = []
         for key in {key: None for scrape in scrapes for key in scrape}:
-            name, labels = key
+            name = key[0]
             values = [scrape.get(key) for scrape in scrapes]
             last, step = values[-1], 0.0
             if last and name == _AGE:
@@ -82,23 +78,62 @@ class Recording:
             elif last and goes_on and name.endswith(_COUNTS):
                 step = last - (values[-2] or 0)
             values += [last and last + step * minute for minute in range(1, AFTER_MINUTES + 1)]
-            written = " ".join("stale" if each is None else f"{each:f}" for each in values)
-            series.append({"series": f"{name}{{{labels}}}", "values": written})
+            series.append(_written(key, values))
         return series
 
     async def _read(self) -> Scrape:
         scrape: Scrape = {}
         for id_, url in self._nodes.urls.items():
-            target = f'job="quorate", instance="{id_}"'
             try:
                 async with self._nodes.http.get(f"{url}/metrics", raise_for_status=True) as answer:
                     text = await answer.text()
             except aiohttp.ClientConnectionError:
                 text = ""
-            scrape["up", target] = bool(text)
-            for family in text_string_to_metric_families(text):
-                for name, labels, value, *_ in family.samples:
-                    if name in _USED:
-                        own = "".join(f", {key}={json.dumps(each)}" for key, each in labels.items())
-                        scrape[name, target + own] = value
+            scrape |= _parsed(text, id_)
         return scrape
+
+
+def check_firing(folder: Path, phases: list[tuple[str, int, dict[str, str]]]) -> None:
+    """Assert which alerts fire at the end of each phase.
+
+    A phase has a node's metrics, for how many minutes it shows them, and each alert's severity.
+    """
+    scrapes: list[Scrape] = []
+    checks = []
+    for text, minutes, alerts in phases:
+        scrapes += [_parsed(text, "node1")] * minutes
+        labels = [f'{{alertname="{name}", severity="{each}"}}' for name, each in alerts.items()]
+        checks.append(
+            {
+                "expr": 'count by (alertname, severity) (ALERTS{alertstate="firing"})',
+                "eval_time": f"{len(scrapes) - 1}m",
+                "exp_samples": [{"labels": each, "value": 1} for each in labels],
+            }
+        )
+    series = [_written(key, [each.get(key) for each in scrapes]) for key in set().union(*scrapes)]
+    _run(folder, {"interval": "1m", "input_series": series, "promql_expr_test": checks})
+
+
+def _parsed(text: str, instance: str) -> Scrape:
+    target = f'job="quorate", instance="{instance}"'
+    scrape: Scrape = {("up", target): bool(text)}
+    for family in text_string_to_metric_families(text):
+        for name, labels, value, *_ in family.samples:
+            if name in _USED:
+                own = "".join(f", {key}={json.dumps(each)}" for key, each in labels.items())
+                scrape[name, target + own] = value
+    return scrape
+
+
+def _written(key: tuple[str, str], values: list[float | None]) -> dict[str, str]:
+    name, labels = key
+    written = " ".join("stale" if each is None else f"{each:f}" for each in values)
+    return {"series": f"{name}{{{labels}}}", "values": written}
+
+
+def _run(folder: Path, test: dict[str, object]) -> None:
+    file = folder / "alerts-test.yml"  # JSON is also YAML.
+    rules = [str(ROOT / "deploy" / "alerts.yml")]
+    file.write_text(json.dumps({"rule_files": rules, "tests": [test]}))
+    done = promtool("test", "rules", str(file))
+    assert done.returncode == 0, done.stdout + done.stderr

@@ -439,6 +439,29 @@ async def a_task_fails_for_good(nodes):
     await nodes.run("fail", {"error": "always"}, max_attempts=1)
 
 
+@case("ChildrenFailed", doctor="tasks")
+async def a_child_fails_while_its_parent_runs(nodes):
+    async def lease():
+        (leased,) = (await nodes.call("POST", f"{nodes.worker}/lease", wait=10))[1]["tasks"]
+        return leased["id"], leased["lease_token"]
+
+    await nodes.submit(queue="served")
+    parent, token = await lease()
+    steps = [{"name": "bill", "task": {"type": "bill", "data": 1, "queue": "served"}}]
+    status, answer = await nodes.call(
+        "POST", f"/tasks/{parent}/steps", lease_token=token, steps=steps
+    )
+    assert status == 200, answer
+    child, token = await lease()
+    await nodes.call("POST", f"/tasks/{child}/fail", lease_token=token, error="no", retry=False)
+
+
+@case("TasksExpire")
+async def a_task_outlasts_its_ttl(nodes):
+    _, task = await nodes.call("POST", "/tasks", type="t", data=1, ttl=0.001)
+    await nodes.call("GET", f"/tasks/{task['id']}?wait=30")
+
+
 @case("AttemptsFail", goes_on=True)
 async def two_of_three_attempts_fail(nodes):
     await nodes.run("complete", {"result": 1})
@@ -473,7 +496,7 @@ async def retries_fill_a_queue(nodes):
         await nodes.run("fail", {"error": "later"}, backoff={"initial": 3_600})
 
 
-@case("SlotsBlocked")
+@case("SlotsBlocked", doctor="workers")
 async def a_handler_does_not_stop(nodes):
     assert (await nodes.call("POST", f"{nodes.worker}/heartbeat", blocked_slots=1))[0] == 200
 
