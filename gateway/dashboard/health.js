@@ -5,16 +5,17 @@ import { ago } from "./format.js";
 import { may } from "./grants.js";
 import { readNodes } from "./nodes.js";
 import { readHistory, readStatistics } from "./statistics.js";
+import { ofSymptoms, readSymptoms } from "./symptoms.js";
 import {
 	hasLostWorkers,
 	isRecent,
 	isServed,
+	ofBlockedSlots,
 	ofCluster,
 	ofCode,
 	ofQueues,
 	ofWorkers,
 	sum,
-	troubles,
 } from "./verdicts.js";
 
 const WAIT_SECONDS = 1; // The page asks why tasks wait only if they have waited longer than this.
@@ -31,15 +32,18 @@ const readTasks = (path, query) =>
 		return NO_TASKS;
 	});
 
-/** The `problems` that need a person, and the nodes, queues and workers that were examined. */
+/** The `verdicts` of all checks, and the nodes, queues and workers that were examined. */
 export async function readHealth() {
-	const [listed, history, { queues, next }, { workers }, { unknown }] = await Promise.all([
-		readNodes(),
-		readHistory(),
-		read("queues"),
-		readAll("workers"),
-		read("limits", { limit: 1 }),
-	]);
+	const [listed, history, { queues, next }, { workers }, { unknown }, symptoms] = await Promise.all(
+		[
+			readNodes(),
+			readHistory(),
+			read("queues"),
+			readAll("workers"),
+			read("limits", { limit: 1 }),
+			readSymptoms(),
+		],
+	);
 	// `queues` is only the first page. If there are more pages, read the tasks in any case.
 	const readIfAny = (state, ...request) =>
 		next || queues.some((queue) => queue.depth[state]) ? readTasks(...request) : NO_TASKS;
@@ -56,14 +60,16 @@ export async function readHealth() {
 	const samples = await readSamples(failing.filter(isRecent));
 	const recent = dead ? await readStatistics("", { range: "10m" }) : null;
 	const killer = [...active, ...failing.filter(isRecent)].find(hasLostWorkers);
-	const problems = troubles([
+	const verdicts = [
 		ofCluster(listed),
 		ofQueues(queues, active, unknown),
 		ofWorkers(workers),
+		ofBlockedSlots(workers),
 		// The history counts children too, but a cluster without statistics has none.
 		ofCode({ dead, latest: failed.tasks[0], samples, killer }, recent ?? history),
-	]);
-	return { problems, active, listed, history, queues, workers, dead, hasMoreQueues: Boolean(next) };
+		...ofSymptoms(symptoms),
+	];
+	return { verdicts, active, listed, history, queues, workers, dead, hasMoreQueues: Boolean(next) };
 }
 
 /** A token for some queues may not list the dead letters of all. */

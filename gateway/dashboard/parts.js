@@ -47,6 +47,7 @@ export const status = (state, label = wordFor(state)) =>
 export function mark(colour) {
 	const [sign, label] = {
 		good: ["check", "fine"],
+		accent: ["info", "notice"],
 		warn: ["warning", "warning"],
 		bad: ["cross", "problem"],
 	}[colour];

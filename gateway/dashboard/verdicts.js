@@ -1,5 +1,6 @@
 // Health checks for the cluster, queues, workers and task handlers. Each check returns a verdict.
-// A verdict is `{ colour, text, path }`; the colours are "good", "warn" and "bad".
+// A verdict is `{ colour, text, path }`; the colours are "good", "warn" and "bad",
+// and "accent" for a notice of something that may be intended.
 // What users have asked for is no warning: a paused queue, a limit, the order of a key, a retry.
 
 import { brief, counted, duration, number, since } from "./format.js";
@@ -11,6 +12,11 @@ const RECENT_SECONDS = 600;
 const BEHIND_MAX = 1_000; // A node still counts as up to date if it lacks this many entries.
 const FAILED_MIN = 3; // With fewer failures, the cause may be the tasks' data and not the code.
 const SLOW_SECONDS = 0.1; // A good disk syncs in a few milliseconds.
+// These four are the thresholds of `quorate doctor` and the alerts.
+const LOW_SPACE = 0.1; // Of the disk quota.
+const BACKUP_INTERVALS = 2;
+const EXPIRY_SECONDS = 14 * 86_400;
+const CLOCK_SECONDS = 1;
 export const FILLING = 0.8;
 const FULL = 0.98; // Less than 1, because large tasks are refused before the memory is all used.
 
@@ -78,9 +84,32 @@ export function ofCluster(listed) {
 	const trouble = ofBugs(listed) ?? ofOlderCopies(listed, leader) ?? usual ?? ofDamage(listed);
 	if (trouble) return { path: ["cluster"], ...trouble };
 	if (isHeld(listed)) return warn("The cluster is in maintenance mode.", { path: ["maintenance"] });
+	const ofHost = troubles(well.flatMap(ofInstallation))[0];
+	if (ofHost) return { path: ["cluster"], ...ofHost };
+	const refused = well[0].cluster.refused_types;
+	if (refused)
+		return warn(`An operator has refused ${counted(refused, "task type")}.`, {
+			path: ["maintenance"],
+		});
 	const answering =
 		listed.length === 1 ? "it is the only node" : `all ${listed.length} nodes answer`;
 	return good(`${leader} leads; ${answering}.`, { path: ["cluster"] });
+}
+
+function ofInstallation({ id, cluster }) {
+	const { disk_bytes: used, disk_bytes_max: quota, certificates = {} } = cluster;
+	return [
+		(cluster.disk_free_bytes ?? Infinity) < Math.min(LOW_SPACE * quota, quota - used) &&
+			bad(`The disk of ${id} is nearly full. Free some space, or the node will stop.`),
+		cluster.backup_age_seconds > BACKUP_INTERVALS * cluster.backup_interval_seconds &&
+			warn(`The backup of ${id} is overdue. Look for "backup failed" in its log.`),
+		Object.values(certificates).some((expiry) => since(expiry) > -EXPIRY_SECONDS) &&
+			warn(
+				`A certificate of ${id} has expired, or will within two weeks. For details, run: quorate doctor`,
+			),
+		Math.abs(cluster.clock_error) > CLOCK_SECONDS &&
+			warn(`The clock of ${id} is off by ${duration(Math.abs(cluster.clock_error))}. Check NTP.`),
+	].filter(Boolean);
 }
 
 function ofBugs(listed) {
@@ -233,6 +262,16 @@ export function ofWorkers(workers) {
 	return warn(
 		`${counted(recent.length, "worker was", "workers were")} lost in the last ten minutes: see the end of their logs.`,
 		{ path },
+	);
+}
+
+export function ofBlockedSlots(workers) {
+	const [first, ...others] = workers.filter((each) => each.blocked_slots && each.status !== "lost");
+	if (!first) return good("No slot is blocked.");
+	const have = others.length ? `and ${counted(others.length, "other")} have` : "has";
+	return warn(
+		`The worker ${brief(first.name, 40)} ${have} blocked slots, because a handler does not stop. If this lasts, restart the worker.`,
+		{ path: ["workers"] },
 	);
 }
 

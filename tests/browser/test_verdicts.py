@@ -294,3 +294,24 @@ def test_the_node_that_has_outlived_a_majority_is_named(tab: Page) -> None:
 
     assert colour == "bad"
     assert text.endswith("Keep the data of node2, and run: quorate doctor")
+
+
+@pytest.mark.parametrize(
+    ("view", "colour", "words"),
+    [
+        ({"disk_free_bytes": 9, "disk_bytes": 50, "disk_bytes_max": 100}, "bad", "nearly full"),
+        ({"disk_free_bytes": 9, "disk_bytes": 95, "disk_bytes_max": 100}, "good", "leads"),
+        ({"disk_free_bytes": None, "disk_bytes": 50, "disk_bytes_max": 100}, "good", "leads"),
+        ({"backup_age_seconds": 121, "backup_interval_seconds": 60}, "warn", "overdue"),
+        ({"backup_age_seconds": 119, "backup_interval_seconds": 60}, "good", "leads"),
+        ({"certificates": {"tls-cert": "2020-01-01T00:00:00Z"}}, "warn", "certificate"),
+        ({"certificates": {"tls-cert": "2999-01-01T00:00:00Z"}}, "good", "leads"),
+        ({"clock_error": -60}, "warn", "clock of node1"),
+        ({"refused_types": 2}, "warn", "2 task types"),
+    ],
+)
+def test_what_a_node_reports_of_itself_is_not_overlooked(tab, view, colour, words):
+    found, text = verdict(tab, "ofCluster", nodes(node("node1", **view)))
+
+    assert found == colour
+    assert words in text

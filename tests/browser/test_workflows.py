@@ -159,7 +159,7 @@ def test_a_failed_child_is_found_and_retried_while_its_sibling_waits(
     client.pause_queue("default")
     opened = visit(quorate_cluster.url, viewport={"width": width, "height": 900})
     tab = opened.open("")
-    tab.get_by_role("link", name="2 failed children").click()
+    tab.get_by_role("link", name="2 children of uncompleted workflows have failed").click()
     expect(tab.get_by_role("table", name="Failed children")).to_contain_text("no address")
     take_picture(tab, f"failed-children-{width}")
     opened.open(f"tasks/{billing.id}")

@@ -1,6 +1,5 @@
 // Whether the work gets done: the numbers first, and a sentence if something needs a person.
 
-import { read } from "../api.js";
 import { spark } from "../chart.js";
 import { h } from "../dom.js";
 import { changeTag, failureRate, flowCharts, flowTiles } from "../figures.js";
@@ -27,7 +26,6 @@ import { unsupported, worseFirst } from "./runs.js";
 import { usableSlots } from "./workers.js";
 
 const EVERY_MS = 3_000;
-const CHILDREN_MS = 30_000; // Counting them makes the node examine all failed tasks.
 const ROWS = 5;
 const KINDS = "queue_paused,queue_resumed,worker_joined,worker_left,worker_lost,leader_changed";
 const QUEUES = { Queue: "grow lead", Waiting: "n", Running: "n", Completed: "n", "": "wider" };
@@ -38,34 +36,26 @@ export const overview = {
 	events: () => ({ kind: KINDS }),
 	every: () => EVERY_MS,
 
-	async load({ query }, before) {
+	async load({ query }) {
 		const [health, figures] = await Promise.all([readHealth(), readFigures(query)]);
 		return {
 			...health,
 			...figures,
-			children: await readFailedChildren(health, before?.children),
-			problems: troubles([...health.problems, ofDeployment(figures.types)]),
+			notices: noticesOf(health),
+			problems: troubles([...health.verdicts, ofDeployment(figures.types)]),
 		};
 	},
 
 	view(loaded, route) {
-		const { problems, queues, workers, history, range, flow, types } = loaded;
+		const { problems, notices, queues, workers, history, range, flow, types } = loaded;
 		const isNew = !queues.length && !flow?.totals.submitted;
 		return [
-			titled(
-				[
-					"Overview",
-					problems.length
-						? h("span", { class: `tag ${problems[0].colour}` }, counted(problems.length, "problem"))
-						: status("active", "Healthy"),
-				],
-				flow && rangeChoice(range, route),
-			),
+			titled(["Overview", summary(loaded)], flow && rangeChoice(range, route)),
 			h("p.subtitle", notes(loaded)),
 			h(
 				"div.problems",
 				!problems.length && allClear(loaded),
-				problems.map(({ colour, text, path, query }) =>
+				[...problems, ...notices].map(({ colour, text, path, query }) =>
 					callout(colour, rowLink(path, text, query)),
 				),
 			),
@@ -80,13 +70,17 @@ export const overview = {
 	},
 };
 
-/** How many children of uncompleted workflows have failed. A token for some queues gets no count. */
-async function readFailedChildren({ queues, hasMoreQueues }, before) {
-	if (!hasMoreQueues && queues.every((queue) => queue.depth.failed === queue.dead_letters))
-		return { count: 0 };
-	if (performance.now() - before?.at < CHILDREN_MS) return before;
-	const found = await read("tasks/failures", { children: "true", limit: 1 }).catch(() => null);
-	return { count: (found?.failures[0]?.count ?? 0) + (found?.others ?? 0), at: performance.now() };
+/** What may be intended, and what the checks could not see. */
+function noticesOf({ verdicts, queues, hasMoreQueues }) {
+	const notices = verdicts.filter(({ colour }) => colour === "accent");
+	const text = `Only the first ${counted(queues.length, "queue")} were examined for stuck tasks.`;
+	return hasMoreQueues ? [...notices, { colour: "accent", text, path: ["queues"] }] : notices;
+}
+
+function summary({ problems, notices }) {
+	const [found, what] = problems.length ? [problems, "problem"] : [notices, "notice"];
+	if (!found.length) return status("active", "Healthy");
+	return h("span", { class: `tag ${found[0].colour}` }, counted(found.length, what));
 }
 
 async function readFigures(query) {
@@ -98,27 +92,31 @@ async function readFigures(query) {
 	return { range, flow, types: runs?.types ?? [] };
 }
 
-/** Says that there is no problem, and explains the figures that may look like one. */
+/** Explains the figures that may look like a problem. It reassures only if there is no notice. */
 function allClear(loaded) {
-	const { queues, flow } = loaded;
+	const { queues, flow, notices } = loaded;
 	const paused = queues.filter((queue) => queue.paused);
 	const notable = worthALook(loaded);
+	if (notices.length && !notable.length && !paused.length) return null;
 	const sentences = [
-		h("b", notable.length ? "Work is getting done." : "Nothing is wrong."),
+		!notices.length && h("b", notable.length ? "Work is getting done." : "Nothing is wrong."),
 		...notable,
 		paused.length === 1 &&
 			`Someone paused the queue ${brief(paused[0].name, 30)}, so its tasks wait on purpose.`,
 		paused.length > 1 && `Someone paused ${paused.length} queues, so their tasks wait on purpose.`,
-		!notable.length && flow?.totals.failed_attempts > 0 && "No failure needs your attention.",
+		!notable.length &&
+			!notices.length &&
+			flow?.totals.failed_attempts > 0 &&
+			"No failure needs your attention.",
 	];
 	return callout(
-		"good",
+		notices.length ? "accent" : "good",
 		sentences.filter(Boolean).map((sentence) => [sentence, " "]),
 	);
 }
 
 /** What stops no work, but may not be what the user wants. */
-function worthALook({ types, range, queues, active, dead, children }) {
+function worthALook({ types, range, queues, active, dead }) {
 	const slower = types.find(({ change }) => change?.verdict === "slower");
 	const held = active.findLast(
 		(task) =>
@@ -138,12 +136,11 @@ function worthALook({ types, range, queues, active, dead, children }) {
 				`A limit or a key holds back tasks in the queue ${brief(held.queue, 30)}.`,
 			),
 		dead > 0 && link(["failures"], "Earlier failures are still to be reviewed."),
-		children.count > 0 && link(["failures"], "Children of workflows have failed."),
 	].filter(Boolean);
 }
 
 /** What is good to know, but no problem. */
-function notes({ listed, workers, queues, dead, children, hasMoreQueues }) {
+function notes({ listed, workers, queues, dead }) {
 	const paused = queues.filter((queue) => queue.paused);
 	return [
 		link(["cluster"], counted(listed.length, "node")),
@@ -153,10 +150,6 @@ function notes({ listed, workers, queues, dead, children, hasMoreQueues }) {
 		),
 		paused.length > 0 && link(["queues"], counted(paused.length, "paused queue")),
 		dead > 0 && link(["failures"], `${counted(dead, "failed task")} to review`),
-		children.count > 0 &&
-			link(["failures"], counted(children.count, "failed child", "failed children")),
-		hasMoreQueues &&
-			link(["queues"], `only the first ${counted(queues.length, "queue")} are examined`),
 	];
 }
 
