@@ -231,6 +231,8 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
     ) -> ModelRequestContext:
         if (run := run_of(ctx)) is not None:
             model_settings.move_timeout(request_context, run)
+        elif not self.in_durable_context:
+            inner.warn_of_limits(self.name, "its model", self._backend.model_options)
         return await super().prepare_model_request(ctx, request_context)
 
     async def resolve_model_settings(self, ctx: object, *, model: Model) -> ModelSettings | None:
@@ -273,6 +275,7 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
         own = call_of(ctx, call)
         if own is not None and not ctx.tool_call_approved and own.next_kind == "question":
             raise ApprovalRequired
+        self._warn_of_limits(tool_def)
         with ExitStack() as stack:
             if self._backend.encrypt:
                 refuse_clear_task(tool_def)
@@ -288,6 +291,15 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
         if own is not None:
             own.warn_unless_saved(tool_def)
         return result
+
+    def _warn_of_limits(self, tool: ToolDefinition) -> None:
+        """`tool_options` are not meant for a tool that has its own steps or task."""
+        options: StepOptions = (tool.metadata or {}).get(METADATA_KEY) or StepOptions()
+        if tool.durable is not False:
+            if self.in_durable_context:
+                return
+            options = {**self._backend.tool_options, **options}
+        inner.warn_of_limits(self.name, repr(tool.name), options)
 
     @property
     def has_wrap_run_event_stream(self) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -9,8 +10,10 @@ from functools import cache
 
 from pydantic_ai import UsageLimitExceeded, UserError
 
+from quorate.client.declarations import units_by_name
 from quorate.worker.context import Context
 from quorate.worker.steps import adapters
+from quorate.worker.steps.step import StepOptions
 
 _ADVICE = (
     "Run the agent outside the step. If a tool runs it, pass that tool as Tool(…, durable=False)"
@@ -20,6 +23,8 @@ _REPEATS = (
     " check their effects first. For new tasks, run it outside the step, or in a"
     " Tool(…, durable=False). "
 )
+
+log = logging.getLogger(__name__)
 
 step_name: ContextVar[str] = ContextVar("quorate.outer_step", default="")
 _called: ContextVar[list[str] | None] = ContextVar("quorate.inner_calls", default=None)
@@ -57,6 +62,30 @@ def running(agent: str) -> Iterator[None]:
         raise
     finally:
         _called.set(outer)
+
+
+def warn_of_limits(agent: str, called: str, options: StepOptions) -> None:
+    """Name the limits in the *options* of a call that is no step.
+
+    They cannot hold: only a step takes units, and a running function cannot be suspended to wait.
+    """
+    if (context := Context.current()) is None:
+        return
+    for name in units_by_name(options.get("limits") or ()):
+        text = f"the agent {agent!r} has called {called} without the limit {name}, because"
+        if context.items:
+            _log_once(f"{text} a batch handler has no steps. Run the agent in a @task handler")
+        elif adapters.is_in_step(context):
+            adapters.steps_of(context).warn(f"{text} the agent runs inside a step. {_ADVICE}")
+        else:
+            adapters.steps_of(context).warn(
+                f"{text} that tool is no step. Give the limit to the tool's own steps or task"
+            )
+
+
+@cache
+def _log_once(text: str) -> None:
+    log.warning("%s", text)
 
 
 def amend_advice(error: Exception) -> None:
