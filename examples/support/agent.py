@@ -7,14 +7,15 @@ import os
 from dataclasses import dataclass
 from datetime import timedelta
 
-from pydantic_ai import Agent, ModelHTTPError, ModelMessage
+from pydantic_ai import Agent, AgentRunError, ModelMessage
 
 from examples.support import scripted
 from quorate import Context, Signal, task
-from quorate.pydantic_ai import Output, QuorateDurability, task_tool
+from quorate.pydantic_ai import Output, QuorateDurability, shortened, task_tool
 
 ORDERS = {7: "a bicycle bell for 12 euros", 8: "a saddle for 45 euros"}
 MESSAGES_MAX = 100
+HISTORY_BYTES_MAX = 100_000  # Keep it below the number of tokens in your model's context window.
 
 message = Signal[str]("message")
 
@@ -59,7 +60,8 @@ async def chat(context: Context) -> None:
         except ValueError:  # The message is no text.
             continue
         context.emit(Question(text))
+        history = shortened(history, bytes_max=HISTORY_BYTES_MAX)
         try:
             history = (await agent.run(text, message_history=history)).all_messages()
-        except ModelHTTPError as error:
-            context.emit(f"Sorry, the model has answered with status {error.status_code}.")
+        except AgentRunError:
+            context.emit("Sorry, I could not answer that.")

@@ -1,4 +1,4 @@
-"""Shortens a conversation until it fits into a checkpoint."""
+"""Shortens a conversation until it fits into a checkpoint, or into a model's context window."""
 
 from __future__ import annotations
 
@@ -18,6 +18,8 @@ from pydantic_ai import (
     UserPromptPart,
 )
 
+from quorate.worker.context import Context
+
 BYTES_MAX = 500_000  # A checkpoint may have 1 MiB, also if it is written as base64 and encrypted.
 _LEFT_OUT = "(A file is no longer part of this conversation.)"
 
@@ -25,14 +27,14 @@ log = logging.getLogger(__name__)
 
 
 def shortened(history: Sequence[ModelMessage], *, bytes_max: int = BYTES_MAX) -> list[ModelMessage]:
-    """Return as much of *history* as fits into a checkpoint, and log what is left out.
+    """Return as much of *history* as fits into *bytes_max*, and log what is left out.
 
     It first replaces files, such as images, with a remark, and then drops whole exchanges. Both
     begin with the oldest. System prompts stay.
 
     Args:
         history: the messages, as from `all_messages()`. They are not changed.
-        bytes_max: how large the result may be as JSON.
+        bytes_max: how large the result may be as JSON. The default fits into a checkpoint.
 
     Raises:
         ValueError: *bytes_max* is not a positive integer.
@@ -49,7 +51,8 @@ def shortened(history: Sequence[ModelMessage], *, bytes_max: int = BYTES_MAX) ->
             size += _size(kept[place]) - _size(message)
     if size > bytes_max:
         kept = _newest(kept, size - bytes_max)
-    log.warning(
+    context = Context.current()
+    (log if context is None else context.log).info(
         "the conversation has %d bytes, the limit is %d: left out files and %d of %d messages",
         *(before, bytes_max, len(history) - len(kept), len(history)),
     )

@@ -6,6 +6,11 @@ from datetime import timedelta
 import pytest
 from pydantic_ai import BinaryImage, ModelMessagesTypeAdapter, ModelRequest, ModelResponse
 from pydantic_ai import messages as parts
+from pydantic_ai.exceptions import (
+    ContentFilterError,
+    ModelContextWindowExceededError,
+    ModelHTTPError,
+)
 
 from quorate import BlockingClient, Context, task
 from quorate import pydantic_ai as adapter
@@ -26,6 +31,14 @@ def exchange(prompt, result="fine"):
 
 def image(size):
     return BinaryImage(os.urandom(size), media_type="image/png")
+
+
+def chat_of_guide(agent):
+    page = {"__name__": __name__, "task": task, "Context": Context, "timedelta": timedelta}
+    page |= {"agent": agent, "Output": adapter.Output}
+    source = block("docs/integrations/pydantic-ai.md", "def on_message")
+    exec(source, page)  # noqa: S102 - Our own manual.
+    return page
 
 
 def test_the_oldest_files_go_first():
@@ -73,10 +86,7 @@ def test_the_chat_of_the_guide_survives_images_and_a_wrong_message(quorate_clust
         return [("photograph", {})] if messages[-1].parts[0].content == "photo" else "ok."
 
     script = Script(*[turn] * 203)
-    page = {"__name__": __name__, "task": task, "Context": Context, "timedelta": timedelta}
-    page |= {"agent": script.agent(photograph), "Output": adapter.Output}
-    source = block("docs/integrations/pydantic-ai.md", "def on_message")
-    exec(source, page)  # noqa: S102 - Our own manual.
+    page = chat_of_guide(script.agent(photograph))
     quorate_cluster.serve(page["chat"])
 
     with BlockingClient() as client:
@@ -92,4 +102,60 @@ def test_the_chat_of_the_guide_survives_images_and_a_wrong_message(quorate_clust
 
         assert "".join(client.handle(*ids).output()) == "ok." * 200
     assert len(script.requests) == 203
-    assert script.requests[-1][0].parts[0].content == "0"
+    assert int(script.requests[-1][0].parts[0].content) < 160  # It has outlasted two restarts.
+
+
+@pytest.fixture
+def converse(quorate_cluster):
+    """Return the guide's answers. The model repeats the first letter of each prompt."""
+
+    def converse(*texts, window):
+        def turn(messages):
+            prompts = [each.parts[0].content for each in messages if each.kind == "request"]
+            if sum(map(len, prompts)) > window:
+                raise ModelContextWindowExceededError("script", "too long")
+            if prompts[-1] == "rude":
+                raise ContentFilterError("filtered")
+            if prompts[-1] == "odd":
+                raise ModelHTTPError(400, "script")
+            return "".join(each[0] for each in prompts)
+
+        page = chat_of_guide(Script(*[turn] * len(texts)).agent())
+        quorate_cluster.serve(page["chat"])
+        ids = set()
+        for text in texts:
+            ids.add(page["on_message"]("ann", text))
+            quorate_cluster.run_until_idle(timeout=120)
+        quorate_cluster.advance(timedelta(hours=2))
+        with BlockingClient() as client:
+            handle = client.handle(*ids)
+            assert handle.task()["warnings"] == []
+            return [each.partition(",")[0] for each in handle.output()]
+
+    return converse
+
+
+def test_the_chat_of_the_guide_trims_before_each_run(converse, caplog):
+    caplog.set_level("INFO", "quorate")
+
+    answers = converse(*(each * 40_000 for each in "abcde"), window=128_000)
+
+    assert answers == ["a", "ab", "abc", "bcd", "cde"]
+    assert caplog.text.count("the conversation has") == 2  # A replay does not log it again.
+
+
+def test_the_chat_of_the_guide_recovers_if_the_window_is_smaller(converse):
+    answers = converse(*(each * 10_000 for each in "abcde"), window=35_000)
+
+    assert answers == ["a", "ab", "abc", "Sorry", "ce"]
+
+
+def test_the_chat_of_the_guide_keeps_its_history_after_a_refusal(converse):
+    answers = converse("a", "rude", "odd", "x" * 50_000, "b", window=35_000)
+
+    assert answers == ["a", "Sorry", "Sorry", "Sorry", "ab"]
+
+
+@pytest.mark.integration
+def test_the_chat_of_the_guide_restarts_after_a_refusal(converse):
+    assert converse("a", *["odd"] * 19, "b", window=100) == ["a", *["Sorry"] * 19, "ab"]
