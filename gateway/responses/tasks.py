@@ -42,7 +42,7 @@ def shown_task(view: TaskView) -> types.Task:
     parent, state = _trace_of(view.traceparent)
     progress = stored(view.progress, view.progress_content_type)
     last_progress, checkpoint = (None, None) if progress is None else split_progress(progress)
-    counts = view.step_counts
+    counts = None if view.warnings and not _has_steps(view) else view.step_counts
     shown: types.Task = {
         "id": view.id,
         "type": view.type,
@@ -92,6 +92,11 @@ def shown_like(new: NewTask, other: TaskView, other_shown: types.Task) -> types.
         shown["traceparent"], shown["tracestate"] = _trace_of(extras.traceparent)
         shown["submitted_by"] = extras.submitted_by
     return shown
+
+
+def _has_steps(view: TaskView) -> bool:
+    """Warnings are stored with the steps, but must not make a task look like a workflow."""
+    return view.spec.has_steps or any(count for _, count in view.step_counts or ())
 
 
 def _trace_of(stored: str | None) -> tuple[str | None, str | None]:

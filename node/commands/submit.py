@@ -262,6 +262,8 @@ def _mistakes(batch: Batch, error: InvalidRequest) -> Iterator[str]:
 
 def _show_end(task: types.Task, *, wants_json: bool) -> int:
     is_completed = task["status"] == "completed"
+    for text in () if wants_json else task.get("warnings", ()):
+        echo(f"quorate: warning: {text}", err=True)
     if wants_json:
         echo(as_json(task))
     elif is_completed:

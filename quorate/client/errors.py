@@ -202,7 +202,7 @@ class NoResult(QuorateError):
 class TaskFailed(NoResult):
     """The task failed, and is tried again only if someone retries it manually.
 
-    The worker's traceback is printed with this exception.
+    The worker's traceback and the task's warnings are printed with this exception.
 
     Attributes:
         exception_type: the class of the last attempt's exception, or None if it had none.
@@ -223,6 +223,8 @@ class TaskFailed(NoResult):
         self.attributes: Mapping[str, Any] = last.get("attributes", {})
         if self.traceback is not None:
             self.add_note(f"\nOn the worker:\n{self.traceback.rstrip()}")
+        for text in task.get("warnings") or ():
+            self.add_note(f"\nWarning: {text}")
 
 
 class TaskCancelled(NoResult):

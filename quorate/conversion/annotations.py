@@ -131,11 +131,12 @@ class Annotation:
         """The same for `write`."""
         self._warned.add(None)
 
-    def note(self, text: str) -> None:
-        """Log a warning of data for this parameter, once. *text* continues the parameter's name."""
+    def note(self, text: str) -> str:
+        """Return a warning of data, and log it once. *text* continues the parameter's name."""
         if text not in self._warned:
             self._warned.add(text)
             _log.warning("%s %s", self._owner, text)
+        return f"{self._owner} {text}"
 
     def _note_if_unconverted(self, value: Any) -> None:
         """Its sender may know no annotation, as `curl` does not."""

@@ -12,6 +12,7 @@ import contextvars
 import logging
 import threading
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from concurrent.futures import Future
 from dataclasses import replace
 from functools import partial
 from types import MappingProxyType
@@ -40,6 +41,7 @@ from quorate.worker.outcomes import (
     failure,
 )
 from quorate.worker.processes.process_pool import Processes
+from quorate.worker.readings import doubts
 from quorate.worker.resources import Resource
 from quorate.worker.retry import Retry
 from quorate.worker.runs.calling import Unfinished, on_loop, on_thread, with_steps
@@ -89,6 +91,7 @@ class HandlerRun:
     _activity: Activity | None = None
     _killing: asyncio.TimerHandle | None = None
     _is_killed = False
+    _warning: Future[None] | None = None  # The call that gives the task its warnings.
 
     def __init__(
         self,
@@ -174,7 +177,7 @@ class HandlerRun:
         threads, thread, output = self._threads, self._thread, self._output
         if type(result) is not Completed or result.size > PAYLOAD_BYTES_MAX:
             return False
-        if threads is None or thread is None or self._reporter.has_reported:
+        if threads is None or thread is None or self._reporter.has_reported or self._warning:
             return False
         if self.context.parent is not None and self._misfit_of(result) is not None:
             return False
@@ -288,6 +291,8 @@ class HandlerRun:
     def _stop(self, reason: StopReason) -> None:
         if reason != "cancelled" and self._output is not None:
             self._output.discard()
+        if reason != "cancelled" and self._warning is not None:
+            self._warning.cancel()
         if self._is_stopped:
             return
         self.variables_for_logs().run(self._log_stop, reason)
@@ -329,11 +334,23 @@ class HandlerRun:
     def _call(self) -> Any:
         """Call the handler with the task's data. Except on a thread, the result is awaitable."""
         self._variables_of_call = contextvars.copy_context()
-        # Older nodes do not send `argument`.
-        arguments = self._handler.bind(self._lease["data"], self._lease.get("argument"))
+        arguments = self._arguments()
         if self._handler.in_process:  # The handler's process converts its arguments itself.
             return self._in_process(arguments)
         return self._handler.call(self.context, arguments)
+
+    def _arguments(self) -> dict[str, Any]:
+        """Assign the data to the parameters. If that is in doubt, the task gets a warning."""
+        texts: list[str] = []
+        doubts.set(texts)
+        # Older nodes do not send `argument`.
+        arguments = self._handler.bind(self._lease["data"], self._lease.get("argument"))
+        if texts and self._steps is not None:
+            sending = self._steps.warn(self._lease, texts)
+            # In the run's context, the call would count as a branch of a workflow.
+            outside = contextvars.Context()
+            self._warning = outside.run(asyncio.run_coroutine_threadsafe, sending, self._loop)
+        return arguments
 
     def _call_with_steps(self) -> Any:
         return with_steps(self._call, self.context)
@@ -408,6 +425,9 @@ class HandlerRun:
 
     def _report(self, outcome: Outcome) -> None:
         """Free large garbage first, because the outcome starts the slot's next run."""
+        if self._warning is not None and not self._warning.done():  # It needs the lease.
+            asyncio.wrap_future(self._warning).add_done_callback(lambda _: self._report(outcome))
+            return
         # Steps and batches catch exceptions, so they may leave cycles even if the run completes.
         may_have_raised = type(outcome) is not Completed or self._link or self._handler.batching
         if may_have_raised and not self._handler.in_process:

@@ -9,6 +9,7 @@ import logging
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from contextvars import ContextVar
 from functools import cached_property
 from inspect import Parameter, Signature
 from itertools import takewhile
@@ -32,6 +33,9 @@ _OPEN = (Any, object, Parameter.empty)
 _MENTIONS_CONTEXT = re.compile(r"context|ctx", re.IGNORECASE)
 
 log = logging.getLogger(__name__)
+
+# If it is set, `bind` adds a warning whenever it has chosen between two meanings of the data.
+doubts: ContextVar[list[str]] = ContextVar("quorate.doubts")
 
 
 class Mismatch(Exception):
@@ -255,10 +259,11 @@ class Reading:
             return False
         may_fit = may_be_object(annotation.hint) if has_object else annotation.hint in _OPEN
         if may_fit and not declares_key(annotation.shape, only):
-            annotation.note(
+            text = annotation.note(
                 f'gets all of the data {{"{only}": …}}. If it should get the member, send only the'
                 f" member's value; if not, annotate it with a TypedDict that has the key {only!r}"
             )
+            doubts.get([]).append(text)
         return True
 
     def _is_for_main(self, main: str, data: Any, argument: str | None) -> bool:
@@ -349,16 +354,21 @@ class TwoReadings:
                 return self._whole.bind(data, argument)
             except Mismatch as error:
                 raise error if names_first else self._neither(error, released_error) from None
-        if self._warns_worker and self._may_mean_first(data, argument, arguments):
-            self._warns_worker = False
-            log.warning("%s", self._doubt)
-            for each in self._displaced():
-                each.mute_reading()
+        if self._may_mean_first(data, argument, arguments):
+            self._note_doubt()
         return arguments
 
     def bind_members(self, data: Arguments) -> Arguments:
         """As `Reading.bind_members`."""
         return (self._whole if self._first in data else self._released).bind_members(data)
+
+    def _note_doubt(self) -> None:
+        doubts.get([]).append(self._doubt)
+        if self._warns_worker:
+            self._warns_worker = False
+            log.warning("%s", self._doubt)
+            for each in self._displaced():
+                each.mute_reading()
 
     def _displaced(self) -> list[Annotation]:
         """Those that may get their neighbour's value, so that advice on its type would mislead."""

@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.protocol.wire.ids import new_id
 from tests.browser.visits import HOSTILE, take_picture
+from tests.worker.test_doubts import DOUBT, SHIFTED, send
 
 pytestmark = pytest.mark.skipif(
     not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
@@ -303,3 +304,14 @@ def test_an_operator_holds_the_cluster_refuses_a_type_and_stops_a_purge(
     expect(tab.locator("#banners")).to_be_empty()
     assert client.maintenance() == {"mode": None, "refused_types": []}
     assert [each["status"] for each in client.tasks()] == ["pending"]
+
+
+def test_a_task_with_shifted_arguments_shows_why(opened, client, quorate_cluster):
+    quorate_cluster.serve(send)
+    ended = client.submit("send", SHIFTED).ended(timeout=60)
+
+    tab = opened.open(f"tasks/{ended['id']}")
+
+    expect(tab.locator("#main")).to_contain_text("no attribute 'format'")
+    expect(tab.locator("#main")).to_contain_text(f"Warning: send: {DOUBT}")
+    take_picture(tab, "shifted-arguments")

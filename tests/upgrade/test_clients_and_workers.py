@@ -30,6 +30,7 @@ from tests.node.working import working
 from tests.upgrade.conftest import releases
 from tests.upgrade.released import REPOSITORY, program
 from tests.worker.emitting_handlers import tell_async
+from tests.worker.test_doubts import SHIFTED, garbled
 
 
 @task("pay", queue="money", max_attempts=1)
@@ -102,6 +103,17 @@ async def test_a_released_node_runs_a_task_that_emits_and_lets_it_be_watched(
 
     assert (states[0]["status"], states[-1]["status"]) == ("pending", "completed")
     assert "discarding output: upgrade the cluster" in caplog.text
+
+
+async def test_a_task_with_a_warning_completes_on_a_released_node(
+    start_cluster: StartCluster, release: str, released_root: Path
+) -> None:
+    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
+    async with working(cluster.urls[0], garbled), Client(cluster.urls) as client:
+        ended = await (await client.submit(garbled.name, SHIFTED)).ended(timeout=60)
+
+    assert (ended["status"], ended["deliveries"]) == ("completed", 1)
+    assert bool(ended.get("warnings")) == (release not in ("0.1.0", "0.2.0", "0.3.0"))
 
 
 @task("doze", process=True, queue="money")

@@ -56,7 +56,8 @@ export class NoResult extends QuorateError {
 
 	constructor(task: Task) {
 		const reason = task.error === null ? "" : `: ${task.error}`;
-		super(`task ${task.id} of type '${task.type}' ${task.status}${reason}`);
+		const warnings = (task.warnings ?? []).map((text) => `\nWarning: ${text}`).join("");
+		super(`task ${task.id} of type '${task.type}' ${task.status}${reason}${warnings}`);
 		this.task = task;
 	}
 }

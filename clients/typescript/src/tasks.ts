@@ -65,6 +65,8 @@ export interface Task<Progress = unknown> {
 	finished_at: string | null;
 	/** Why the task does not run yet. */
 	waiting_detail: string | null;
+	/** Likely mistakes in its arguments, steps or limits. */
+	warnings?: string[];
 	/** The page `/docs` of each node lists the other fields. */
 	[field: string]: unknown;
 }

@@ -151,7 +151,7 @@ class Task(_TaskIdentity, ReturnedOptions, OptionalTaskFields):
     parent: Annotated[Id | None, "The task of which this task is a step."]
     step_counts: Annotated[dict[str, Count] | None, "The number of its steps, by their status."]
     blocked_on: Annotated[list[str], "The first ten of the steps that the task waits for."]
-    warnings: Annotated[list[str], "What may keep a replay from doing what the first run did."]
+    warnings: Annotated[list[str], "Likely mistakes in its arguments, steps or limits."]
 
 
 class BriefTask(TypedDict):

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
 
-from quorate.cluster.state_machine.step_values import CANCEL
+from quorate.cluster.state_machine.step_values import CANCEL, WARNING_CHARACTERS_MAX
 from quorate.worker.context import StopReason
 from quorate.worker.session.actions import Object, OnAnswer
 from quorate.worker.session.output import RunOutput
@@ -24,6 +24,15 @@ class WorkerSteps(NamedTuple):
 
     call: StartCall
     shared: Shared
+
+    async def warn(self, lease: Object, texts: list[str]) -> None:
+        """Give a task warnings, without making it a workflow. Older clusters refuse them."""
+        texts = [each[:WARNING_CHARACTERS_MAX] for each in texts]
+        page = lease.get("steps") or {}
+        # A later page has no warnings, but only a worker that has run the task before gets one.
+        if page.get("after") is None and not set(texts).issubset(page.get("warnings", ())):
+            body = {"id": lease["id"], "lease_token": lease["lease_token"], "steps": []}
+            await answer_to(self.call, "add_steps", {**body, "warnings": texts}, {})
 
 
 class RunLink:
