@@ -228,3 +228,18 @@ def test_no_event_has_the_address_of_a_webhook(
 
     events = json.dumps(events_in(command_line.directory))
     assert ("DeliveryFailed" in events, "hidden" in events) == (True, False)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("integration", "events"), [("", 1), (", QuorateIntegration()", 3)])
+def test_only_the_integration_reports_attempts_that_are_retried(
+    quorate_cluster, command_line, client, integration, events
+):
+    setup = SETUP.replace(", QuorateIntegration()", integration)
+    (command_line.directory / "main.py").write_text(f"{setup}\nfrom shop import *")
+
+    with command_line.running("worker", "main", "--url", quorate_cluster.url):
+        handle = client.submit("thread", "fail", max_attempts=3, backoff={"initial": 0.001})
+        handle.ended(timeout=END_SECONDS)
+
+    assert len(events_in(command_line.directory)) == events

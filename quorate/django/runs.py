@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import traceback
 import weakref
+from contextlib import nullcontext
 from types import TracebackType
 from typing import Any
 
@@ -19,6 +20,7 @@ from quorate.client.errors import Forbidden
 from quorate.cluster.errors import QuorateError
 from quorate.django import results
 from quorate.django.backend import QuorateBackend, check_arguments
+from quorate.django.failure_logs import as_warning
 from quorate.django.interface import (
     Task,
     TaskContext,
@@ -35,6 +37,7 @@ from quorate.worker.context import Context, GiveUp, NotStarted
 from quorate.worker.kept_values import kept
 from quorate.worker.retry import Retry
 from quorate.worker.steps import adapters
+from quorate.worker.steps.errors import is_saved
 
 # The clients whose tokens may not read tasks. The role `work` does not include that.
 _without_reading: weakref.WeakSet[BlockingClient] = weakref.WeakSet()
@@ -165,7 +168,14 @@ class Run:
             path = getattr(error, results.STANDS_FOR, _path_of(type(error)))
             text = "".join(traceback.format_exception(type(error), error, _frames_of_task(error)))
         failure = TaskError(exception_class_path=path, traceback=text)
-        self._finish(TaskResultStatus.FAILED, errors=[*self._result.errors, failure])
+        with nullcontext() if self._is_final(error) else as_warning():
+            self._finish(TaskResultStatus.FAILED, errors=[*self._result.errors, failure])
+
+    def _is_final(self, error: BaseException | None) -> bool:
+        if error is not None and (isinstance(error, GiveUp) or is_saved(error)):
+            return True
+        # A step's exception ends the run only while that step has attempts left.
+        return self._context.is_last_attempt and adapters.failure(self._context) is None
 
     def _finish(self, status: Any, **values: Any) -> None:
         if not self._result.is_finished:  # An async task may be cancelled while it sends a signal.

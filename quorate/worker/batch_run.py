@@ -22,7 +22,8 @@ from quorate.worker.runs.traces import span_of_item
 from quorate.worker.session.actions import Object
 
 # The fields of a lease that make one of `Rows`.
-_ROW = ("data", "argument", "id", "attempt", "lease_token", "tenant", "key", "parent", "meta")
+_ITEM = ("id", "attempt", "lease_token", "tenant", "key", "parent", "meta")
+_ROW = ("data", "argument", "max_attempts", *_ITEM)
 
 
 class BatchRun:

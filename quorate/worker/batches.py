@@ -37,6 +37,7 @@ from quorate.worker.context import Context, GiveUp
 from quorate.worker.handler import Handler
 from quorate.worker.kept_values import kept_result
 from quorate.worker.outcomes import UnreportableError, failure
+from quorate.worker.runs.run_logs import log_failure
 from quorate.worker.signatures import default_name, role_of_first
 from quorate.worker.tasks import check_options
 
@@ -56,7 +57,7 @@ log = logging.getLogger(__name__)
 
 
 class Rows(list[Any]):
-    """The data of a batch. A row has an item's data, its `argument`, and its `BatchItem` fields."""
+    """The data of a batch. A row has the data, `argument`, `max_attempts` and a `BatchItem`."""
 
 
 class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
@@ -122,19 +123,20 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
             context.items = (BatchItem(*[getattr(context, each) for each in BatchItem._fields]),)
             return self._call_with(context, [self.read(arguments)[name]], self._only)
         refused: list[PlainOutcome | None] = []
-        values, items = [], []
-        for data, argument, *fields in arguments[_ROWS]:
+        values, items, maxima = [], [], []
+        for data, argument, attempts_max, *fields in arguments[_ROWS]:
             item = BatchItem(*fields)
             try:
                 values.append(self.read(self.bind(data, argument))[name])
             except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
-                refused.append(self._failed(item, error))
+                refused.append(self._failed(item, attempts_max, error))
             else:
                 refused.append(None)
                 items.append(item)
+                maxima.append(attempts_max)
         context.items, context._source = tuple(items), _NO_STEPS
         context.on_emit = context.on_progress = context.on_checkpoint = _refuse
-        return self._call_with(context, values, partial(self._outcomes, items, refused))
+        return self._call_with(context, values, partial(self._outcomes, items, maxima, refused))
 
     def _call_with(
         self, context: Context, values: list[Any], finish: Callable[[Sequence[Any]], Any]
@@ -172,14 +174,18 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
         )
 
     def _outcomes(
-        self, items: list[BatchItem], refused: list[PlainOutcome | None], results: Sequence[Any]
+        self,
+        items: list[BatchItem],
+        maxima: list[int],
+        refused: list[PlainOutcome | None],
+        results: Sequence[Any],
     ) -> list[PlainOutcome]:
-        outcomes = map(self._outcome, items, results)
+        outcomes = map(self._outcome, items, maxima, results)
         return [each or next(outcomes) for each in refused]
 
-    def _outcome(self, item: BatchItem, result: Any) -> PlainOutcome:
+    def _outcome(self, item: BatchItem, attempts_max: int, result: Any) -> PlainOutcome:
         if isinstance(result, BaseException):
-            return self._failed(item, result)
+            return self._failed(item, attempts_max, result)
         try:
             if self.returns.is_encrypted:
                 result = self.returns.encrypted(result)
@@ -187,16 +193,19 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
             if item.parent is not None:  # No replay could get past a result that does not fit.
                 self.result_type.read(result)
         except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
-            return self._failed(item, UnreportableError(error))
+            return self._failed(item, attempts_max, UnreportableError(error))
         return [result, size]
 
-    def _failed(self, item: BatchItem, error: BaseException) -> PlainOutcome:
+    def _failed(self, item: BatchItem, attempts_max: int, error: BaseException) -> PlainOutcome:
         failed = failure(error)
         task = f"task {item.task_id} of type {self.name}"
         if not failed.started:
             log.warning("%s could not be started: %s", task, failed.error)
         elif not failed.is_snooze:
-            log.error("%s failed in attempt %d: %s", task, item.attempt, failed.error)
+            is_final = not failed.retry or item.attempt >= attempts_max
+            attempt = item.attempt if is_final else f"{item.attempt} of {attempts_max}"
+            what = f"{task} failed in attempt {attempt}"
+            log_failure(log, what, failed.error, None, is_final=is_final)
         return asdict(failed)
 
     def _element(self, hint: Any, what: str) -> Any:

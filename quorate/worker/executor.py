@@ -27,7 +27,6 @@ from quorate.worker.context import (
     NotStarted,
     StopReason,
 )
-from quorate.worker.exceptions import RaisedInProcess, frames_of_handler
 from quorate.worker.handler import Handler
 from quorate.worker.outcomes import (
     CANCELLED,
@@ -43,14 +42,13 @@ from quorate.worker.outcomes import (
 from quorate.worker.processes.process_pool import Processes
 from quorate.worker.readings import doubts
 from quorate.worker.resources import Resource
-from quorate.worker.retry import Retry
 from quorate.worker.runs.calling import Unfinished, on_loop, on_thread, with_steps
 from quorate.worker.runs.contexts import Reporter, RunListener, context_of
 from quorate.worker.runs.garbage import GARBAGE
 from quorate.worker.runs.handler_threads import HandlerThread, HandlerThreads, Job
 from quorate.worker.runs.kept_logs import keep_logs
 from quorate.worker.runs.large_values import LargeValues
-from quorate.worker.runs.run_logs import log_with_traceback
+from quorate.worker.runs.run_logs import log_failure
 from quorate.worker.runs.run_variables import restored
 from quorate.worker.session.output import RunOutput
 from quorate.worker.steps.core.journal import is_resumed
@@ -455,7 +453,11 @@ class HandlerRun:
             return STOPPED  # A handler on a thread has raised it.
         variables, advises = self.variables_for_logs(), self.context.parent is None
         failed = judge_start(self._lease, variables.run(failure, error, advises=advises))
+        failed = self._with_cause(failed, error)
         variables.run(self._log, failed, error)
+        return failed
+
+    def _with_cause(self, failed: Failed, error: BaseException) -> Failed:
         if self._link is None or not (failed.started and rules_of(self._lease).has_step_attempts):
             return failed
         if isinstance(error, ProcessFailedError) and failed.exception is None:
@@ -493,26 +495,31 @@ class HandlerRun:
             log.info("the cluster took %s back: stopping this run", task)
 
     def _log(self, failed: Failed, error: BaseException) -> None:
-        """Log the failure with the traceback, which may come from the handler's process."""
         if failed.is_snooze:
             return
-        context = self.context
-        task = f"task {context.task_id} of type {context.type}"
-        raised = f"{task} failed in attempt {context.attempt}"
-        if size := self._lease.get("batch_size"):
-            raised = f"a batch of {size} tasks of type {context.type} failed, and will be split"
+        task = f"task {self.context.task_id} of type {self.context.type}"
         if failed.is_returned:
             log.info("%s returns to its queue: %s", task, failed.error)
         elif not failed.started:
             log.warning("%s could not be started and is tried again: %s", task, failed.error)
-        elif isinstance(error, Retry) and not context.is_last_attempt:
-            log.warning("%s: %s", raised, failed.error)
-        elif failed.exception is None:
-            log.error("%s: %s", raised, failed.error)
-        elif isinstance(error.__cause__, RaisedInProcess):
-            log_with_traceback(log, raised, error.__cause__)
         else:
-            log.error("%s", raised, exc_info=(type(error), error, frames_of_handler(error)))
+            passing = self._passing_failure(task, failed)
+            what = passing or f"{task} failed in attempt {self.context.attempt}"
+            raised = None if failed.exception is None else error
+            log_failure(log, what, failed.error, raised, is_final=passing is None)
+
+    def _passing_failure(self, task: str, failed: Failed) -> str | None:
+        """What has failed, if that has another attempt."""
+        context, cause = self.context, failed.cause or {}
+        if size := self._lease.get("batch_size"):
+            return f"a batch of {size} tasks of type {context.type} failed, and will be split"
+        if not failed.retry or "crashed" in cause:  # A crash may have used a step's last attempt.
+            return None
+        if "step" in cause:
+            return f"{task}: step {cause['step']!r} failed, and has attempts left"
+        if context.is_last_attempt:
+            return None
+        return f"{task} failed in attempt {context.attempt} of {context.max_attempts}"
 
 
 def judge_start(lease: Mapping[str, Any], failed: Failed) -> Failed:

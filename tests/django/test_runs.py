@@ -186,3 +186,21 @@ def test_a_suspended_task_is_cancelled(task, shop, work, finish, finished):
         client.cancel(result.id)
 
     assert [outcome_of(finish(result))] == list(finished.queue) == [("FAILED", ["TaskCancelled"])]
+
+
+@pytest.mark.parametrize(
+    ("task", "expected"),
+    [
+        (tasks.deliver, [("WARNING", False)]),
+        (tasks.reorder, [("WARNING", False), ("ERROR", True)]),
+        (tasks.restock, [("ERROR", True)]),
+    ],
+    ids=["recovers", "fails", "gives up"],
+)
+def test_django_logs_only_a_final_failure_as_an_error(task, expected, work, finish, caplog):
+    work(processes=False)
+
+    finish(task.using(max_attempts=2).enqueue("gold"))
+
+    lines = (each for each in caplog.records if "state=FAILED" in each.getMessage())
+    assert [(each.levelname, bool(each.exc_info)) for each in lines] == expected

@@ -136,3 +136,37 @@ def test_a_handler_gets_the_defaults_of_parameters_or_one_warning(project, urls)
     generated = (project.directory / "tasks.ts").read_text()
     assert not any(secret in generated for secret in ("sk_live", "731942", "864213"))
     assert "gets `undefined`. */\n      pin?" in generated
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [("", [["warn", False], ["error", True]]), ("log: note('own')", [["own", True]] * 2)],
+)
+def test_only_the_last_attempt_is_an_error_on_the_console(project, urls, settings, expected):
+    program = """{
+        const [logged, queue, { warn, error }] = [[], "%s", console];
+        const note = (level) => (...parts) => logged.push([level, parts.at(-1) instanceof Error]);
+        Object.assign(console, { warn: note("warn"), error: note("error") });
+        const handlers = { pay() { throw new Error("declined"); } };
+        const worker = new Worker({ handlers, queues: [queue], %s });
+        worker.run();
+        const handle = await untyped.submit("pay", null, { queue, max_attempts: 2 });
+        await handle.result().catch(() => {});
+        await worker.stop();
+        Object.assign(console, { warn, error });
+        return logged;
+    }"""
+
+    assert Runtime(project, "node", urls).evaluate(program % (uuid4(), settings)) == [expected]
+
+
+def test_a_failure_shows_the_warnings_of_its_task(project, urls):
+    program = """{
+        const { TaskFailed } = await import("quorate");
+        const task = { id: "a", type: "t", status: "failed", error: "no" };
+        return [task, { ...task, warnings: ["odd"] }].map((each) => new TaskFailed(each).message);
+    }"""
+
+    ((plain, warned),) = Runtime(project, "node", urls).evaluate(program)
+
+    assert (plain, warned) == ("task a of type 't' failed: no", f"{plain}\nWarning: odd")

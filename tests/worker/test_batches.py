@@ -334,6 +334,7 @@ def test_mistakes_get_a_clear_error(declare, message):
 def test_the_log_blames_an_item_only_for_its_own_failure(quorate_cluster, caplog):
     outcomes(quorate_cluster, on_loop, [2, 13])
 
-    first, second, *_ = [each.getMessage() for each in caplog.records if each.levelname == "ERROR"]
-    assert first.startswith("a batch of 2 tasks of type")
-    assert second.endswith("failed in attempt 1")
+    first, second, *_ = [each for each in caplog.records if " failed" in each.message]
+    assert first.message.startswith("a batch of 2 tasks of type")
+    assert first.levelname == "WARNING"
+    assert "failed in attempt 1" in second.message

@@ -172,7 +172,7 @@ async def ends_early_async(_context: Context, rows: list[int]) -> int:
 async def test_a_stray_stop_iteration_is_a_failure_as_any_other(
     handler: Handler[..., Any], caplog: pytest.LogCaptureFixture
 ) -> None:
-    caplog.set_level(logging.INFO)
+    caplog.set_level(logging.DEBUG, "quorate.worker")
 
     outcome = await run_of(handler, []).outcome()
 
@@ -334,7 +334,7 @@ async def test_a_cancelled_error_from_inside_a_handler_is_a_failure_as_any_other
 
     assert outcome.error.startswith("HandlerCancelledError: the handler raised CancelledError")
     assert "await cancelled" in outcome.exception["traceback"]
-    assert "await cancelled" in caplog.text
+    assert outcome.error in caplog.text
 
 
 async def test_a_run_stopped_before_it_began_never_begins() -> None:

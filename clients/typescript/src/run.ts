@@ -61,13 +61,13 @@ export class Run {
 	async outcome(
 		handler: AnyHandler,
 		client: Client,
-		onError: (error: unknown) => void,
+		onError: (error: unknown, isFinal: boolean) => void,
 	): Promise<Outcome> {
 		let data: unknown;
 		try {
 			data = await this.type.received(this.lease.data, this.lease.argument);
 		} catch (error) {
-			onError(error);
+			onError(error, false);
 			return { failure: { error: storable(messageOf(error)), started: false } };
 		}
 		this.type.warnOfHiddenDefaults(data, this.warn);
@@ -78,13 +78,14 @@ export class Run {
 			this.#dropIfIncomplete();
 		} catch (error) {
 			if (this.#isHandedBack) return { isHandedBack: true };
-			if (!this.#stopReason) onError(error);
+			const isLast = this.lease.attempt >= this.lease.max_attempts;
+			if (!this.#stopReason) onError(error, isLast || error instanceof GiveUp);
 			return this.#failed(error);
 		}
 		try {
 			return { result: this.type.reported("result", result) };
 		} catch (error) {
-			onError(error);
+			onError(error, true);
 			const reason = `the result cannot be reported: ${messageOf(error)}`;
 			return { failure: { error: storable(reason), retry: false } };
 		}

@@ -45,7 +45,7 @@ function withCauses(thrown: unknown): unknown[] {
 	return [...found];
 }
 
-function summary(thrown: unknown): string {
+export function summary(thrown: unknown): string {
 	return [nameOf(thrown), ownMessage(thrown)].filter(Boolean).join(": ");
 }
 

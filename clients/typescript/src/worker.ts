@@ -13,7 +13,7 @@ import type { Members } from "./msgpack.js";
 import { type AnyHandler, type Context, Run } from "./run.js";
 import { source } from "./session-source.js";
 import { currentToken, type Settings, withDefaults } from "./settings.js";
-import { masked, messageOf } from "./thrown.js";
+import { masked, messageOf, nameOf, summary } from "./thrown.js";
 import { plain } from "./values.js";
 import { nowSeconds, sleep } from "./waiting.js";
 
@@ -42,7 +42,7 @@ export interface WorkerSettings<T extends TasksOf<T>> extends Settings<T> {
 	codeVersion?: string;
 	/** How long `stop` waits for running tasks before it aborts them. Default: 20. */
 	graceSeconds?: number;
-	/** Gets warnings, and the errors of handlers. Default: `console.error`. */
+	/** Gets warnings, and the errors of handlers. Default: the console. */
 	log?: Log;
 }
 
@@ -72,6 +72,7 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 	#client: Client;
 	#graceSeconds: number;
 	#log: Log;
+	#hasOwnLog: boolean;
 	#runs = new Map<number, Run>();
 	#thread: Thread | undefined;
 	#running: Promise<void> | undefined;
@@ -89,6 +90,7 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 			throw new TypeError(`graceSeconds must be at least 0, not ${graceSeconds}`);
 		this.#graceSeconds = Math.min(graceSeconds, TIMER_SECONDS_MAX);
 		this.#log = guarded(settings.log ?? ((...parts) => console.error("quorate:", ...parts)));
+		this.#hasOwnLog = Boolean(settings.log);
 		const keys = new Keys(this.#settings.encryptionKeys);
 		for (const [name, handler] of Object.entries(settings.handlers)) {
 			if (typeof handler !== "function")
@@ -232,16 +234,13 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 
 	/** `begun` is called when the data is read, which takes a while if it is encrypted. */
 	async #start(run: Run, given: AnyHandler, begun: () => void): Promise<void> {
-		const { lease, type } = run;
+		const { lease } = run;
 		const handler: AnyHandler = (data, context) => {
 			begun();
 			return given(data, context);
 		};
-		const outcome = await run.outcome(handler, this.#client, (error) =>
-			this.#log(
-				`task ${lease.id} of type '${lease.type}' failed`,
-				type.hasSecrets ? masked(error) : error,
-			),
+		const outcome = await run.outcome(handler, this.#client, (error, isFinal) =>
+			this.#logFailure(run, error, isFinal),
 		);
 		begun();
 		this.#runs.delete(lease.lease_token);
@@ -249,6 +248,13 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 			this.#log(`the result of task ${lease.id} is dropped: the worker has left`);
 		}
 		this.#tell({ kind: "outcome", lease: lease.lease_token, outcome });
+	}
+
+	#logFailure({ lease, type }: Run, error: unknown, isFinal: boolean): void {
+		const outlook = isFinal ? "" : ", and has attempts left";
+		const message = `task ${lease.id} of type '${lease.type}' failed${outlook}`;
+		if (isFinal || this.#hasOwnLog) this.#log(message, type.hasSecrets ? masked(error) : error);
+		else console.warn(`quorate: ${message}: ${type.hasSecrets ? nameOf(error) : summary(error)}`);
 	}
 
 	async #keepTokenFresh(): Promise<void> {

@@ -16,13 +16,13 @@ from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.errors import QuorateError
 from quorate.django.any_queue import FurtherQueues
 from quorate.django.backend import QuorateBackend
+from quorate.django.failure_logs import tasks_log
 from quorate.django.handlers import (
     own_connections,
     project_handlers,
     project_modules,
     project_tasks,
 )
-from quorate.django.interface import Task
 from quorate.django.management.backends import add_backend_option, backend_of
 from quorate.django.reuse import begin_reuse
 from quorate.logs import configure_logging, is_on_terminal
@@ -88,14 +88,13 @@ def _omit_lines_of_each_run() -> None:
 
     They take a third of the time of a task with one query.
     """
-    name = Task.__module__.rpartition(".")[0]
-    logger = logging.getLogger(name)
+    name = tasks_log.name
     is_named = not {name, name.partition(".")[0]}.isdisjoint(
         (project.LOGGING or {}).get("loggers", ())
     )
-    is_configured = is_named or logger.level or logger.handlers
+    is_configured = is_named or tasks_log.level or tasks_log.handlers
     if logging.root.level == logging.INFO and not (is_configured or is_on_terminal()):
-        logger.setLevel(logging.WARNING)
+        tasks_log.setLevel(logging.WARNING)
 
 
 def _serve(backend: QuorateBackend, settings: WorkerSettings) -> int:

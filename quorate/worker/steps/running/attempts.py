@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, cast
 
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.worker.context import GiveUp
-from quorate.worker.exceptions import frames_of_handler
-from quorate.worker.outcomes import Completed, HandlerCancelledError
+from quorate.worker.outcomes import Completed, HandlerCancelledError, failure
 from quorate.worker.retry import Retry
+from quorate.worker.runs.run_logs import log_failure
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.interpreter import blocks
 from quorate.worker.steps.kinds import Part, Single
@@ -282,7 +282,7 @@ class Attempts:
             if function.has_timed_out:  # Without an exception, it keeps its `step_key`.
                 fields = {"error": fields["error"]}
             replay.gave_up(step, {**fields, **mark}, len(str(fields)))
-            self._log(function, error, "failed")
+            self._log(function, error, is_final=True)
             return
         with contextlib.suppress(Exception):  # The exception may be immutable.
             error.add_note(f"in step {step.name!r}")
@@ -298,15 +298,15 @@ class Attempts:
 
     def _log_attempt(self, function: FunctionRun, error: BaseException) -> None:
         if not isinstance(error, Retry) or error.counts:
-            self._log(function, error, f"failed in attempt {function.own.attempt}")
+            self._log(function, error, is_final=False)
 
-    def _log(self, function: FunctionRun, error: BaseException, how: str) -> None:
-        function.variables.copy().run(
-            log.error,
-            "task %s of type %s: step %r %s",
-            *(self._context.task_id, self._context.type, function.step.name, how),
-            exc_info=(type(error), error, frames_of_handler(error)),
-        )
+    def _log(self, function: FunctionRun, error: BaseException, *, is_final: bool) -> None:
+        context, variables = self._context, function.variables.copy()
+        what = f"task {context.task_id} of type {context.type}: step {function.step.name!r} failed"
+        text = ""
+        if not is_final:
+            what, text = f"{what}, and has attempts left", variables.run(failure, error).error
+        variables.run(log_failure, log, what, text, error, is_final=is_final)
 
 
 def _pauses(error: BaseException) -> bool:
