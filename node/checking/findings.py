@@ -47,6 +47,18 @@ LEVELS: dict[Kind, Level] = {
     "needs_apply": "note",
 }
 
+# A check does not know the former code, so each remedy names the change that it is for.
+_DEFAULT = "If you have added a parameter or a field, give it a default."
+_PATCH = "If you have changed the steps, put the change behind context.patched."
+_REMEDIES: dict[Kind, str] = {
+    "no_handler": "If you have renamed or moved the handler, add this type to its former_names.",
+    "misfit": f"{_DEFAULT} If you have renamed or removed one, keep the old one with a default.",
+    "dropped_field": "If you have renamed the field, let its class read both names.",
+    "stops": f"{_PATCH} If you have added a field to a result, give it a default.",
+    "late_step": "If you have added, moved or removed a step, put that behind context.patched.",
+    "other_wait": "Put the change of the wait behind context.patched.",
+}
+
 _VALUE = re.compile(r", not .*?(?=: [\w.]+: |$)|\d+", re.DOTALL)
 
 
@@ -55,6 +67,15 @@ class Finding(NamedTuple):
 
     kind: Kind
     text: str
+
+    @property
+    def remedy(self) -> str | None:
+        """How to change the code, unless the text says that."""
+        return None if "context.patched" in self.text else _REMEDIES.get(self.kind)
+
+    def lines(self) -> list[str]:
+        """The finding, and below it any remedy."""
+        return [f"{self.kind}: {self.text}", *([f"  {self.remedy}"] if self.remedy else [])]
 
 
 @dataclass(slots=True)
@@ -65,6 +86,7 @@ class Group:
     type: str  # For a queue, its name.
     of: Subject
     text: str  # That of the first example.
+    remedy: str | None = None
     count: int = 0
     examples: list[str] = field(default_factory=list)  # Ids of tasks, or names of schedules.
 
@@ -105,6 +127,6 @@ class Findings:
         if key not in self._groups and self._sizes[kind, type_] >= GROUPS_MAX:
             key, text = (kind, type_, of, ""), f"further findings, such as: {text}"
         if key not in self._groups:
-            self._groups[key] = Group(kind, type_, of, text)
+            self._groups[key] = Group(kind, type_, of, text, finding.remedy)
             self._sizes[kind, type_] += 1
         return self._groups[key]

@@ -75,7 +75,8 @@ async def judge_steps(program: Program, saved: SavedTask) -> tuple[list[Finding]
     await run.run(RUN_SECONDS_MAX)
     is_plain = not (program.handlers[saved.task["type"]].has_context or run.made)
     if is_plain and isinstance(run.outcome, Completed) and any(map(_is_work, saved.steps)):
-        return [Finding("repeats", "the handler makes no steps now, so it repeats its work")], run
+        text = "the handler makes no steps now, so it repeats its work"
+        return [Finding("repeats", f"{text}: put the change behind context.patched")], run
     return judge_run(saved, run), run
 
 

@@ -176,7 +176,8 @@ def _print_section(heading: str, entries: list[list[str]]) -> None:
 def _lines_of(group: Group) -> list[str]:
     text = " ".join(group.text.split())
     head = f"{group.type}: {group.kind}, {_counted(group.count, group.of)}"
-    return [f"  {head}", f"    {text}", f"    {_examples(group.examples, group.count)}"]
+    details = (text, group.remedy, _examples(group.examples, group.count))
+    return [f"  {head}", *(f"    {each}" for each in details if each)]
 
 
 def _advice_on(leftover: Leftover) -> list[str]:

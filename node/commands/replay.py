@@ -183,7 +183,7 @@ class _Session:
 def _print_findings(findings: list[Finding]) -> int:
     """Return 1 if there is a problem among them."""
     for each in findings:
-        echo(f"{each.kind}: {each.text}")
+        echo(*each.lines())
     return int(any(LEVELS[each.kind] == "problem" for each in findings))
 
 

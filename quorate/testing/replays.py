@@ -63,9 +63,10 @@ def assert_replays(
             of_steps, run = _on_thread(judge_steps(program, saved))
         findings += of_steps
     if lines := "".join(
-        f"\n  {kind}: {text}"
-        for kind, text in findings
-        if kind in _FAILING and not is_accepted(kind, saved.task["type"], accepted)
+        f"\n  {line}"
+        for each in findings
+        if each.kind in _FAILING and not is_accepted(each.kind, saved.task["type"], accepted)
+        for line in each.lines()
     ):
         cause = None if run is None else run.error
         raise AssertionError(f"the task in {file} does not replay:{lines}") from cause

@@ -80,22 +80,43 @@ def test_problems_are_grouped_with_examples(shop):
 
     done = shop.run("check", "shop", edits=("needs_review", "review"))
 
-    examples = done.stdout.splitlines()[6].split()
-    assert done.stdout.splitlines()[:6] == [
+    examples = done.stdout.splitlines()[8].split()
+    assert done.stdout.splitlines()[:8] == [
         "Problems",
         "  gone: no_handler, 1 task",
         "    no handler has this type, so no worker would take it",
+        "    If you have renamed or moved the handler, add this type to its former_names.",
         f"    {gone}",
         "  order: dropped_field, 4 tasks",
         "    the saved field Order.needs_review in the data would be dropped",
+        "    If you have renamed the field, let its class read both names.",
     ]
     assert len({each.rstrip(",") for each in examples} & set(ids)) == 3
-    assert done.stdout.splitlines()[8:] == [
+    assert done.stdout.splitlines()[10:] == [
         "Found 2 problems in 1 task, 4 workflows and 0 schedules.",
         "Each workflow was judged up to its first unsaved step.",
         "Left out: 1 dead letter. --failed checks them.",
     ]
     assert (done.returncode, done.stderr) == (1, "")
+
+
+@pytest.mark.parametrize(
+    ("edits", "remedy"),
+    [
+        (('@task("order", ', '@task("sale", '), "former_names"),
+        (("    stage: str\n", "    stage: str\n    cents: int\n"), "give it a default"),
+        (("number: int\n", "number: int\n    cents: int\n"), "give it a default"),
+        ((BEGIN, f'{BEGIN}    await context.sleep("pause", 1)\n'), "context.patched"),
+    ],
+)
+def test_a_problem_names_its_remedy(shop, edits, remedy):
+    order = shop.order(RESERVED, CHARGED, SLEEPING)
+
+    (finding,) = json.loads(shop.run("check", "shop", "--json", edits=edits).stdout)["findings"]
+
+    assert remedy in finding["remedy"]
+    if finding["kind"] in ("misfit", "late_step"):  # For the others, a replay has its own errors.
+        assert remedy in shop.run("replay", order, "shop", "--dry-run", edits=edits).stdout
 
 
 def test_accepted_findings_and_other_queues_do_not_fail_the_check(shop):
