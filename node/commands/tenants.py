@@ -29,6 +29,10 @@ _STAGES = {
     "maintenance": "waiting for the end of the maintenance mode",
     "files": "waiting until the nodes have rewritten their files",
 }
+_NOT_REACHED = (
+    "not reached: older backups, and the other copies in"
+    " docs/operating/erasing.md#what-is-not-erased"
+)
 
 
 class _ListingByDefault(click.Group):
@@ -53,8 +57,8 @@ def erase(*, name: str, yes: bool, waits: bool, url: str, patience: float, wants
     """End and permanently delete the tasks and schedules of the tenant NAME.
 
     This includes the tasks that are derived from them. No compensation runs. The command waits
-    until every node has removed the bytes, and lists what it cannot reach. The exit status is 1 if
-    a node may still have a copy, for example because it is down for longer than --patience.
+    until every node has removed the bytes. The exit status is 1 if a node may still have a copy,
+    for example because it is down for longer than --patience. --json lists what no erasure reaches.
     """
     if not yes:
         echo("Values in the store, such as Celery's results, stay: delete them first.", err=True)
@@ -109,4 +113,4 @@ def _report(erasure: types.Erasure) -> str:
         if node["kept"]:
             state += f"; delete {' and '.join(node['kept'])} in its data directory yourself"
         lines.append(f"{node['id']}: {state}")
-    return "\n".join([*lines, "not reached:", *(f"  {each}" for each in erasure["not_reached"])])
+    return "\n".join([*lines, _NOT_REACHED])

@@ -236,6 +236,8 @@ def test_a_deletion_reports_a_running_task_and_an_erasure_removes_it(command_lin
     assert (none.returncode, "running tasks match" in none.stderr) == (0, True)
     assert declined.returncode != 0
     assert (erased.returncode, erased.stdout.splitlines()[0].strip()) == (0, "1 task deleted")
+    _count, _node, caveat = erased.stdout.splitlines()
+    assert "docs/operating/erasing.md#what-is-not-erased" in caveat
     assert "no task had the tenant 'acmee'" in mistyped.stderr
 
 
