@@ -16,6 +16,7 @@ import click
 from quorate.client.client import Client
 from quorate.client.defaults import adopt_cluster
 from quorate.client.urls import parse_urls
+from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.system.support import require_posix
 from quorate.logs import configure_logging
@@ -29,6 +30,7 @@ from quorate.node.commands.options import (
     option,
     url_option_without_login,
 )
+from quorate.protocol.validation import field_types
 from quorate.runtime.event_loop import collect_less_often, run
 from quorate.runtime.signals import leave_terminal, stop_signal, stop_signals
 from quorate.tracing.active import WORKER, finish
@@ -274,7 +276,7 @@ def settings_of(
     return WorkerSettings(
         urls=url,
         name=name or default_name(),
-        queues=None if queues is None else _split(queues),
+        queues=None if queues is None else tuple(map(_queue_name, _split(queues))),
         tags=_split(tags),
         code_version=code_version or None,
         uses_processes=not avoids_processes,
@@ -360,6 +362,13 @@ def _restart() -> None:
     sys.stderr.flush()
     kill_abandoned()
     os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - Reruns our own command line.
+
+
+def _queue_name(written: str) -> str:
+    try:
+        return field_types.name().read(written)
+    except field_types.Invalid as invalid:
+        raise ConfigurationError(f"each of the worker's queues {invalid.errors[0][1]}") from None
 
 
 def _split(text: str) -> tuple[str, ...]:

@@ -83,4 +83,4 @@ def test_workers_that_are_still_starting_end_with_a_killed_command(host):
 
 
 def test_workers_that_cannot_start_fail_the_command(host):
-    assert host.start("--workers", "2", "--queues", "no queue").wait(END_SECONDS) == 1
+    assert host.start("--workers", "2", "--tags", "x" * 200).wait(END_SECONDS) == 1

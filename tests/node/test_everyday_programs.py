@@ -351,3 +351,13 @@ def test_a_handler_may_submit_itself_again_when_its_worker_stops(
         found = [(task["status"], task["attempts"]) for task in client.tasks(type="crawl")]
 
     assert found == [("pending", 0)] * 2
+
+
+@pytest.mark.slow
+def test_a_pattern_of_queues_is_refused_before_any_advice(command_line: CommandLine) -> None:
+    done = command_line.run("worker", "--queues", "mail,a*", "--check")
+
+    (line,) = done.stderr.splitlines()
+    assert done.returncode == 2
+    assert "each of the worker's queues must be 1 to 128 letters" in line
+    assert "a*" in line

@@ -259,7 +259,7 @@ class Session:
             # The next registration tries the field again, because the node may be upgraded by then.
             body = {name: each for name, each in ask.body.items() if name != CHILD_PROCESSES}
             self.calls.ask("register", body)
-        elif status == _INVALID and ask.body.get("options"):
+        elif status == _INVALID and ask.body.get("options") and _is_about_options(value):
             self._register_without(value["errors"])
         else:
             self.refused = (status, value)
@@ -380,3 +380,7 @@ class Session:
 def _is_refused(field: str, ask: Ask, problem: Object) -> bool:
     """Whether a call had *field*, and the node's answer names it as invalid."""
     return field in ask.body and any(each["field"] == field for each in problem.get("errors", ()))
+
+
+def _is_about_options(problem: Object) -> bool:
+    return all(each["field"].startswith("options") for each in problem["errors"])

@@ -191,6 +191,22 @@ def test_only_the_wrong_options_are_left_out() -> None:
     assert wire.said() == [("register", "w1", "w", 2, ("q",), ("a", "a.b", "c"), (), right)]
 
 
+@pytest.mark.parametrize("field", ["queues[0]", "tags[1]", "name", "slots"])
+def test_a_wrong_setting_is_not_blamed_on_the_options(
+    field: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    wire, options = Wire(), {"t": {"timeout": 5}}
+    description = Description(name="w", slots=2, queues=("a*",), types=("t",), options=options)
+    wire.session = Session(description, lambda: "w1")
+    wire.session.connected()
+    wire.said()
+
+    problem = {"code": "invalid", "errors": [{"field": field, "message": "is wrong"}]}
+    wire.answer("register", 422, problem)
+
+    assert (wire.session.refused, caplog.messages) == ((422, problem), [])
+
+
 def test_a_failure_says_if_no_handler_was_started(wire: Wire) -> None:
     wire.lease(7)
     wire.actions()
