@@ -29,7 +29,13 @@ from quorate.cluster.state_machine.records.tasks import Task, steps_of, tenant_o
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, no_queue
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import CLEANUP, OPEN, THIRD_REPLAY, StepStatus
+from quorate.cluster.state_machine.step_values import (
+    BEGUN_PREFIX,
+    CLEANUP,
+    OPEN,
+    THIRD_REPLAY,
+    StepStatus,
+)
 from quorate.cluster.state_machine.tasks import dormancy, retries, step_retries
 from quorate.cluster.state_machine.tasks.child_retries import Relatives
 from quorate.cluster.state_machine.tasks.commands import Retry
@@ -140,7 +146,8 @@ def _begin(state: State, task: Task, retry: Retry) -> RetryPreview:
 
 def _last_compensation(own: Steps) -> str | None:
     made = (step for step in reversed(own.by_name.values()) if step.inputs or step.compensates)
-    last = next(made, None)
+    # A retry adds its traces at the end, although their steps came earlier.
+    last = next((e for e in made if e.compensates or not e.name.startswith(BEGUN_PREFIX)), None)
     return None if last is None or last.compensates in (None, CLEANUP) else last.name
 
 

@@ -164,7 +164,7 @@ def _reaction(state: State, relatives: Relatives, parent: Task, child: Task) -> 
     elif step.status is StepStatus.COMPLETED:
         return None  # That child is the obstacle.
     elif step.position <= own.horizon:
-        what, instead = "has added a step after the failure, and may have undone its work", None
+        what, instead = _after_further_step(parent), None
     elif state.of(DebounceKeys).may_be_outdated(parent) and parent.status.is_final:
         what, instead = "is debounced, and its key may have newer data", None
     elif parent.spec.plain.replay < THIRD_REPLAY:
@@ -176,6 +176,13 @@ def _reaction(state: State, relatives: Relatives, parent: Task, child: Task) -> 
     else:
         return None
     return Obstacle(f"its ancestor {parent.id} {what}", allows_alone=True, instead=instead)
+
+
+def _after_further_step(parent: Task) -> str:
+    """If the child ran alone after a refund, the parent's fresh start would repeat its work."""
+    what = "has added a step after the failure, and may have undone its work"
+    advice = f". To see first whether it must start over: quorate retry {parent.id} --dry-run"
+    return what + advice * parent.status.is_final
 
 
 def _cancelled_in(own: Steps) -> Cancelled:

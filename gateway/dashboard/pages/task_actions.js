@@ -108,9 +108,11 @@ const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}.`;
 function withPreview({ summary, children, others, needs_alone: refusal }, detail) {
 	const more = children.length + others - LISTED_MAX;
 	const reason = refusal?.replace(/^.*?, and |\. To .*$| [0-9a-f-]{36}/g, "");
-	const remedy =
+	const remedy = [
 		refusal?.includes("retry that ancestor") &&
-		" A retry of that ancestor would resume it instead.";
+			" A retry of that ancestor would resume it instead.",
+		refusal?.includes("must start over") && " If it has, retry that ancestor from a step instead.",
+	];
 	return [
 		refusal && h("b.reach", `This child can only run alone, because ${reason}.`, remedy),
 		h("b.reach", sentence(summary)),

@@ -145,6 +145,7 @@ def _complete_without_it(driver):
     [
         (lambda driver: driver.succeed("a"), "has completed"),
         (lambda driver: driver.break_down("a", saved("refund")), "has added a step"),
+        (lambda driver: driver.break_down("a", saved("refund")), "quorate retry a --dry-run."),
         (lambda driver: driver.do(Cancel("a")), "was cancelled"),
         (lambda driver: driver.do(Cancel("a", force=True)), "quorate retry a --keep-keys."),
         (lambda driver: driver.delete("a", queues=("other",)), "is gone"),
@@ -659,6 +660,15 @@ def test_the_preview_says_that_a_child_has_compensated(driver, start, undone):
     driver.fail_both(saved("charge"), RAISED, saved("refund")._replace(compensates="failure"))
 
     assert driver.machine.answer(PreviewRetry(Retry("b", from_step=start))).undone == undone
+
+
+def test_the_trace_of_an_earlier_retry_hides_no_compensation_from_the_preview(driver):
+    driver.fail_both(saved("refund")._replace(compensates="failure"), RAISED._replace(inputs="1"))
+    driver.do(Retry("b", keeps_keys=True))
+    driver.give_up("b")
+
+    assert list(driver.steps("b")) == ["refund", "begun:ship"]
+    assert driver.machine.answer(PreviewRetry(Retry("b"))).undone == "refund"
 
 
 def test_what_is_said_of_children_from_a_backup_is_what_happens(driver):
