@@ -11,6 +11,7 @@ import sys
 import time
 from dataclasses import replace
 
+from tests.worker.steps.generated.advice import BillingTrials
 from tests.worker.steps.generated.programs import KINDS
 from tests.worker.steps.generated.trials import Report, Settings, run_trials
 
@@ -21,7 +22,7 @@ def freeze_survivors(phase, collection):
         gc.freeze()
 
 
-def run_in_turns(settings, report):
+def run_in_turns(settings, report, kind):
     """Each erasure takes a snapshot on the node's loop, so no cluster may grow large."""
     counts = report.counts
     while counts["workflows"] < settings.workflows and counts["programs"] != settings.programs:
@@ -31,7 +32,7 @@ def run_in_turns(settings, report):
             programs=settings.programs and settings.programs - counts["programs"],
             workflows=min(settings.workflows - counts["workflows"], 300),
         )
-        run_trials(turn, report)
+        run_trials(turn, report, kind)
 
 
 def main():
@@ -43,16 +44,18 @@ def main():
     add("--points", type=int, help="interrupt each program at only this many points")
     add("--without", nargs="+", default=(), choices=sorted(KINDS), help="statements to leave out")
     add("--only-mending", action="store_true", help="run only the plans with an operator")
+    add("--billing", action="store_true", help="run billing runs, mended as the commands advise")
     add("--at-once", type=int, default=Settings.at_once, help="how many workflows run at a time")
     add("--patience-seconds", type=float, default=60, help="how long a workflow may stand still")
     options = vars(parser.parse_args())
     kinds = KINDS.difference(options.pop("without"))
+    kind = BillingTrials if options.pop("billing") else None
 
     gc.callbacks.append(freeze_survivors)
     began = time.monotonic()
     report = Report(on_failure=lambda text: print(text, end="\n\n", flush=True))  # noqa: T201
     try:
-        run_in_turns(Settings(kinds=kinds, **options), report)
+        run_in_turns(Settings(kinds=kinds, **options), report, kind)
     finally:
         times = f"{time.monotonic() - began:>9.0f} seconds, {time.process_time():.0f} of CPU"
         sys.stdout.write(f"{report.text(failures=0)}\n{times}\n")

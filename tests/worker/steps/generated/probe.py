@@ -287,7 +287,7 @@ class Probe:
             if run.is_cut_off:
                 raise ConnectionError("cut off before the effect")
         errors = sum(each.work == work and each.ending == "error" for each in self._ledger.calls)
-        call.has_effect = errors >= work.errors and run.retries >= work.refusals
+        call.has_effect = errors >= work.errors and not self._user.is_declined(call)
         if call.has_effect:
             yield from self._user.at_point(run, self._context)
 
@@ -297,11 +297,15 @@ class Probe:
             call.ending = "error"
             self._log(f"{label} loses its answer")
             raise ConnectionError(f"<{label}>")
+        if call.has_effect and self._user.misreads(call):
+            call.ending = "error"
+            self._log(f"{label} raises after its effect")
+            raise KeyError(f"<{label}>")
         if call.has_effect:
             call.ending, call.result = "returned", f"{label}/{self._ledger.calls.index(call)}"
             self._log(f"{label} returns")
             return call.result
-        call.ending = "refusal" if self._run.retries < call.work.refusals else "error"
+        call.ending = "refusal" if self._user.is_declined(call) else "error"
         self._log(f"{label} raises: {call.ending}")
         raise (GiveUp if call.ending == "refusal" else OSError)(f"<{label}>")
 

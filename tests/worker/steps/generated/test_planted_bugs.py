@@ -7,6 +7,7 @@ import pytest
 from quorate.cluster.state_machine.operations import ancestors
 from quorate.cluster.state_machine.tasks import erased_children, reopening, step_pages, step_retries
 from quorate.cluster.state_machine.workflows import resuming
+from quorate.node.commands import retry_notices, tasks
 from quorate.worker import handler
 from quorate.worker.steps import versions
 from quorate.worker.steps.core import replay
@@ -20,6 +21,7 @@ from quorate.worker.steps.running.attempts import Attempts
 from quorate.worker.steps.running.cancels import Cancels
 from quorate.worker.steps.shells.event_loop import AsyncioShell
 from tests.seeds import SEED
+from tests.worker.steps.generated.advice import BillingTrials
 from tests.worker.steps.generated.trials import Settings, run_trials
 
 pytestmark = pytest.mark.search
@@ -212,3 +214,16 @@ def test_the_judge_notices_a_missing_rule(monkeypatch, rule):
     )
 
     assert expected in report.violations, report.text()
+
+
+@pytest.mark.parametrize("module", [tasks, retry_notices], ids=["failures", "preview"])
+def test_the_bank_notices_advice_that_renews_the_keys(monkeypatch, module):
+    def without_option(real, *arguments):
+        return real(*arguments).removesuffix(" --keep-keys")
+
+    plant(monkeypatch, module, "advised_retry", without_option)
+    settings = Settings(seed=SEED, workflows=300, at_once=3, until="charged twice")
+
+    report = run_trials(settings, kind=BillingTrials)
+
+    assert "charged twice" in report.violations, report.text()

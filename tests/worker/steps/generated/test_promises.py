@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.seeds import SEED
+from tests.worker.steps.generated.advice import BillingTrials
 from tests.worker.steps.generated.trials import Settings, run_trials
 
 
@@ -19,5 +20,14 @@ def test_workflows_that_are_interrupted_at_one_point_have_the_right_effects():
 @pytest.mark.parametrize("points", [2, None], ids=["two points", "each point"])
 def test_a_thousand_interrupted_workflows_have_the_right_effects(points):
     report = run_trials(Settings(seed=SEED, workflows=1_000, points=points))
+
+    assert not report.failures, report.text()
+
+
+@pytest.mark.parametrize(
+    "count", [pytest.param(12, marks=pytest.mark.slow), pytest.param(300, marks=pytest.mark.search)]
+)
+def test_following_the_printed_advice_charges_each_customer_once(count):
+    report = run_trials(Settings(seed=SEED, programs=count), kind=BillingTrials)
 
     assert not report.failures, report.text()

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field, replace
 
 from quorate import Client, Context, StepFailed, middleware, task
 from quorate.node.testing import MemoryCluster
-from tests.worker.steps.generated import probe
+from tests.worker.steps.generated import billing, probe
 from tests.worker.steps.generated.judge import (
     has_unfinished_compensation,
     violations,
@@ -66,8 +66,7 @@ class Report:
         """Judge a workflow. Its *twin* is another one that must have had the same effects."""
         ledger = user.ledger
         is_mended = bool(user.plan.mends)
-        judged = violations_of_mending(ledger) if is_mended else violations(ledger, program.style)
-        found = list(dict.fromkeys(judged))
+        found = list(dict.fromkeys(_judged(program, user)))
         found += differences(twin.ledger, ledger) if twin else ()
         actions = ledger.is_cancelled + len(ledger.endings) - 1 - ledger.fresh_starts
         self.counts.update({
@@ -102,10 +101,18 @@ class Report:
         return "\n\n".join([*sorted(self.failures, key=len)[:failures], "\n".join(counts)])
 
 
-def run_trials(settings, report=None):
+def _judged(program, user):
+    if user.plan.follows_advice:
+        return billing.violations(user.ledger)
+    if user.plan.mends:
+        return violations_of_mending(user.ledger)
+    return violations(user.ledger, program.style)
+
+
+def run_trials(settings, report=None, kind=None):
     report = report or Report()
     with _watching_logs(report):
-        _run_on_cluster(Trials(settings, report))
+        _run_on_cluster((kind or Trials)(settings, report))
     return report
 
 
@@ -189,6 +196,8 @@ def _root_of(context):
 
 
 class Trials:
+    generate = staticmethod(generate)
+
     def __init__(self, settings, report):
         self.report = report
         self._settings = settings
@@ -269,7 +278,7 @@ class Trials:
         for seed in seeds:
             if self._has_found or (most is not None and len(self._users) >= most):
                 return
-            program = generate(seed, self._settings.kinds)
+            program = self.generate(seed, self._settings.kinds)
             self.report.counts["programs"] += 1
             await self._try_program(program)
 
@@ -297,17 +306,17 @@ class Trials:
     def id_of(program, number):
         return str(uuid.UUID(int=program.seed << 16 | number))
 
+    def _user(self, task_id, plan):
+        given = self._client, task_id, plan
+        return Operator(*given, self._cluster, self.report.counts) if plan.mends else User(*given)
+
     async def _try(self, program, versions, number, plan, twin=None):
         """Run and judge one workflow. Returns its user, or None if the trials are over."""
         async with self._room:
             if self._has_found:
                 return None
             task_id, handlers = self.id_of(program, number), self._handlers[plan.replays]
-            given = self._client, task_id, plan
-            user = (
-                Operator(*given, self._cluster, self.report.counts) if plan.mends else User(*given)
-            )
-            self._users[task_id] = user
+            user = self._users[task_id] = self._user(task_id, plan)
             # A worker reckons with a crash of its run if the task has a process or a timeout.
             limit = {"timeout": 600} if len(plan.versions) > 1 else {}
             piece = handlers["plain piece" if program.style == "plain" else "async piece"]

@@ -30,6 +30,7 @@ class Plan:
     by_filter: bool = False  # Whether the user selects it by its tenant, and not by its id.
     versions: tuple[str, ...] = ("patched",)  # Each run gets one of these.
     mends: tuple[str, ...] = ()  # What an `Operator` does, in place of the retries.
+    follows_advice: bool = False  # Whether it is a billing run, which a `Clerk` mends.
 
 
 class User:
@@ -147,6 +148,13 @@ class User:
         if (task_id, name, number) not in self._signals:
             self._signals.add((task_id, name, number))
             self._start(self._signal(task_id, name, number))
+
+    def is_declined(self, call):
+        return call.run.retries < call.work.refusals
+
+    def misreads(self, _call):
+        """Whether a bug makes the function raise after its effect."""
+        return False
 
     def child_handler(self, handler, _label):
         return handler
