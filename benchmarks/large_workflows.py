@@ -53,8 +53,8 @@ async def unserved(context: Context, count: int) -> None:
 
 
 @task("benchmark.slow_child")
-async def slow_child(_number: int) -> None:
-    await asyncio.sleep(CHILD_SECONDS)
+async def slow_child(number: int) -> int:
+    return await asyncio.sleep(CHILD_SECONDS, number)
 
 
 @task("benchmark.racing")

@@ -262,7 +262,7 @@ def _workflows(
             for change in changes
             for event in change.events
             if event.kind == "leased" and event.task_id in change.after
-            if not change.after[event.task_id].spec.is_urgent
+            if not change.after[event.task_id or ""].spec.is_urgent
         ),
     )
 
