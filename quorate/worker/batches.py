@@ -34,10 +34,10 @@ from quorate.conversion.results import ResultType, of_annotation
 from quorate.protocol.wire.timestamps import Duration, in_seconds
 from quorate.worker.batch_item import BatchItem
 from quorate.worker.context import Context, GiveUp
+from quorate.worker.exceptions import log_failure
 from quorate.worker.handler import Handler
 from quorate.worker.kept_values import kept_result
 from quorate.worker.outcomes import UnreportableError, failure
-from quorate.worker.runs.run_logs import log_failure
 from quorate.worker.signatures import default_name, role_of_first
 from quorate.worker.tasks import check_options
 

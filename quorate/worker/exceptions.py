@@ -8,6 +8,7 @@ broken. Call it with the context variables of the run, whose secrets it removes.
 from __future__ import annotations
 
 import contextlib
+import logging
 import traceback
 from collections.abc import Iterator
 from reprlib import Repr
@@ -92,6 +93,25 @@ def frames_of_handler(error: BaseException) -> TracebackType | None:
     while found is not None and found.tb_frame.f_globals.get("__name__") in _CALLERS:
         found = found.tb_next
     return found
+
+
+def log_failure(
+    logger: logging.Logger, what: str, text: str, error: BaseException | None, *, is_final: bool
+) -> None:
+    """Log *what* has failed, with the traceback of *error* or else with its *text*.
+
+    Unless it *is_final*, it is a warning, and has the traceback only at the level DEBUG.
+    """
+    level = logging.ERROR if is_final else logging.WARNING
+    if error is None or not (is_final or logger.isEnabledFor(logging.DEBUG)):
+        logger.log(level, "%s: %s", what, text)
+    elif not isinstance(cause := error.__cause__, RaisedInProcess):
+        logger.log(level, "%s", what, exc_info=(type(error), error, frames_of_handler(error)))
+    elif logger.isEnabledFor(level):  # The traceback is only text. Formatters show it as any other.
+        raised = (type(cause), cause, None)
+        record = logger.makeRecord(logger.name, level, __file__, 0, what, (), raised)
+        record.exc_text = str(cause).rstrip("\n")
+        logger.handle(record)
 
 
 def _type_name(kind: type[BaseException]) -> str:

@@ -27,6 +27,7 @@ from quorate.worker.context import (
     NotStarted,
     StopReason,
 )
+from quorate.worker.exceptions import log_failure
 from quorate.worker.handler import Handler
 from quorate.worker.outcomes import (
     CANCELLED,
@@ -48,7 +49,6 @@ from quorate.worker.runs.garbage import GARBAGE
 from quorate.worker.runs.handler_threads import HandlerThread, HandlerThreads, Job
 from quorate.worker.runs.kept_logs import keep_logs
 from quorate.worker.runs.large_values import LargeValues
-from quorate.worker.runs.run_logs import log_failure
 from quorate.worker.runs.run_variables import restored
 from quorate.worker.session.output import RunOutput
 from quorate.worker.steps.core.journal import is_resumed

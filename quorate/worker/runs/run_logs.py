@@ -22,7 +22,6 @@ from quorate.conversion.scrubbing import NO_RUN, RunSecrets, run_secrets
 from quorate.logs import TASK_FIELDS, extra_fields, formatter_for, may_block
 from quorate.runtime.terminal import echo_text
 from quorate.worker.context import SECRETS_FIELD, Context
-from quorate.worker.exceptions import RaisedInProcess, frames_of_handler
 from quorate.worker.outcomes import CANCELLED, STOPPED, Completed, Failed, Outcome, Suspended
 from quorate.worker.runs.wrapped_methods import Method, WrappedMethod
 
@@ -96,25 +95,6 @@ def log_end(level: int, context: Context, outcome: Outcome, seconds: float) -> N
     took = f"{seconds * 1000:.0f} ms" if seconds < 1 else f"{seconds:.1f} s"
     task = f"task {context.task_id} of type {context.type}"
     log.log(level, "%s %s %s", task, how, took, extra=log_fields(context))
-
-
-def log_failure(
-    logger: logging.Logger, what: str, text: str, error: BaseException | None, *, is_final: bool
-) -> None:
-    """Log *what* has failed, with the traceback of *error* or else with its *text*.
-
-    Unless it *is_final*, it is a warning, and has the traceback only at the level DEBUG.
-    """
-    level = logging.ERROR if is_final else logging.WARNING
-    if error is None or not (is_final or logger.isEnabledFor(logging.DEBUG)):
-        logger.log(level, "%s: %s", what, text)
-    elif not isinstance(cause := error.__cause__, RaisedInProcess):
-        logger.log(level, "%s", what, exc_info=(type(error), error, frames_of_handler(error)))
-    elif logger.isEnabledFor(level):  # The traceback is only text. Formatters show it as any other.
-        raised = (type(cause), cause, None)
-        record = logger.makeRecord(logger.name, level, __file__, 0, what, (), raised)
-        record.exc_text = str(cause).rstrip("\n")
-        logger.handle(record)
 
 
 def _handle(original: Method, logger: logging.Logger, record: logging.LogRecord) -> None:

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, cast
 
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.worker.context import GiveUp
+from quorate.worker.exceptions import log_failure
 from quorate.worker.outcomes import Completed, HandlerCancelledError, failure
 from quorate.worker.retry import Retry
-from quorate.worker.runs.run_logs import log_failure
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.interpreter import blocks
 from quorate.worker.steps.kinds import Part, Single
