@@ -39,7 +39,6 @@ ROOT = Path(__file__).resolve().parents[2]
             ("schedules.py", "--schedules", "100", "--due", "20"),
             {"schedules_all_run_s", "schedules_step_ms"},
         ),
-        (("worker_processes.py", "--quick"), {"two_workers_speedup"}),
     ],
 )
 def test_every_key_is_measured(arguments: tuple[str, ...], keys: set[str]) -> None:

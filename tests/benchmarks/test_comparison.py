@@ -83,7 +83,14 @@ def test_every_figure_of_large_workflows_is_measured() -> None:
     done = run("large_workflows.py", "--quick", "--json")
 
     assert done.stdout, done.stderr
-    assert len(json.loads(done.stdout)["results"]) == 9
+    assert len(json.loads(done.stdout)["results"]) == 11
+
+
+def test_two_workers_are_compared_with_one() -> None:
+    done = run("worker_processes.py", "--quick", "--json")
+
+    assert done.stdout, done.stderr
+    assert list(json.loads(done.stdout)["results"]) == ["two_workers_speedup"]
 
 
 def test_the_cost_of_a_long_agent_is_measured() -> None:

@@ -171,5 +171,7 @@ def test_a_further_grant_takes_nothing_away(teams, visit, name):
         for address, offers in (
             teams.offers.get(part) or Person(teams, visit, part).walk()
         ).items():
+            if address == "#/log":  # Heartbeats have pushed the tasks off its first page.
+                teams.fill()
             lost = unnamed(offers) - unnamed(both.get(address) or person.open(address))
             assert lost == set(), (part, address)
