@@ -19,6 +19,7 @@ PATHS = {
     "image": ["tests/runbooks/test_docker.py"],
     "kubelet": ["tests/runbooks/test_kubelet.py"],
     "experiments": ["tests/docker/test_experiments.py"],
+    "pods": ["tests/docker/test_kubernetes_pods.py"],
     "docker": ["tests/docker"],
     "upgrade-rolling": ["tests/upgrade/test_rolling_upgrade.py"],
     "upgrade": ["tests/upgrade"],
@@ -62,7 +63,8 @@ SHARDS = {
     "installations": 2,
     "windows": 2,
     "typescript": 3,
-    "browser": 2,
+    "browser": 3,
+    "benchmarks": 3,
     "celery": 2,
     "python-3.15": 3,
     "python-3.14-compiled": 2,
@@ -70,7 +72,7 @@ SHARDS = {
     "newest-celery": 2,
 }
 # These share the engine's images and fixed ports, so only one of them runs at a time.
-WITH_DOCKER = {"image", "kubelet", "experiments", "docker", "newest-chaos"}
+WITH_DOCKER = {"image", "kubelet", "experiments", "pods", "docker", "newest-chaos"}
 # These judge how fast up to five nodes react, so no other part runs beside them.
 ALONE = {"experiments"}
 
