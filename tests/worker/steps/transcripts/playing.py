@@ -37,6 +37,7 @@ _TRACEBACK = re.compile(r'"traceback": "(\\.|[^"\\])*"')  # It has the paths of 
 _RESUMABLE = re.compile(r'"resumable": \{[^}]*\}, ')  # The pages of 0.5.0 lack this field.
 # Tasks store the modules of the programs' exceptions, and the digests have the second name.
 _TESTS, _RECORDED_TESTS = "tests.worker.", "tests.node.worker."
+_ADVICE, _RECORDED_ADVICE = "step that was undone or has failed", "step that must run again"
 _MENDS_GROUPS = any(name.endswith(".steps.interpreter.task_groups") for name in sys.modules)
 
 
@@ -109,6 +110,7 @@ class _Play:
     def _note(self, text, *values):
         shown = (_TRACEBACK.sub("", json.dumps(as_sent(each), sort_keys=True)) for each in values)
         shown = (_RESUMABLE.sub("", each).replace(_TESTS, _RECORDED_TESTS) for each in shown)
+        shown = (each.replace(_ADVICE, _RECORDED_ADVICE) for each in shown)
         self._lines.append(" ".join([f"{self._loop.time():.4f}", text, *shown]))
 
     def _note_of_program(self, text):
