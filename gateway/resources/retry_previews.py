@@ -167,6 +167,12 @@ def _summary(retry: Retry, found: RetryPreview, children: list[Child]) -> str:
             f"it has compensated with {found.undone!r}, and does not go back: to start over, retry"
             " from the first step that was undone"
         )
+    if found.kept_before_compensation is not None:
+        kept, undoing = found.kept_before_compensation
+        parts.append(
+            f"the steps up to {kept!r} do not run again: if {undoing!r} has undone one of them,"
+            " retry from that step instead"
+        )
     if found.alone is not None:
         parts.append("its parent does not learn the outcome")
     if found.discarded:

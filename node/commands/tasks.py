@@ -30,6 +30,10 @@ from quorate.runtime.terminal import echo, echo_text, escaped_line
 
 COLUMNS = ("id", "type", "queue", "priority", "status", "attempts", "created_at", "error")
 LEAST_FIRST = ("error", "attempts", "queue", "priority", "created_at")
+_AFTER_COMPENSATION = (
+    "A workflow that has compensated fails again. Retry it by its id, with --from and the first"
+    " step that was undone."
+)
 FAILURE_COLUMNS = ("count", "type", "error", "first_at", "last_at", "last_task_id")
 FAILURE_LEAST_FIRST = ("first_at", "last_task_id")
 EVENT_COLUMNS = ("date", "kind", "status", "by", "worker_id", "lease_token", "attempt", "error")
@@ -228,7 +232,8 @@ def list_failures(
             with suppress(InvalidRequest):  # Nodes of 0.5 and earlier cannot list children.
                 await show(client, of_children=True)
         if advice and not wants_json:
-            echo("", "When you have fixed the cause, retry", *advice, SECOND_STEP, err=True)
+            echo("", "When you have fixed the cause, retry", *advice, err=True)
+            echo(_AFTER_COMPENSATION, SECOND_STEP, err=True)
         return 0
 
     return with_client(url, patience, work)

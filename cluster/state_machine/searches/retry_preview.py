@@ -85,6 +85,7 @@ class RetryPreview(NamedTuple):
     ancestors: tuple[str, ...] = ()  # Those that have failed, and would go on too.
     is_from_backup: bool = False
     undone: str | None = None  # The task's last step, if it compensates and the retry keeps it.
+    kept_before_compensation: tuple[str, str] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,6 +142,7 @@ def _begin(state: State, task: Task, retry: Retry) -> RetryPreview:
         ancestors=tuple([each.id for each in path.ancestors if each.status.is_final]),
         is_from_backup=own.dormant_at is not None,
         undone=None if start else _last_compensation(own),
+        kept_before_compensation=start and step_retries.kept_before_compensation(own, start),
     )
 
 

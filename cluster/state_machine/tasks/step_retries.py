@@ -172,6 +172,18 @@ def completed_work(found: Iterable[Step]) -> int:
     return len([step for step in done if not step.name.startswith(_NOTES)])
 
 
+def kept_before_compensation(own: Steps, start: Step) -> tuple[str, str] | None:
+    """The last step that a retry from *start* keeps, and the first compensation that it discards.
+
+    Only the user knows what was undone: a step that the retry keeps, or one that it repeats.
+    """
+    work = _work_of(own)
+    kept = [step.name for step in work if step.added < start.added and not step.compensates]
+    undoing = [step for step in work if step.compensates not in (None, CLEANUP)]
+    lost = [step.name for step in undoing if step.added >= start.added]
+    return (kept[-1], lost[0]) if kept and lost else None
+
+
 def place_of(own: Steps, start: Step | None) -> int:
     """Like `Resumable.place`, for *start*."""
     others = [step for step in own.by_name.values() if step.kind is not StepKind.SIGNAL]
@@ -327,18 +339,13 @@ def _undoes(step: Step) -> bool:
 
 
 def _warn_of_undone_steps(state: State, task: Task, own: Steps, start: Step) -> None:
-    """Only the user knows what was undone: a step that the retry keeps, or one that it repeats."""
-    work = [step for step in own.by_name.values() if step.kind in _WORK and "#" in step.name]
-    kept = [step.name for step in work if step.added < start.added and not step.compensates]
-    undoing = [step for step in work if step.compensates not in (None, CLEANUP)]
-    lost = [step.name for step in undoing if step.added >= start.added]
-    if kept and lost:
+    if found := kept_before_compensation(own, start):
         text = (
-            f"the retry from {start.name!r} has discarded the compensation {lost[0]!r}, and kept "
-            f"the steps up to {kept[-1]!r}: if one of these was undone, it does not run again"
+            f"the retry from {start.name!r} has discarded the compensation {found[1]!r}, and kept "
+            f"the steps up to {found[0]!r}: if one of these was undone, it does not run again"
         )
         warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
-    later = [step for step in work if step.added >= start.added]
+    later = [step for step in _work_of(own) if step.added >= start.added]
     if unknown := [
         step.name for step in later if step.is_uncertain and step.status is not StepStatus.COMPLETED
     ]:
@@ -347,6 +354,10 @@ def _warn_of_undone_steps(state: State, task: Task, own: Steps, start: Step) -> 
             "runs it again with a new step_key: make sure that the first effect is undone"
         )
         warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
+
+
+def _work_of(own: Steps) -> list[Step]:
+    return [step for step in own.by_name.values() if step.kind in _WORK and "#" in step.name]
 
 
 def _seen_after(state: State, own: Steps, lost: list[Step], start: Step | None) -> int | None:

@@ -238,3 +238,30 @@ def test_the_preview_of_a_parent_says_that_a_child_has_compensated(quorate_clust
     settle(quorate_cluster)
 
     assert "1 child has compensated, and may stop" in handle.retry_preview()["summary"]
+
+
+def test_all_advice_after_a_refund_leads_to_the_step_that_was_undone(quorate_cluster, run):
+    def invoice():
+        raise GiveUp("no address")
+
+    @task("saga")
+    async def saga(context):
+        try:
+            await context.step("charge", int)
+            await context.step("invoice", invoice)
+        except StepFailed:
+            await context.step("refund", int)
+            raise
+
+    quorate_cluster.serve(saga)
+    failed = saga.submit().ended(timeout=30)
+
+    late, right = (
+        run("retry", failed["id"], "--dry-run", "--from", e) for e in ("invoice", "charge")
+    )
+
+    assert "the first step that was undone" in failed["error"]
+    assert "the first step that was undone" in run("failures").stderr
+    assert "up to 'charge#1' do not run again: if 'refund#1' has undone one" in late.stdout
+    assert "would be retried" in right.stdout
+    assert "undone" not in right.stdout

@@ -44,7 +44,7 @@ def test_only_the_final_failure_of_a_function_is_compensated(cluster, trail):
 
     assert handle.task()["error"] == (
         "StepFailed: step 'charge#1' failed: declined. A plain retry would fail again:"
-        " retry with `from` set to the first step that must run again"
+        " retry with `from` set to the first step that was undone or has failed"
     )
     assert noted(trail) == ["charge", "charge", "release:False"]
 
