@@ -166,6 +166,8 @@ def _summary(retry: Retry, found: RetryPreview, children: list[Child]) -> str:
         parts.append(
             f"it has compensated with {found.undone!r}, and does not go back: to start over, retry"
             " from the first step that was undone"
+            + ", or from 'cancel' if that is earlier"
+            * found.was_cancelled
         )
     if found.kept_before_compensation is not None:
         kept, undoing = found.kept_before_compensation

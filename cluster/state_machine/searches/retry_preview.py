@@ -31,6 +31,7 @@ from quorate.cluster.state_machine.scope import Hides, no_queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
+    CANCEL,
     CLEANUP,
     OPEN,
     THIRD_REPLAY,
@@ -85,6 +86,7 @@ class RetryPreview(NamedTuple):
     ancestors: tuple[str, ...] = ()  # Those that have failed, and would go on too.
     is_from_backup: bool = False
     undone: str | None = None  # The task's last step, if it compensates and the retry keeps it.
+    was_cancelled: bool = False
     kept_before_compensation: tuple[str, str] | None = None
 
 
@@ -142,6 +144,7 @@ def _begin(state: State, task: Task, retry: Retry) -> RetryPreview:
         ancestors=tuple([each.id for each in path.ancestors if each.status.is_final]),
         is_from_backup=own.dormant_at is not None,
         undone=None if start else _last_compensation(own),
+        was_cancelled=CANCEL in own.by_name,
         kept_before_compensation=start and step_retries.kept_before_compensation(own, start),
     )
 

@@ -113,7 +113,7 @@ class Clerk(User):
         said = await self._type(f"retry {task_id} --dry-run")
         found = re.search(r"compensated with '\w*(saga\d+_).*first step that was undone", said)
         names = [each["name"] for each in await self._client.steps(task_id)] if found else []
-        return next((each for each in names if found[1] in each or each == "cancel"), None)
+        return next((each for each in names if found[1] in each or f"from {each!r}" in said), None)
 
     async def _obey(self, command):
         """Type *command*. If it only prints another command, type that."""
