@@ -159,6 +159,7 @@ CHECKS = {
     ("mermaid", "sequenceDiagram"): check_sequence,
     ("text", "no rule of "): check_refused_login,
     ("text", "UserWarning: "): check_warning,
+    ("html", "<progress"): checked_on_a_node,
     ("text", ""): checked_on_a_node,
     ("", "quorate/"): check_folders,
     ("", "QuorateError"): check_errors,

@@ -246,9 +246,9 @@ def test_the_test_of_the_first_page_passes(quorate_cluster, page):
 def test_a_result_is_printed_as_the_page_shows(quorate_cluster, page, capsys, path):
     quorate_cluster.serve(page)
 
-    execute(block(path, "print("), page)
+    execute(block(path, ".result())"), page)
 
-    assert [capsys.readouterr().out] == code(path, "text")
+    assert capsys.readouterr().out == code(path, "text")[0]
 
 
 @pytest.mark.slow
