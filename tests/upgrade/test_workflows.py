@@ -174,6 +174,8 @@ async def test_a_workflow_goes_on_in_a_restored_cluster(
             repeated = await client.signal(parent.id, "go", id="first")
             await client.signal(parent.id, "go")
             worker_id = (await client.register(queues=["saved"], steps=True))["worker_id"]
+            woken = await leased(client, worker_id)  # The signals put it before its child.
+            await client.suspend(*woken, [["b#1"]])
             ended = [await client.complete(*await leased(client, worker_id)) for _ in range(3)]
             told = [task["type"] async for task in client.tasks(origin=parent.id)]
 
