@@ -368,7 +368,7 @@ def _queue_name(written: str) -> str:
     try:
         return field_types.name().read(written)
     except field_types.Invalid as invalid:
-        raise ConfigurationError(f"each of the worker's queues {invalid.errors[0][1]}") from None
+        raise ConfigurationError(f"queues: each name {invalid.errors[0][1]}") from None
 
 
 def _split(text: str) -> tuple[str, ...]:

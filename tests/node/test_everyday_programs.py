@@ -359,5 +359,5 @@ def test_a_pattern_of_queues_is_refused_before_any_advice(command_line: CommandL
 
     (line,) = done.stderr.splitlines()
     assert done.returncode == 2
-    assert "each of the worker's queues must be 1 to 128 letters" in line
+    assert "queues: each name must be 1 to 128 letters" in line
     assert "a*" in line
