@@ -136,6 +136,7 @@ def _begin(state: State, task: Task, retry: Retry) -> RetryPreview:
     anew = {id_: None for ids in (retry.anew, *remembered) for id_ in ids}
     own, start = steps_of(task) or Steps(0), retries.start_of(task, retry)
     pending = tuple(_children(task, own, start, anew))[::-1]
+    kept = None if start is None else step_retries.kept_before_compensation(own, start)
     return RetryPreview(
         queue,
         discarded=step_retries.completed_work(step_retries.lost_steps(own, start)),
@@ -145,7 +146,7 @@ def _begin(state: State, task: Task, retry: Retry) -> RetryPreview:
         is_from_backup=own.dormant_at is not None,
         undone=None if start else _last_compensation(own),
         was_cancelled=CANCEL in own.by_name,
-        kept_before_compensation=start and step_retries.kept_before_compensation(own, start),
+        kept_before_compensation=kept,
     )
 
 
