@@ -50,8 +50,10 @@ search: $(VENV)/.for-development ## Look for bugs with new seeds for MINUTES=30,
 	@$(bin)/python -m tests.search --minutes $(MINUTES) $(SEARCH_FLAGS)
 
 cover: $(VENV)/.for-development ## Run the state machine's tests, which must cover all its lines and branches
-	@scripts/timed 'make cover' $(bin)/python -m coverage run -m pytest --suite=quick,slow $(TEST_FLAGS) \
-		tests/cluster/state_machine
+	@$(bin)/python -m coverage erase
+	@printf '1\n2\n' | scripts/timed 'make cover' xargs -P 2 -I % env QUORATE_TEST_SHARD=%/2 \
+		$(bin)/python -m coverage run -m pytest --quiet --suite=quick,slow $(TEST_FLAGS) tests/cluster/state_machine
+	@$(bin)/python -m coverage combine --quiet
 	@$(bin)/python -m coverage report
 
 check: $(VENV)/.for-development ## Check lint rules, formatting, the rules of the source and types

@@ -39,6 +39,8 @@ PATHS = {
     "worker": ["tests/worker"],
     "airflow": ["tests/celery/test_airflow.py"],
     "wagtail": ["tests/django/test_wagtail.py"],
+    "packaging": ["tests/test_packaging.py"],
+    "release": ["tests/test_release.py"],
     "rest": ["tests", "examples"],
 }
 # These parts need other environments, or run tests of other suites too.
@@ -71,10 +73,12 @@ SHARDS = {
     "oldest-celery": 2,
     "newest-celery": 2,
 }
-# These share the engine's images and fixed ports, so only one of them runs at a time.
-WITH_DOCKER = {"image", "kubelet", "experiments", "pods", "docker", "newest-chaos"}
-# These judge how fast up to five nodes react, so no other part runs beside them.
-ALONE = {"experiments"}
+# These share the engine's images and fixed ports, so only one of them runs at a time. And
+# Chromium drops its requests whenever the engine adds or removes a network.
+WITH_DOCKER = {"image", "kubelet", "experiments", "pods", "docker", "newest-chaos", "browser"}
+# No other part runs beside these. The experiments judge how fast up to five nodes react, and
+# `cover` keeps two cores busy.
+ALONE = {"experiments", "cover"}
 
 
 class Part(NamedTuple):
