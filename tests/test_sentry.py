@@ -224,7 +224,8 @@ def test_no_event_has_the_address_of_a_webhook(
         command_line.environment |= {"HOOK_URL": receiver.url, "no_proxy": "*"}
         with command_line.running("worker", "main", "--url", quorate_cluster.url):
             for seconds in (END_SECONDS, 1):
-                client.submit("hook", 7, timeout=seconds).ended(timeout=END_SECONDS)
+                # The worker may not have registered the options of the type yet.
+                client.submit("hook", 7, timeout=seconds, max_attempts=1).ended(timeout=END_SECONDS)
 
     events = json.dumps(events_in(command_line.directory))
     assert ("DeliveryFailed" in events, "hidden" in events) == (True, False)

@@ -173,5 +173,6 @@ def test_a_further_grant_takes_nothing_away(teams, visit, name):
         ).items():
             if address == "#/log":  # Heartbeats have pushed the tasks off its first page.
                 teams.fill()
+                both.pop(address, None)  # That may have happened in the earlier walk too.
             lost = unnamed(offers) - unnamed(both.get(address) or person.open(address))
             assert lost == set(), (part, address)

@@ -309,7 +309,7 @@ async def test_five_workers_share_what_three_did(cluster: Cluster) -> None:
         sessions = {cluster.target.session_of(worker) for worker in workers}
         return None if None in sessions else {str(session) for session in sessions}
 
-    sessions = await wait_until(all_joined, what="five workers to join", timeout_seconds=90)
+    await wait_until(all_joined, what="five workers to join", timeout_seconds=90)
     # Submit as many tasks at once as five workers have slots, so that four workers cannot take all.
     rows = await asyncio.gather(
         *(cluster.submit("node1", type="sleep", data=4.0) for _ in range(20))
@@ -320,7 +320,8 @@ async def test_five_workers_share_what_three_did(cluster: Cluster) -> None:
 
     assert added == {"worker4", "worker5"}
     assert len(workers) == 5
-    assert {task["worker_id"] for task in tasks} == sessions
+    # On a busy host, a worker that is still starting may have to register a second time.
+    assert {task["worker_id"] for task in tasks} == await all_joined()
 
 
 def _term(cluster: Cluster, node: str) -> int:

@@ -94,9 +94,15 @@ async def test_blocked_slots_are_shown_and_a_waiting_task_says_so(url: str) -> N
 async def test_a_worker_restarts_when_its_slots_are_blocked(url: str) -> None:
     async with Client(url) as client:
         with worker_process(url, "--slots", "2", "--restart-when-blocked", "2") as process:
+            first = await blocked_worker(client, url, 0)
             for _ in range(2):
                 await client.submit("ignore", 600, timeout=0.3, max_attempts=1)
-            await blocked_worker(client, url, 2)
+
+            # The worker shows its blocked slots only for milliseconds before it leaves.
+            async def has_restarted() -> bool:
+                return any(each["id"] != first["id"] for each in await client.workers())
+
+            await wait_until(has_restarted, what="a new session", timeout_seconds=END_SECONDS)
 
             ended = await (await client.submit("ignore", 0)).ended(timeout=END_SECONDS)
             (worker,) = await client.workers()
