@@ -14,6 +14,7 @@ from array import array
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import accumulate, starmap
+from operator import itemgetter
 from typing import NamedTuple
 
 from quorate.cluster.errors import StorageDamaged
@@ -25,6 +26,7 @@ _MAGIC = b"QPK1"
 _HEADER = struct.Struct(">4sI")  # The magic number, and the size of the table.
 _NAME = re.compile(r"(\d{16})-(\d{16})-[0-9a-f]{32}\.pack")
 PART_BYTES = 1024 * 1024  # How much of a pack is read or written at a time.
+_RUN_BYTES = 64 * 1024  # Bodies within this distance are read with one call.
 
 
 class References:
@@ -46,12 +48,6 @@ class References:
 
     def __iter__(self) -> Iterator[Stored]:
         return starmap(Stored, REFERENCE.iter_unpack(self.raw))
-
-    def find(self, stored: Stored) -> int | None:
-        """The position of *stored*, if it is listed."""
-        packed = pack_reference(stored)
-        position = bisect_left(self, packed)
-        return position if self[position] == packed else None
 
     def position_of(self, number: int) -> int:
         """The position of the first reference with this number or a higher one."""
@@ -87,6 +83,27 @@ class Table:
         self.references = references
         sizes = (each[1] for each in REFERENCE.iter_unpack(self.references.raw))
         self.offsets = array("Q", accumulate(sizes, initial=_HEADER.size + len(references.raw)))
+        self._numbers = array("Q", [each[0] for each in REFERENCE.iter_unpack(references.raw)])
+
+    def runs(self, wanted: Iterable[Stored]) -> Iterator[list[tuple[int, Stored]]]:
+        """Those of *wanted* that are here, with their offsets, in lists of close neighbours."""
+        run: list[tuple[int, Stored]] = []
+        for offset, stored in sorted(self._places(wanted), key=itemgetter(0)):
+            if run and offset + stored.size - run[0][0] > _RUN_BYTES:
+                yield run
+                run = []
+            run.append((offset, stored))
+        if run:
+            yield run
+
+    def _places(self, wanted: Iterable[Stored]) -> Iterator[tuple[int, Stored]]:
+        numbers, raw = self._numbers, self.references.raw
+        for stored in wanted:
+            at = bisect_left(numbers, stored.number)
+            while at < len(numbers) and numbers[at] == stored.number:
+                if raw.startswith(pack_reference(stored), at * REFERENCE.size):
+                    yield self.offsets[at], stored
+                at += 1
 
 
 def has_both_tables(files: Files, pack: Pack) -> bool:

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import errno
 import threading
+from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import lru_cache, partial
 from io import BytesIO
+from operator import attrgetter
 
 from quorate.cluster.bodies import pack as format_
 from quorate.cluster.bodies.pack import Pack, References, Table
@@ -43,15 +45,17 @@ class PackReader:
     def read(self, bodies: Collection[Stored]) -> dict[Stored, bytes]:
         """The contents of those *bodies* of which a pack has an intact copy."""
         found: dict[Stored, bytes] = {}
-        packs = None
+        packs, ordered = None, sorted(bodies, key=attrgetter("number"))
+        numbers = [stored.number for stored in ordered]
         # Another thread may move a body to a new pack meanwhile.
         while packs is not self.all and len(found) < len(bodies):
-            packs, numbers = self.all, [stored.number for stored in bodies]
-            first, last = min(numbers), max(numbers)
+            packs, first, last = self.all, numbers[0], numbers[-1]
             for pack in (each for each in packs if each.first <= last and first <= each.last):
-                for stored in bodies:
-                    if pack.first <= stored.number <= pack.last and stored not in found:
-                        found |= self._read_from(pack, stored)
+                inside = ordered[
+                    bisect_left(numbers, pack.first) : bisect_right(numbers, pack.last)
+                ]
+                if wanted := [stored for stored in inside if stored not in found]:
+                    found.update(self._read_from(pack, wanted))
         return found
 
     def references(self, pack: Pack) -> References | None:
@@ -110,16 +114,28 @@ class PackReader:
                 self._answers[pack] = question, answer
         return answer
 
-    def _read_from(self, pack: Pack, stored: Stored) -> dict[Stored, bytes]:
+    def _read_from(self, pack: Pack, wanted: list[Stored]) -> Iterator[tuple[Stored, bytes]]:
         with self._noting_damage(pack):
-            table = self._table(pack)
-            position = table.references.find(stored)
-            if position is not None:
-                content = self._files.read_at(pack.name, table.offsets[position], stored.size)
-                if format_.is_intact(stored, content):
-                    return {stored: content}
+            for run in self._table(pack).runs(wanted):
+                yield from self._read_run(pack, run)
+
+    def _read_run(
+        self, pack: Pack, run: list[tuple[int, Stored]]
+    ) -> Iterator[tuple[Stored, bytes]]:
+        start, end = run[0][0], run[-1][0] + run[-1][1].size
+        try:
+            part = self._files.read_at(pack.name, start, end - start)
+        except (StorageDamaged, OSError) as error:
+            self._note(pack, error)
+            for each in run if len(run) > 1 else ():  # A bad sector must not hide its neighbours.
+                yield from self._read_run(pack, [each])
+            return
+        for offset, stored in run:
+            content = part[offset - start : offset - start + stored.size]
+            if format_.is_intact(stored, content):
+                yield stored, content
+            else:
                 self._mark(pack)
-        return {}
 
     @contextmanager
     def _noting_damage(self, pack: Pack) -> Iterator[None]:

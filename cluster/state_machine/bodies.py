@@ -68,14 +68,14 @@ class Reader:
         """The content. A missing body reads as empty, so that the query finds all that it needs."""
         if isinstance(payload, bytes):
             return payload
+        if isinstance(payload, Stored):
+            if (content := self._contents.get(payload)) is None:
+                content = self._contents[payload] = self._find(payload)
+            return content
         if is_large(payload):
             return b""  # Views show its size, and `GetChunk` reads it.
-        if isinstance(payload, Joined):
-            content = b"".join(map(self.read, payload.parts))
-            return content if len(content) == size_of(payload) else b""
-        if payload not in self._contents:
-            self._contents[payload] = self._find(payload)
-        return self._contents[payload]
+        content = b"".join(map(self.read, payload.parts))
+        return content if len(content) == size_of(payload) else b""
 
     def check(self) -> None:
         """Raise `BodiesMissing` if a body was missing."""
@@ -85,7 +85,7 @@ class Reader:
 
     def _find(self, stored: Stored) -> bytes:
         self.size += stored.size
-        content = self._loaded[stored] if stored in self._loaded else self._bodies.get(stored)
-        if content is None:
+        content = self._loaded.get(stored)
+        if content is None and (content := self._bodies.get(stored)) is None:
             self.missing.append(stored)
         return content or b""
