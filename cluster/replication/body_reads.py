@@ -60,7 +60,9 @@ class BodyReads:
             needs = error
         unread: set[Stored] = set()
         skipped: dict[Stored, bytes] = {}
-        for _ in range(LOADS_MAX):
+        cache, loads = self._machine.state.search_cache, 0
+        while loads < LOADS_MAX:
+            additions = cache.additions
             loaded = await self._load(needs.bodies, timeout_seconds=timeout_seconds)
             self._check()
             failed = [each for each in needs.bodies if each not in loaded]
@@ -83,4 +85,6 @@ class BodyReads:
                     f"this node's disk, or from another node within {timeout_seconds:g} s",
                     needed,
                 )
+            # A search needs further blocks if another has read its blocks meanwhile.
+            loads += cache.additions == additions
         raise BodyUnavailable(f"the bodies changed {LOADS_MAX} times while they were read")

@@ -40,6 +40,7 @@ import quorate.cluster.state_machine.scheduling.paused_queues
 import quorate.cluster.state_machine.scheduling.queries
 import quorate.cluster.state_machine.scheduling.wanted_slots
 import quorate.cluster.state_machine.scheduling.workers
+import quorate.cluster.state_machine.searches.causes
 import quorate.cluster.state_machine.searches.failures
 import quorate.cluster.state_machine.searches.queries
 import quorate.cluster.state_machine.searches.reach
@@ -55,6 +56,7 @@ import quorate.cluster.state_machine.tasks.outcomes
 import quorate.cluster.state_machine.tasks.queries
 import quorate.cluster.state_machine.tasks.required_encryption
 import quorate.cluster.state_machine.tasks.retries
+import quorate.cluster.state_machine.tasks.running_now
 import quorate.cluster.state_machine.tasks.waking
 import quorate.cluster.state_machine.uploads.changes
 import quorate.cluster.state_machine.uploads.queries

@@ -251,10 +251,15 @@ def contains(payload: bytes, content_type: str | None, text: str) -> bool:
     return _is_in_json(needle, in_json)
 
 
-def literal(text: str) -> bytes | None:
-    """Bytes that every payload has for which `contains` holds; None if there are none."""
+def literals(text: str) -> list[bytes]:
+    """A payload for which `contains` holds has one of these, unless it is in a packed number."""
     needle = _needle(text)
-    return None if needle.may_be_number or needle.plain != needle.in_json else needle.plain
+    return list(dict.fromkeys([needle.plain, needle.in_json]))
+
+
+def may_be_number(text: str) -> bool:
+    """Whether `contains` may find *text* in a number."""
+    return _needle(text).may_be_number
 
 
 def unpacked_bytes(payload: bytes, content_type: str | None, text: str) -> int:

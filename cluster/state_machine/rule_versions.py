@@ -254,3 +254,7 @@ KEPT_KEYS_FROM: Final = 7
 # Lapses are counted, and the archive's summaries tell which failed children are kept
 # (`statistics/symptoms.py`).
 SYMPTOMS_FROM: Final = 8
+
+# Actions take the filters `arguments`, `error_group`, `error_variant` and `skips_children`. One
+# ends the backoff of retrying tasks (`tasks/running_now.py`).
+INCIDENTS_FROM: Final = 8

@@ -30,6 +30,7 @@ from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.tasks import EntryStamp, SharedSpec, SharedSpecs, Task
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import AUDIT_FROM, STORED_FROM
+from quorate.cluster.state_machine.search_cache import SearchCache
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 Q = TypeVar("Q")
@@ -77,6 +78,7 @@ class State:
         "ready",
         "records",
         "ring",
+        "search_cache",
         "sessions",
         "set_backs",
         "specs",
@@ -89,7 +91,8 @@ class State:
     )
 
     def __init__(self, parts: Parts, bodies: Bodies, *, lease_ms: int, heartbeat_ms: int) -> None:
-        self.bodies = bodies  # This and the next two are not replicated.
+        self.bodies = bodies  # This and the next three are not replicated.
+        self.search_cache = SearchCache()
         self._loaded: Mapping[Stored, bytes] | None = None  # Set during a query.
         self._reader: Reader | None = None  # Set once that query has met a reference.
         self.parts = parts

@@ -112,6 +112,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     RemoveDead,
     Report,
     Retry,
+    RunNow,
     SetKeyRetention,
     Submit,
     SubmitEach,
@@ -212,6 +213,7 @@ WRITTEN = {
     Report("a", 1, b"p"): "9609a16101c40170b86170706c69636174696f6e2f6f637465742d73747265616da764"
     "656661756c74",
     Cancel("a"): "930aa161a764656661756c74",
+    RunNow("a"): "9352a161a764656661756c74",
     Wake("a"): "9346a161a764656661756c74",
     Retry("a"): "930ba161a764656661756c74",
     Tick(): "910c",

@@ -320,6 +320,6 @@ def tag_of(command: Command[Any]) -> str | None:
         case Complete():
             return label_of(command.result).decode().rstrip()
         case Fail():
-            return label_of(command.error.encode()).decode()
+            return label_of(command.error.encode()).decode().rpartition("\n")[2]
         case _:
             return None

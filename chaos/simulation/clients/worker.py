@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from dataclasses import replace
 from functools import partial
 
@@ -41,6 +42,7 @@ AHEAD = 2
 DEPLOYED = 0.1
 LONG_SECONDS = 70.0  # How long a long task runs: longer than a worker is reserved for one task.
 EARLY_SECONDS = 20.0  # For this long after its start, a long task crashes if it has company.
+FAILING = "fails_with"  # Data with this field has the error of each attempt.
 OVERRUN_SECONDS = 6.0  # How long a handler runs that ignores its timeout.
 EXCEPTION_BYTES_MAX = 32 << 10  # As in the API.
 IN_PROCESSES = 0.15  # The share of sessions that claim to run their handlers in child processes.
@@ -181,6 +183,12 @@ class Worker(Client):
     async def _finish(self, lease: Lease) -> None:
         for _ in range(self.dice.randrange(3) if self.plan.body_bytes else 0):
             await self.write(lambda tag: Report(lease.task_id, lease.token, self.body(tag)))
+        if FAILING.encode() in lease.payload:
+            error = json.loads(lease.payload)[FAILING]
+            await self.write_until_known(
+                lambda tag: Fail(lease.task_id, lease.token, f"{error}\n{tag}")
+            )
+            return
         # Some runs take longer than their lease, so that their results arrive late.
         await self.rest(self.dice.choice((0.05, 0.05, 0.05, 0.05, 2.0)))
         if (

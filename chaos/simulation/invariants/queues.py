@@ -54,6 +54,7 @@ _ENDED = (TaskStatus.FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED)
 _CHANGED_BY = {
     OperationKind.RETRY: _ENDED,
     OperationKind.CANCEL: WAITING,
+    OperationKind.RUN_NOW: (TaskStatus.RETRYING,),
     OperationKind.WAKE: (),  # `workflows/waking.py` checks it.
     OperationKind.RETRY_CHILDREN: (),  # So does `workflows/mending.py`.
     OperationKind.DELETE: (*WAITING, *_ENDED, TaskStatus.COMPLETED),
@@ -109,6 +110,10 @@ class _Begun(NamedTuple):
             if not task.spec.type:  # It came and went in one entry, so nothing more is known.
                 return is_wanted and status in _CHANGED_BY[command.action]
             is_wanted &= set(wanted.meta) <= set(task.meta)
+            is_wanted &= all(f'"{n}": {v},'.encode() in task.payload for n, v in wanted.arguments)
+            if wanted.error_group and wanted.error_variant:
+                line = wanted.error_group.replace("…", wanted.error_variant)
+                is_wanted &= (task.error or "").startswith(f"{line}\n")
             has_text = (wanted.text or "").encode() in task.payload  # No result has the text.
             return is_wanted and has_text and status in _CHANGED_BY[command.action]
         if command.queue not in (None, queue):
@@ -144,6 +149,7 @@ class _LastSeen:
     has_steps: bool = False
     is_cancelling: bool = False  # Whether it has steps, and was ever asked to cancel.
     arrival: int = 0  # `State.newest_arrival` after the entry in which it last failed.
+    error: str | None = None  # With which it last failed.
 
 
 class Promises:
@@ -267,7 +273,7 @@ class Promises:
             is_put_back = place.status not in WAITING and event.status in WAITING
             place.status = event.status
             if event.kind == "failed":
-                place.arrival = self._machine.state.newest_arrival
+                place.arrival, place.error = self._machine.state.newest_arrival, event.error
             place.has_steps |= shows_steps(event)
             place.is_cancelling |= (event.kind, event.error) == ("step", CANCEL)
             if is_put_back or event.kind not in _NO_CHANGE:

@@ -155,7 +155,13 @@ def class_of(task: Task) -> TaskClass:
 @lru_cache(maxsize=1_024)
 def _spec(packed: bytes) -> SharedSpec:
     plain = TaskSpec.of_plain(packing.unpack(packed))
-    return SharedSpec(plain, _NO_TABLES, Queue(plain.queue, _NO_TABLES.queues.turns))
+    return SharedSpec(plain, _NO_TABLES, _queue(plain.queue))
+
+
+@lru_cache(maxsize=256)
+def _queue(name: str) -> Queue:
+    """This is the costly part of a spec, and there are far fewer queues than specs."""
+    return Queue(name, _NO_TABLES.queues.turns)
 
 
 def _values_of_steps(own: Steps) -> list[tuple[Any, ...]]:

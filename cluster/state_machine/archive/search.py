@@ -1,34 +1,32 @@
 """Searches the tasks in memory and those in the archive as one list. Only queries may do so.
 
-Summaries and the index rule out most blocks. In the others, only the rows that contain the wanted
-values are unpacked. A block costs work even while its body is missing, so a query that is asked
-again with the loaded blocks gets no further, and needs no more of them.
+Summaries and the index rule out most blocks (`block_filter.py`). In the others, only the rows that
+contain the wanted values are unpacked (`prefilter.py`). A block costs work even while its body is
+missing, so a query that is asked again with the loaded blocks gets no further.
 """
 
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from itertools import islice
 from typing import Final
 
-import msgspec
-
-from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.archive import blocks, damage, rows, terms
-from quorate.cluster.state_machine.archive.index import blocks_in, hash_of
+from quorate.cluster.state_machine.archive import blocks, damage, rows
+from quorate.cluster.state_machine.archive.block_filter import BlockFilter
+from quorate.cluster.state_machine.archive.prefilter import Prefilter
 from quorate.cluster.state_machine.archive.records import (
     NEVER,
     Archive,
     Block,
     Found,
-    PageBlocks,
     TaskClass,
 )
+from quorate.cluster.state_machine.archive.scan import Scan
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Sees
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.records.task_index import PAGE_BITS, Look, with_error
+from quorate.cluster.state_machine.records.task_index import Look, with_error
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 
@@ -36,26 +34,11 @@ from quorate.cluster.state_machine.state import State
 SUMMARY_WORK: Final = 1
 BLOCK_WORK: Final = 250
 ROW_WORK: Final = 10
-COMMON_BLOCKS: Final = 2_000  # A term that more blocks have is not worth looking up at each step.
-_TERMS_MAX: Final = 4
 _DEAD_A_STEP: Final = 250
 
 
-def classes_of(state: State, wanted: TaskFilter) -> list[TaskClass]:
-    """The classes of the archived tasks that may match. This reads no block."""
-    if wanted.signal is not None or wanted.needs_limit:
-        return []
-    return [
-        each
-        for each in state.of(Archive).classes
-        if wanted.status in (None, each.status)
-        and wanted.queue in (None, each.queue)
-        and wanted.type in (None, each.type)
-    ]
-
-
 class Search:
-    """One query's search. The caller applies the filter `text`, as for `Listing.search`."""
+    """One query's search. The caller applies the filters for content, as for `Listing.search`."""
 
     def __init__(
         self,
@@ -77,13 +60,10 @@ class Search:
         self._tables = state.tables
         self._wanted = wanted
         self._sees = sees
-        classes = filter(among, classes_of(state, wanted))
-        self._classes = {each: None for each in classes if sees is None or sees(each.queue)}
-        self._terms = terms.of_filter(wanted)
-        self._values = [msgspec.msgpack.encode(value) for value in self._terms.values()]
-        self._text = None if wanted.text is None else payloads.literal(wanted.text)
-        self._indexed: dict[int, None] | None = None  # The blocks with the terms, if known.
-        self._read: dict[int, blocks.Columns] = {}
+        self._by = BlockFilter(state, wanted, sees)
+        self._classes = self._by.classes
+        if among is not None:
+            self._classes = dict.fromkeys(filter(among, self._classes))
         self.counted_until = 0  # Skips the blocks up to this number that `count_covered` counts.
         self.rows: dict[int, Found] = {}  # Of the archived tasks that were found, by number.
 
@@ -104,14 +84,14 @@ class Search:
         return self._merged(recent, self._by_number(number, 1), 1)
 
     def dead(self, sort_key: int, direction: int) -> Iterator[Look]:
-        """The dead letters after (1) or before (-1) a sort key, without the filter `error`."""
+        """The dead letters after (1) or before (-1) a sort key, without the filters for errors."""
         dead = self._tables.dead
         recent = self._selected(dead.after(sort_key) if direction > 0 else dead.before(sort_key))
         return self._merged(recent, self._by_sort_key(sort_key, direction), direction)
 
     def count_covered(self) -> int:
         """The number of matches in the blocks whose summaries tell it."""
-        covered = filter(self._is_covered, self._state.of(Archive).blocks.values())
+        covered = filter(self._by.covers, self._state.of(Archive).blocks.values())
         if self._lost_ranges is not None:
             return sum([block.count for block in self.lost_blocks()])
         if not self._classes or not self._has_summed_filters():
@@ -125,7 +105,7 @@ class Search:
         return [
             block
             for block in self._state.of(Archive).blocks.values()
-            if block.body in self._lost and block.classes and self._is_covered(block)
+            if block.body in self._lost and block.classes and self._by.covers(block)
             if all(each in self._classes for each in block.classes)
         ]
 
@@ -145,25 +125,17 @@ class Search:
         return look._replace(task=task, examined=look.examined + ROW_WORK)
 
     def _by_number(self, bound: int, sign: int) -> Iterator[Look]:
-        self._look_up()
         if self._lost_ranges is not None or not self._has_summed_filters():
             self.counted_until = 0
-        for number, listed in self._pages(bound + sign >> PAGE_BITS, sign):
-            low, high = number << PAGE_BITS, (number + 1 << PAGE_BITS) - 1
-            low, high = (max(low, bound + 1), high) if sign > 0 else (low, min(high, bound - 1))
-            tasks, work = [], SUMMARY_WORK * len(listed)
-            if chosen := [block for block in listed if self._may_have(block)]:
-                yield Look(low - 1 if sign > 0 else high + 1, 0, None)  # The caller may stop here.
-            for block in chosen:
-                found, cost = self._tasks(block, low, high, block.count // len(block.pages))
-                tasks += found
-                work += cost
-            tasks.sort(key=lambda task: sign * task.number)
-            yield from with_error(tasks, self._wanted)
-            yield Look(high if sign > 0 else low, work, None)
+        for cursor, work, row in Scan(self._state, self._by, self._takes, sign).after(bound):
+            if row is None:
+                yield Look(cursor, work, None)
+                continue
+            look = next(with_error(self._tasks([row]), self._wanted), Look(cursor, 0, None))
+            yield Look(cursor, look.examined + work + ROW_WORK, look.task, look.surcharge)
 
     def _by_sort_key(self, bound: int, sign: int) -> Iterator[Look]:
-        self._look_up()
+        prefilter = Prefilter(self._wanted, self._by.queues)
         dead = self._state.of(Archive).dead
         listed = dead.before((bound, 0))
         if sign > 0:
@@ -175,9 +147,12 @@ class Search:
         for block in listed:
             near, far = block.sort_keys[::sign]
             tasks, work = list[Task](), SUMMARY_WORK
-            if self._may_have(block):
+            if self._by.may_have(block) and self._takes(block):
                 yield Look(sign * max(sign * bound, sign * near - 1), 0, None)
-                tasks, work = self._tasks(block, 0, NEVER, block.count)
+                packed = blocks.read(self._state, block).rows
+                chosen = sorted(prefilter.choose(block, packed))
+                tasks = self._tasks([(block.number, at, packed[at]) for at in chosen])
+                work = BLOCK_WORK + ROW_WORK * len(chosen)
             for task in tasks[::sign]:
                 if sign * task.sort_key > sign * bound:
                     yield Look(task.sort_key, 0, task)
@@ -190,81 +165,23 @@ class Search:
             for task in tasks:
                 yield Look(task.sort_key, 1, task if task in matching else None, surcharge)
 
-    def _pages(self, first: int, sign: int) -> Iterable[PageBlocks]:
-        archive = self._state.of(Archive)
-        if self._indexed is None:
-            return archive.pages.after(first - 1) if sign > 0 else archive.pages.before(first + 1)
-        numbers = [sign * page for each in self._indexed for page in archive.blocks[each].pages]
-        ahead = sorted(dict.fromkeys([number for number in numbers if number >= sign * first]))
-        return (archive.by_page[sign * number] for number in ahead)
-
-    def _look_up(self) -> None:
-        for term in islice(self._terms, _TERMS_MAX):
-            numbers = self._blocks_with(term)
-            if numbers is not None:
-                before = self._state.of(Archive).blocks if self._indexed is None else self._indexed
-                self._indexed = {number: None for number in numbers if number in before}
-
-    def _blocks_with(self, term: str) -> list[int] | None:
-        hashed, numbers = hash_of(term), []
-        for section in self._state.of(Archive).sections.values():
-            in_memory, pages = section.terms.find(term, hashed)
-            numbers += in_memory
-            for page in pages:
-                if len(numbers) <= COMMON_BLOCKS:
-                    numbers += blocks_in(self._state.read_archive(page.body), hashed)
-        return numbers if len(numbers) <= COMMON_BLOCKS else None
-
-    def _may_have(self, block: Block) -> bool:
-        wanted = self._wanted
+    def _takes(self, block: Block) -> bool:
+        has_all_classes = len(self._classes) == len(self._by.classes)
         return (
-            (self._indexed is None or block.number in self._indexed)
-            and (self._lost_ranges is None or damage.may_refer_to(block, self._lost_ranges))
-            and not block.classes.keys().isdisjoint(self._classes.keys())
-            and _is_within(block.created[::-1], wanted.created_from_ms, wanted.created_before_ms)
-            and _is_within(block.finished[::-1], wanted.finished_from_ms, wanted.finished_before_ms)
-            and not (block.number <= self.counted_until and self._is_covered(block))
+            (self._lost_ranges is None or damage.may_refer_to(block, self._lost_ranges))
+            and not (block.number <= self.counted_until and self._by.covers(block))
+            and (has_all_classes or not block.classes.keys().isdisjoint(self._classes.keys()))
         )
 
     def _has_summed_filters(self) -> bool:
         """Whether the filter asks only for classes and times."""
-        return not self._terms and self._wanted.text is None and self._wanted.error is None
+        return not (self._by.terms or self._wanted.reads_content or self._wanted.reads_error)
 
-    def _is_covered(self, block: Block) -> bool:
-        wanted = self._wanted
-        return _is_within(
-            block.created, wanted.created_from_ms, wanted.created_before_ms
-        ) and _is_within(block.finished, wanted.finished_from_ms, wanted.finished_before_ms)
-
-    def _tasks(self, block: Block, low: int, high: int, expected: int) -> tuple[list[Task], int]:
-        """The matching tasks of *block* with numbers from *low* to *high*, and their cost."""
-        work = 0
-        if block.number not in self._read:
-            self._read[block.number], work = blocks.read(self._state, block), BLOCK_WORK
-        columns = self._read[block.number]
-        chosen = [at for at, number in enumerate(columns.numbers) if low <= number <= high]
-        values = self._values_in(block)
-        for value in values:
-            chosen = [at for at in chosen if value in columns.rows[at]]
-        positions = {rows.unpack(columns.rows[at]): at for at in chosen if block.has(at)}
-        tasks = [t for t in self._wanted.select([*positions]) if rows.class_of(t) in self._classes]
+    def _tasks(self, found: list[tuple[int, int, bytes]]) -> list[Task]:
+        """The tasks of these rows that match the simple filters. A missing row is empty."""
+        by_task = {rows.unpack(each[2]): each for each in found if each[2]}
+        tasks = [t for t in self._wanted.select([*by_task]) if rows.class_of(t) in self._classes]
+        newest_block = self._state.of(Archive).newest_block
         for task in tasks:
-            row = block.number, positions[task], columns.rows[positions[task]]
-            self.rows[task.number] = Found(task.id, self._state.of(Archive).newest_block, (row,))
-        return tasks, work + ROW_WORK * max(len(positions), 0 if values else expected)
-
-    def _values_in(self, block: Block) -> list[bytes]:
-        """Bytes that each matching row of *block* contains."""
-        values = list(self._values)
-        if self._text is not None and block.manifest is None:
-            values.append(self._text)
-        if len(block.classes) > 1:
-            values += [
-                msgspec.msgpack.encode(each) for each in self._wanted[:3] if each is not None
-            ]
-        return values
-
-
-def _is_within(span: tuple[int, int], start: int | None, end: int | None) -> bool:
-    """Whether all of *span* is in a period. With its ends swapped, whether any of it is."""
-    return (start is None or span[0] >= start) and (end is None or span[1] < end)
+            self.rows[task.number] = Found(task.id, newest_block, (by_task[task],))
+        return tasks

@@ -61,6 +61,7 @@ def add(state: State, block: Block) -> None:
 def take_out(state: State, block: Block, taken: Sequence[tuple[int, TaskClass]]) -> None:
     """Remove the rows at these positions. Their bytes stay until the block is rewritten."""
     counts: dict[TaskClass, int] = {}
+    state.search_cache.forget(block.number, [position for position, _ in taken])
     with changing(state, block):
         for position, task_class in taken:
             block.gone |= 1 << position
@@ -90,6 +91,7 @@ def drop(state: State, block: Block) -> None:
     for task_class, count in block.classes.items():
         _count_tasks(state, task_class, -count)
     del archive.blocks[block.number]
+    state.search_cache.forget(block.number)
     section.blocks.remove(block)
     if block.section == DEAD:
         archive.dead.remove(block)

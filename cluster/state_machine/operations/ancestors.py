@@ -52,7 +52,7 @@ def lineage(state: State, operation: Operation, task: Task) -> list[Task]:
 
 
 def selected(wanted: TaskFilter, tasks: list[Task]) -> list[Task]:
-    """Those of *tasks* that match all filters but `text`."""
+    """Those of *tasks* that match all filters but those for content."""
     return [look.task for look in with_error(wanted.select(tasks), wanted) if look.task]
 
 

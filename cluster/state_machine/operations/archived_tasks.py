@@ -14,9 +14,10 @@ from dataclasses import dataclass
 from typing import Any, ClassVar, Final
 
 from quorate.cluster.state_machine.archive import lookups, rows
+from quorate.cluster.state_machine.archive.block_filter import classes_of
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archive.records import Archive, Found
-from quorate.cluster.state_machine.archive.search import BLOCK_WORK, Search, classes_of
+from quorate.cluster.state_machine.archive.search import BLOCK_WORK, Search
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations import ancestors
@@ -34,7 +35,7 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import Look
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
-from quorate.cluster.state_machine.records.text_search import with_text
+from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
 from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM, CHILD_RETRIES_FROM, TREES_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
@@ -240,7 +241,7 @@ def plan_action(state: State, query: PlanAction) -> Command[Noted] | None:
     wanted = _wanted(state, operation)
     search = search_of(state, operation, query.lost())
     selection, end = Selection(state), None
-    for look in with_text(_looks(search, operation), wanted.text, state.read):
+    for look in with_content(_looks(search, operation), wanted, state.read):
         if look.task is not None and concerns(state, operation, look.task):
             selection.add(look.task, search)
             _add_ancestors(state, operation, look.task, search, selection)
@@ -268,7 +269,7 @@ def _add_ancestors(
     selection.examined += len(above) * ancestors.LOOKS_AN_ANCESTOR
     new = [each for each in above if each not in selection.tasks]
     looks = iter([Look(0, 0, each) for each in ancestors.selected(wanted, new)])
-    for look in with_text(looks, wanted.text, state.read):
+    for look in with_content(looks, wanted, state.read):
         selection.examined += look.examined + look.surcharge
         if look.task is not None:
             selection.add(look.task, search)

@@ -47,6 +47,7 @@ from quorate.cluster.state_machine.rule_versions import (
     DEBOUNCE_FROM,
     ERASING_FROM,
     FILTERS_FROM,
+    INCIDENTS_FROM,
     MAINTENANCE_FROM,
     TREES_FROM,
     WAKING_FROM,
@@ -63,6 +64,14 @@ from quorate.cluster.state_machine.tasks import retries, transitions
 
 # One step of an operation may skip this many tasks. Skipping a task is cheaper than changing it.
 LOOKS_A_UNIT_MAX = 20
+# What a refusal calls these actions, and the version of the rules that they need.
+LATER_ACTIONS: Mapping[OperationKind, tuple[str, int]] = MappingProxyType(
+    {
+        OperationKind.WAKE: ("waking", WAKING_FROM),
+        OperationKind.RETRY_CHILDREN: ("retrying children", CHILD_RETRIES_FROM),
+        OperationKind.RUN_NOW: ("running tasks now", INCIDENTS_FROM),
+    }
+)
 
 
 @handles(PurgeQueue, code=17, since=1, traffic=UPKEEP, scope=of_queue, describe=all_fields)
@@ -136,13 +145,11 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
             f"match a filter need version {FILTERS_FROM}",
             ("early_filter", state.machine_version),
         )
-    if command.action is OperationKind.WAKE and state.machine_version < WAKING_FROM:
-        return too_early(state.machine_version, "waking", WAKING_FROM)
-    if (
-        command.action is OperationKind.RETRY_CHILDREN
-        and state.machine_version < CHILD_RETRIES_FROM
-    ):
-        return too_early(state.machine_version, "retrying children", CHILD_RETRIES_FROM)
+    what, since = LATER_ACTIONS.get(command.action, ("", 0))
+    if command.filter.is_of_incidents:
+        what, since = "this filter", INCIDENTS_FROM
+    if state.machine_version < since:
+        return too_early(state.machine_version, what, since)
     wanted = command.filter
     is_deletion = command.action is OperationKind.DELETE
     reaches_children = is_deletion and state.machine_version >= TREES_FROM

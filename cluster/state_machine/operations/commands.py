@@ -66,7 +66,8 @@ class ActOnTasks(Command[Started | Refused]):
 
     op: ClassVar[str] = "act_on_tasks"
     operation_id: str
-    action: OperationKind  # RETRY, CANCEL, DELETE, since version 5 WAKE, since 7 RETRY_CHILDREN.
+    # RETRY, CANCEL, DELETE, since version 5 WAKE, since 7 RETRY_CHILDREN, since 8 RUN_NOW.
+    action: OperationKind
     filter: TaskFilter  # The times in the filter are calendar time.
     namespace: str = DEFAULT_NAMESPACE
     # For a deletion, as in `DeleteTask`.
@@ -81,8 +82,10 @@ class ActOnTasks(Command[Started | Refused]):
     def described(self) -> dict[str, Any]:
         """The fields for `/cluster/log`, without the text that is searched for."""
         wanted = summarized(self.filter._asdict())
-        if self.filter.text is not None:
-            wanted["text"] = f"{len(self.filter.text)} characters"
+        for name in ("text", "error_variant"):
+            if (text := getattr(self.filter, name)) is not None:
+                wanted[name] = f"{len(text)} characters"
+        wanted["arguments"] = [name for name, _ in self.filter.arguments]
         return all_fields(self) | {"action": self.action.value, "filter": wanted}
 
 

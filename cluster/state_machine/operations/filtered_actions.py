@@ -1,4 +1,4 @@
-"""Actions on the tasks that match a filter: retry, cancel, delete, wake and erase.
+"""Actions on the tasks that match a filter: retry, cancel, delete, wake, run now and erase.
 
 An action checks each task against the filter when it reaches that task. It skips the tasks that
 were submitted, replaced by debounce or ended after the action was requested.
@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.tasks import (
     family,
     restoring,
     retries,
+    running_now,
     steps,
     transitions,
     waking,
@@ -61,10 +62,10 @@ def advance(state: State, operation: Operation, wanted: TaskFilter) -> None:
     found: dict[Task, None] = {}
     examined, is_over = 0, False
     is_slow = state.machine_version >= SHORT_SEARCHES_FROM and (
-        wanted.text is not None or wanted.error is not None or bool(wanted.meta)
+        wanted.reads_content or wanted.reads_error or bool(wanted.meta)
     )
     for candidate in candidates(state, operation, wanted):
-        look = _searched(state, operation, candidate, wanted.text)
+        look = _searched(state, operation, candidate, wanted)
         task = None if look is None else look.task
         line = [] if task is None else ancestors.lineage(state, operation, task)
         above = _matching(state, operation, wanted, line[:-1]) if line[1:] else []
@@ -154,29 +155,31 @@ def _matching(
 ) -> list[Task] | None:
     """Those of *tasks* that match. None if the leader must first search their stored bodies."""
     selected = ancestors.selected(wanted.in_wall_time(state.calendar_offset_ms), tasks)
-    looks = [_searched(state, operation, Look(0, 0, task), wanted.text) for task in selected]
+    looks = [_searched(state, operation, Look(0, 0, task), wanted) for task in selected]
     return None if None in looks else [look.task for look in looks if look and look.task]
 
 
 def candidates(state: State, operation: Operation, wanted: TaskFilter) -> Iterator[Look]:
-    """The operation's search from its cursor on, with all filters but `text`."""
+    """The operation's search from its cursor on, with all filters but those for content."""
     listing = state.tables.listing
     is_oldest_first = ACTIONS[operation.kind].is_oldest_first
     search = listing.search_oldest_first if is_oldest_first else listing.search
     return search(operation.cursor, wanted.in_wall_time(state.calendar_offset_ms))
 
 
-def _searched(state: State, operation: Operation, look: Look, text: str | None) -> Look | None:
-    """Apply the filter `text`. None if the leader must first search the task's stored bodies."""
+def _searched(state: State, operation: Operation, look: Look, wanted: TaskFilter) -> Look | None:
+    """Apply the filters for content. None if the leader must first search the task."""
     task = look.task
-    if text is None or task is None:
+    if task is None or not wanted.reads_content:
         return look
-    if text_search.is_inline(task):
+    text = None if wanted.arguments else wanted.text  # With arguments, the leader decides all.
+    if text is not None and text_search.is_inline(task):
         return text_search.searched(look, text, state.read)
     error = None if task.run is None else task.run.error
     work = text_search.WORK_MIN + len(error or "") // text_search.BYTES_A_LOOK
     look = look._replace(examined=look.examined + work)
-    if task.number in operation.with_text or text_search.is_in_error(task, text):
+    is_in_error = text is not None and text_search.is_in_error(task, text)
+    if is_in_error or task.number in operation.with_text:
         return look
     is_known = task.number in operation.without_text
     if is_known or not concerns(state, operation, task):
@@ -239,6 +242,9 @@ ACTIONS: Mapping[OperationKind, Action] = MappingProxyType(
         ),
         OperationKind.WAKE: Action(
             lambda _state, task: waking.is_wakeable(task), waking.request, lambda _of: False
+        ),
+        OperationKind.RUN_NOW: Action(
+            running_now.backs_off, running_now.end_backoff, lambda _of: False
         ),
         # A parent goes before its children, whose end would let it run again.
         OperationKind.ERASE: Action(

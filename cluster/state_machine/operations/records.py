@@ -31,6 +31,7 @@ class OperationKind(StrEnum):
     WAKE = "wake"
     ERASE = "erase"  # See `erasing/`.
     RETRY_CHILDREN = "retry_children"
+    RUN_NOW = "run_now"
 
 
 @dataclass(slots=True, eq=False)

@@ -2,7 +2,8 @@
 
 The action stops at a task with a stored body. The leader searches that task and the next ones with
 a query, and proposes what it has found. That cannot become outdated: a task's data never changes,
-and the action skips the tasks that get their result after its start.
+and the action skips the tasks that get their result after its start. With the filter `arguments`,
+the leader searches every task in this way.
 """
 
 from __future__ import annotations
@@ -21,6 +22,8 @@ from quorate.cluster.state_machine.operations.filtered_actions import (
 from quorate.cluster.state_machine.operations.records import Operation, Operations
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.records import text_search
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.task_index import Look
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
 from quorate.cluster.state_machine.rule_versions import STORED_FROM
@@ -73,19 +76,26 @@ def find_matches(state: State, _query: FindMatches) -> ReportMatches | None:
         return None
     wanted = operation.filter
     assert wanted is not None, "only an operation with a filter can wait"
-    assert wanted.text is not None, "only a search for a text can wait"
     numbers: dict[bool, list[int]] = {True: [], False: []}
     examined, searched = 0, dict[Task, None]()
     for look in candidates(state, operation, wanted):
         line = [] if look.task is None else ancestors.lineage(state, operation, look.task)
         examined += look.examined + look.surcharge + len(line[1:]) * ancestors.LOOKS_AN_ANCESTOR
         for task in line:
-            is_new = task not in searched and not text_search.is_inline(task)
+            is_new = task not in searched and (wanted.arguments or not text_search.is_inline(task))
             if is_new and concerns(state, operation, task):
-                has, work, surcharge = text_search.search_payloads(task, wanted.text, state.read)
+                has, work, surcharge = _search(state, task, wanted)
                 numbers[has].append(task.number)
                 searched[task] = None
                 examined += work + surcharge
         if examined >= EXAMINED_MAX:
             break
     return ReportMatches(operation.id, tuple(numbers[True]), tuple(numbers[False]))
+
+
+def _search(state: State, task: Task, wanted: TaskFilter) -> tuple[bool, int, int]:
+    """For a text alone, the action looks at the error itself, because that may change."""
+    if not wanted.arguments:
+        return text_search.search_payloads(task, wanted.text or "", state.read)
+    (look,) = text_search.with_content(iter([Look(0, 0, task)]), wanted, state.read)
+    return look.task is not None, look.examined, look.surcharge

@@ -59,6 +59,17 @@ def first_line(error: str | None) -> str:
     return error[start : start + _LINE_CHARACTERS_MAX].partition("\n")[0].rstrip(_BLANKS)
 
 
+def masked(line: str) -> str:
+    """*line* with `…` in place of quoted text and of words with digits."""
+    line = _QUOTED.sub("…", line)
+    return _WITH_DIGITS.sub("…", line) if _DIGIT.search(line) else line
+
+
+def shortened(line: str) -> str:
+    """*line*, cut to the length of a pattern."""
+    return line[:PATTERN_CHARACTERS_MAX].rstrip(_BLANKS)
+
+
 def surcharge_of_pattern(task: Task) -> int:
     """What the pattern of this task's error costs beyond `PATTERN_WORK`, because it is long."""
     error = None if task.run is None else task.run.error
@@ -76,7 +87,4 @@ def _start_of(error: str) -> int:
 
 @lru_cache(maxsize=1_024)
 def _pattern(line: str) -> str:
-    line = _QUOTED.sub("…", line)
-    if _DIGIT.search(line):
-        line = _WITH_DIGITS.sub("…", line)
-    return line[:PATTERN_CHARACTERS_MAX].rstrip(_BLANKS)
+    return shortened(masked(line))

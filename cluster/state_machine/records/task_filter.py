@@ -13,6 +13,7 @@ Pair = tuple[str, str]
 
 _FIRST_FIELDS = 10  # The fields of `TaskFilter` before `error`, which are always packed.
 _FIELDS_V3 = 15  # The number of fields that state machine version 3 has.
+_FIELDS_V7 = 20
 
 
 class TaskFilter(NamedTuple):
@@ -46,6 +47,10 @@ class TaskFilter(NamedTuple):
     # Whether no member has one of the task's bodies. Only a `Search` with these bodies finds such
     # tasks; for `select`, none matches.
     is_damaged: bool = False
+    arguments: tuple[Pair, ...] = ()  # Names and values: see `argument_search.py`.
+    error_group: str | None = None  # For this and the next, see `error_groups.py`.
+    error_variant: str | None = None
+    skips_children: bool = False
 
     @classmethod
     def of_plain(cls, values: Sequence[Any]) -> TaskFilter:
@@ -73,12 +78,27 @@ class TaskFilter(NamedTuple):
         )
 
     @property
+    def reads_content(self) -> bool:
+        """Whether the task's data must be searched: see `text_search.py`."""
+        return self.text is not None or bool(self.arguments)
+
+    @property
+    def reads_error(self) -> bool:
+        """Whether the task's error must be compared: see `task_index.with_error`."""
+        return (self.error, self.error_group, self.error_variant) != (None, None, None)
+
+    @property
+    def is_of_incidents(self) -> bool:
+        """Whether an action with this filter needs the rules of `INCIDENTS_FROM`."""
+        return len(self.plain) > _FIELDS_V7
+
+    @property
     def surcharge(self) -> int:
         """What `select` may cost for each task, beyond the one unit of a simple filter."""
         return 3 if len(self.meta) > 1 or self.signal is not None or self.needs_limit else 0
 
     def select(self, tasks: Sequence[Task]) -> Sequence[Task]:
-        """The tasks that match every field except `text` and `error`, in the same order.
+        """The tasks that match every field except those for content and errors, in order.
 
         This method makes one pass over the tasks for each field that is set. That is much faster
         than calling a function for each task.
@@ -115,6 +135,8 @@ class TaskFilter(NamedTuple):
 
     def _in_workflow(self, tasks: Sequence[Task]) -> Sequence[Task]:
         parent, signal = self.parent, self.signal
+        if self.skips_children:
+            tasks = [task for task in tasks if not task.spec.is_child]
         if parent is not None:
             tasks = [task for task in tasks if (task.extras or NO_EXTRAS).parent == parent]
         if signal is not None:

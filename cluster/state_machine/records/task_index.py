@@ -17,6 +17,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from quorate.cluster.state_machine.model import FAILED, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.records.error_groups import CAUSE_FACTOR, Cause, has_cause
 from quorate.cluster.state_machine.records.error_patterns import (
     PATTERN_WORK,
     has_pattern,
@@ -78,13 +79,15 @@ class Page:
 class Listing:
     """All pages that contain tasks."""
 
-    __slots__ = ("_order", "_pages", "children", "failed_children")
+    __slots__ = ("_order", "_pages", "causes", "children", "failed_children")
 
     def __init__(self) -> None:
         self._pages: dict[int, Page] = {}
         self._order: Ordered[Page] = Ordered(_number)
         self.children: dict[str, list[Task]] = {}  # In order, by the id of their parent.
         self.failed_children: dict[int, Task] = {}  # By number, in no particular order.
+        # What queries have computed for failed tasks, by number. No rule may depend on this.
+        self.causes: dict[int, Cause] = {}
 
     def __iter__(self) -> Iterator[Task]:
         """All tasks, in the order of submission."""
@@ -117,7 +120,7 @@ class Listing:
 
         Each step either applies the simple filters to the rest of one page, or applies the slower
         `error` filter to one task. Do not change tasks during the iteration. The caller must apply
-        the filter `text`, which reads bodies (`text_search.py`).
+        the filters for content, which read bodies (`text_search.py`).
 
         The tasks of queues that *sees* rejects are not compared with the filters.
         """
@@ -190,6 +193,7 @@ class Listing:
         statuses[before] -= 1
         statuses[task.status] += 1
         if before is FAILED:
+            self.causes.pop(task.number, None)
             self.failed_children.pop(task.number, None)
         if task.status is FAILED and task.spec.is_child:
             self.failed_children[task.number] = task
@@ -208,6 +212,8 @@ class Listing:
 
     def remove(self, task: Task) -> None:
         """Remove a task."""
+        if task.status is FAILED:
+            self.causes.pop(task.number, None)
         if task.spec.is_child:
             self.failed_children.pop(task.number, None)
             siblings = self.children[_parent_of(task)]
@@ -226,14 +232,18 @@ class Listing:
 
 
 def with_error(tasks: Iterable[Task], wanted: TaskFilter) -> Iterator[Look]:
-    """Check each task against the `error` filter, and yield a `Look` for each task."""
-    error = wanted.error
+    """Check each task against the filters for errors, and yield a `Look` for each task."""
+    error, group, variant = wanted.error, wanted.error_group, wanted.error_variant
     for task in tasks:
         work = surcharge = 0
         found: Task | None = task
         if error is not None:
             work, surcharge = PATTERN_WORK, surcharge_of_pattern(task)
             found = task if has_pattern(task, error) else None
+        if found is not None and (group is not None or variant is not None):
+            work += CAUSE_FACTOR * PATTERN_WORK
+            surcharge += CAUSE_FACTOR * surcharge_of_pattern(task)
+            found = task if has_cause(task, group, variant) else None
         yield Look(task.number, work, found, surcharge)
 
 

@@ -1,4 +1,4 @@
-"""Substring search in a task's payload, result and error.
+"""Searches the content of a task: for a text in its data, result and error, and for arguments.
 
 A search does not change the state, and gives the same results on every node.
 """
@@ -9,19 +9,27 @@ from collections.abc import Callable, Iterator
 
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.payloads import Payload
+from quorate.cluster.state_machine.records.argument_search import Argument, data_of
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import Look
 from quorate.cluster.state_machine.records.tasks import Task
 
 WORK_MIN = 10
 # Searching this many bytes takes about as long as checking one task against simple filters.
 BYTES_A_LOOK = 200
-_UNPACKED_BYTES_A_LOOK = 16  # The same for msgpack that has to be unpacked.
+UNPACKED_BYTES_A_LOOK = 16  # The same for msgpack that has to be unpacked.
 
 Read = Callable[[Payload], bytes]  # `State.read`.
 
 
-def with_text(looks: Iterator[Look], text: str | None, read: Read) -> Iterator[Look]:
-    """Apply the filter `text`, if there is one, to the steps of a search."""
+def with_content(looks: Iterator[Look], wanted: TaskFilter, read: Read) -> Iterator[Look]:
+    """Apply the filters `text` and `arguments`, if there are any, to the steps of a search."""
+    if not wanted.reads_content:
+        return looks
+    arguments = [Argument(*each) for each in wanted.arguments]
+    if arguments:
+        looks = (_with_arguments(look, arguments, wanted, read) for look in looks)
+    text = wanted.text
     return looks if text is None else (searched(look, text, read) for look in looks)
 
 
@@ -33,6 +41,22 @@ def searched(look: Look, text: str, read: Read) -> Look:
     is_found, work, surcharge = search_payloads(task, text, read)
     found = task if is_found or is_in_error(task, text) else None
     return Look(look.cursor, look.examined + work, found, look.surcharge + surcharge)
+
+
+def _with_arguments(look: Look, arguments: list[Argument], wanted: TaskFilter, read: Read) -> Look:
+    task = look.task
+    if task is None:
+        return look
+    content, spec, is_typed = read(task.payload), task.spec, wanted.type is not None
+    work = look.examined + WORK_MIN + payloads.read_size(task.payload) // BYTES_A_LOOK
+    is_found = all(each.may_be_in(content) for each in arguments)
+    if is_found:
+        data = data_of(content, spec.content_type)
+        work += len(arguments) * len(content) // UNPACKED_BYTES_A_LOOK
+        is_found = all(
+            each.is_in(data, spec.argument, takes_unnamed=is_typed) for each in arguments
+        )
+    return Look(look.cursor, work, task if is_found else None, look.surcharge)
 
 
 def search_payloads(task: Task, text: str, read: Read) -> tuple[bool, int, int]:
@@ -48,7 +72,7 @@ def search_payloads(task: Task, text: str, read: Read) -> tuple[bool, int, int]:
         content = read(run.result)
         is_found = is_found or payloads.contains(content, run.result_content_type, text)
         unpacked += payloads.unpacked_bytes(content, run.result_content_type, text)
-    return is_found, WORK_MIN + size // BYTES_A_LOOK, unpacked // _UNPACKED_BYTES_A_LOOK
+    return is_found, WORK_MIN + size // BYTES_A_LOOK, unpacked // UNPACKED_BYTES_A_LOOK
 
 
 def is_in_error(task: Task, text: str) -> bool:

@@ -22,11 +22,10 @@ from quorate.cluster.state_machine.records.error_patterns import (
     surcharge_of_pattern,
 )
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
-from quorate.cluster.state_machine.records.task_index import Look
+from quorate.cluster.state_machine.records.task_index import Look, with_error
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.records.text_search import (
-    is_in_error,
-    search_payloads,
+    with_content,
 )
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import (
@@ -111,15 +110,12 @@ def list_failures(state: State, query: ListFailures) -> Failures:
         passed += look.examined + look.surcharge
         if task is None or not (query.sees is None or query.sees(task.spec.queue)):
             continue
+        (checked,) = with_content(with_error([task], wanted), wanted, state.read)
+        examined += checked.examined + checked.surcharge
+        if checked.task is None:
+            continue
         examined += PATTERN_WORK + surcharge_of_pattern(task)
         pattern = pattern_of(_run_of(task).error)
-        if wanted.error is not None and wanted.error != pattern:
-            continue
-        if wanted.text is not None:
-            is_found, work, surcharge = search_payloads(task, wanted.text, state.read)
-            examined += work + surcharge
-            if not (is_found or is_in_error(task, wanted.text)):
-                continue
         is_apart = bool(query.apart) and matches(query.apart, task.spec.queue)
         groups.setdefault((task.spec.type, pattern, is_apart), []).append(task)
     found = [

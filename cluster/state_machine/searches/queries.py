@@ -27,8 +27,9 @@ from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, READ_BYTES_MAX, Query, Sees
 from quorate.cluster.state_machine.records.steps import StepCounts
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
+from quorate.cluster.state_machine.records.task_index import PAGE_BITS
 from quorate.cluster.state_machine.records.tasks import Run, Task
-from quorate.cluster.state_machine.records.text_search import with_text
+from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import (
     Hides,
@@ -169,7 +170,7 @@ def list_tasks(state: State, query: ListTasks) -> TaskPage:
     search = Search(state, wanted, sees=query.sees)
     found: list[TaskView] = []
     examined = 0
-    for look in with_text(search.newest_first(bound), wanted.text, state.read):
+    for look in with_content(search.newest_first(bound), wanted, state.read):
         if look.task is not None and not _is_skipped(state, query, look.task):
             if len(found) >= query.limit:
                 return TaskPage(tuple(found), bound)
@@ -177,11 +178,28 @@ def list_tasks(state: State, query: ListTasks) -> TaskPage:
         bound = look.cursor
         examined += look.examined + look.surcharge
         if examined >= EXAMINED_MAX or state.has_read(READ_BYTES_MAX):
-            # Look ahead without the filters, which may take as long for one task as this step did.
-            rest = Search(state, ANY_TASK).newest_first(bound)
-            is_more = next(rest, None) is not None
-            return TaskPage(tuple(found), bound if is_more else None)
+            return TaskPage(tuple(found), bound if bound > _lowest_number(state) else None)
     return TaskPage(tuple(found), None)
+
+
+@dataclass(frozen=True, slots=True)
+class GetSearched(Query[int]):
+    """About how many percent of all tasks lie before this cursor of `ListTasks`."""
+
+    cursor: int
+
+
+@answers(GetSearched, scope=no_queue, hides=Hides.NOTHING)
+def get_searched(state: State, query: GetSearched) -> int:
+    """The estimate counts the numbers since the oldest task that is kept."""
+    end = state.newest_number + 1
+    return max(0, min(99, 100 * (end - query.cursor) // (end - _lowest_number(state))))
+
+
+def _lowest_number(state: State) -> int:
+    """Where the first page of the listing begins."""
+    pages = state.of(Archive).pages.first, next(state.tables.listing.pages(), None)
+    return min([each.number << PAGE_BITS for each in pages if each is not None], default=0)
 
 
 def _is_skipped(state: State, query: ListTasks, task: Task) -> bool:
@@ -226,7 +244,7 @@ def count_tasks(state: State, query: CountTasks) -> TaskCount:
         counted, bound = divmod(query.cursor, _NUMBERS)
     search.counted_until = counted
     matching, examined = search.count_covered() if query.cursor is None else 0, 0
-    for look in with_text(search.newest_first(bound), wanted.text, state.read):
+    for look in with_content(search.newest_first(bound), wanted, state.read):
         if look.task is not None and action.applies(state, look.task):
             matching += 1
         examined += look.examined + look.surcharge

@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.records.steps import STEPS_AT_STAKE, Step, St
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import Look
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
-from quorate.cluster.state_machine.records.text_search import with_text
+from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.rule_versions import TREES_FROM
 from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue
@@ -165,7 +165,7 @@ class _Count:
         elif state.machine_version >= TREES_FROM and _has_children(state):
             among, lost = self._action.applies_to_archived, self._query.lost()
             search = Search(state, wanted, among=among, lost=lost)
-            yield from with_text(search.oldest_first(cursor), wanted.text, state.read)
+            yield from with_content(search.oldest_first(cursor), wanted, state.read)
 
     def add_candidate(self, task: Task) -> None:
         applies = self._action.applies(self._state, task)
@@ -204,7 +204,7 @@ class _Count:
             return is_retryable
         line = ancestors.lineage(state, operation, child)
         selected = iter([Look(0, 0, each) for each in ancestors.selected(wanted, line[:-1])])
-        looks = list(with_text(selected, wanted.text, state.read))
+        looks = list(with_content(selected, wanted, state.read))
         self.examined += len(line) * ancestors.LOOKS_AN_ANCESTOR
         self.examined += sum([look.examined + look.surcharge for look in looks])
         above = [look.task for look in looks if look.task]

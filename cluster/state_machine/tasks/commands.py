@@ -191,6 +191,15 @@ class Wake(Command[Accepted | Refused]):
 
 
 @dataclass(frozen=True, slots=True)
+class RunNow(Command[Accepted | Refused]):
+    """End the backoff of a task or its steps. For another unfinished task, this is a duplicate."""
+
+    op: ClassVar[str] = "run_now"
+    task_id: str
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@dataclass(frozen=True, slots=True)
 class Retry(Command[Accepted | Refused]):
     """Return a failed, cancelled or expired task to its queue and reset its attempts."""
 

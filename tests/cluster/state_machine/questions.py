@@ -149,6 +149,10 @@ FILTERS = st.builds(
     parent=st.none(),
     signal=st.none(),
     needs_limit=st.none(),
+    arguments=st.just(()),
+    error_group=st.none(),
+    error_variant=st.none(),
+    skips_children=st.just(False),
 )
 ACTIONS = st.builds(
     ActOnTasks,

@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     DeleteTask,
     Fail,
     Retry,
+    RunNow,
     Wake,
 )
 from quorate.cluster.state_machine.uploads.changes import AddChunk
@@ -79,8 +80,10 @@ def draw(rng, machine, new_task):
         discards = machine.version >= 5 and rng.random() < 0.5
         return Retry(task_id, from_step=rng.choice([None, *names]), discards_signals=discards)
     if machine.version >= 5 and rng.random() < 0.2:
-        in_bulk = ActOnTasks(f"wake{machine.applied_index}", OperationKind.WAKE, TaskFilter())
-        return rng.choice((Wake(task_id), Wake(task_id), in_bulk))
+        hastens = machine.version >= 8 and machine.applied_index % 2
+        one, kind = (RunNow, OperationKind.RUN_NOW) if hastens else (Wake, OperationKind.WAKE)
+        in_bulk = ActOnTasks(f"wake{machine.applied_index}", kind, TaskFilter())
+        return rng.choice((one(task_id), one(task_id), in_bulk))
     if rng.random() < 0.4:
         return Cancel(task_id, force=rng.random() < 0.3)
     signal_id = rng.choice((None, str(rng.randrange(5))))

@@ -7,7 +7,7 @@ import pytest
 from quorate.cluster import codec, compiled
 from quorate.cluster.errors import BodyUnavailable
 from quorate.cluster.replication.body_reads import BodyReads
-from quorate.cluster.state_machine.archive import blocks, rows, search
+from quorate.cluster.state_machine.archive import block_filter, blocks, rows
 from quorate.cluster.state_machine.archive.index import POSTING_BYTES, blocks_in
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.archiving import sealing
@@ -435,7 +435,7 @@ def test_a_search_reads_only_the_blocks_that_the_index_and_the_summaries_leave(d
 @pytest.mark.parametrize("common", [1, 100])
 def test_short_steps_find_each_task_once_across_pages(driver, monkeypatch, common):
     monkeypatch.setattr(queries, "EXAMINED_MAX", 1)
-    monkeypatch.setattr(search, "COMMON_BLOCKS", common)
+    monkeypatch.setattr(block_filter, "COMMON_BLOCKS", common)
     for id_, number in zip("abcdefg", (511, 512, 513, 1_023, 1_024, 5_000, 5_119), strict=True):
         driver.machine.state.newest_number = number - 1
         driver.submit(id_, tenant="t")
@@ -474,7 +474,7 @@ def test_a_body_that_rows_share_is_counted_once(driver):
 
 
 def test_a_term_on_many_pages_of_the_index_is_found_in_all_blocks(driver, monkeypatch):
-    monkeypatch.setattr(search, "COMMON_BLOCKS", 1)
+    monkeypatch.setattr(block_filter, "COMMON_BLOCKS", 1)
     end(driver, *"abcdefghijkl", tenant="t")
 
     assert len(list(listed(driver, ListTasks(TaskFilter(tenant="t"))))) == 12

@@ -69,7 +69,7 @@ SPEC = TaskSpec(
 def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     """Add a new attribute to the snapshot, or to this list if the reader derives it."""
     assert set(State.__slots__) == {
-        "bodies", "_loaded", "_reader",  # These are not replicated.
+        "bodies", "search_cache", "_loaded", "_reader",  # These are not replicated.
         *NUMBERS,
         "tables", "has_opened_tables",
         "sessions", "lost", "ready", "groups", "timeouts", "timers", "dated", "ring",

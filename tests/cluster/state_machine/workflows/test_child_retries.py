@@ -16,13 +16,16 @@ from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.resubmitting import exporting
+from quorate.cluster.state_machine.searches.causes import ListCauses
 from quorate.cluster.state_machine.searches.failures import ListFailures
+from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.cluster.state_machine.searches.retry_preview import PreviewRetry
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry, Submit
 from quorate.cluster.state_machine.workflows import resuming
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
 from tests.cluster.state_machine.archive.archiving import TINY
+from tests.cluster.state_machine.archive.test_equivalence import listed
 from tests.cluster.state_machine.workflows.conftest import DAY_MS, new, saved, sleep
 from tests.cluster.state_machine.workflows.test_resuming import RAISED, Family
 
@@ -267,6 +270,10 @@ def test_a_filter_retries_exactly_the_failed_children_that_can_go_on(driver, blo
     driver.archive(block_rows)
     reach = driver.machine.answer(CountReach(IN_BULK.action, IN_BULK.filter))
     groups = driver.machine.answer(ListFailures(IN_BULK.filter, of_children=True)).groups
+    shares = listed(driver, ListCauses(IN_BULK.filter, of_children=True))
+    assert sum(len(each.times) for each in shares) == sum(each.failures for each in groups)
+    others = listed(driver, ListTasks(TaskFilter(skips_children=True)))
+    assert others == listed(driver, ListTasks(skips_children=True))
 
     operation = driver.operate()
 

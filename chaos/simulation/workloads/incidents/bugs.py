@@ -1,0 +1,40 @@
+"""Planted bugs in the tools for incidents."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap
+from quorate.cluster.state_machine.records import task_index
+from quorate.cluster.state_machine.records.argument_search import Argument
+from quorate.cluster.state_machine.searches.causes import KnownShares
+from quorate.cluster.state_machine.tasks import running_now
+
+PROFILE = "incidents"
+
+
+@planted("variants-ignored", removes="an action takes only one status code", profile=PROFILE)
+def _variants_ignored(stack: ExitStack) -> None:
+    wrap(stack, task_index, "has_cause", lambda has, task, group, _variant: has(task, group, None))
+
+
+@planted("error-groups-ignored", removes="an action takes only one group", profile=PROFILE)
+def _error_groups_ignored(stack: ExitStack) -> None:
+    wrap(
+        stack, task_index, "has_cause", lambda has, task, _group, variant: has(task, None, variant)
+    )
+
+
+@planted("arguments-as-text", removes="an argument must be equal as a whole", profile=PROFILE)
+def _arguments_as_text(stack: ExitStack) -> None:
+    replace(stack, Argument, "is_in", constant(value=True))
+
+
+@planted("backoffs-go-on", removes="a request ends a backoff", profile=PROFILE)
+def _backoffs_go_on(stack: ExitStack) -> None:
+    replace(stack, running_now, "end_backoff", constant(None))
+
+
+@planted("deleted-failures-count", removes="the cache forgets a changed block", profile=PROFILE)
+def _deleted_failures_count(stack: ExitStack) -> None:
+    replace(stack, KnownShares, "forget", constant(None))

@@ -1,0 +1,56 @@
+"""A simulated person on call, and the tasks that trouble them."""
+
+from __future__ import annotations
+
+import json
+from functools import partial
+from itertools import count
+
+from quorate.chaos.simulation.clients.clients import Client
+from quorate.chaos.simulation.clients.worker import FAILING
+from quorate.cluster.state_machine.model import FAILED, RETRYING
+from quorate.cluster.state_machine.new_task import Backoff, NewTask, Policy
+from quorate.cluster.state_machine.operations.commands import ActOnTasks
+from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.payloads import JSON
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import INCIDENTS_FROM
+from quorate.cluster.state_machine.tasks.commands import RunNow, Submit
+
+BACKOFF_MS = 2_000
+_SERVICES = ("bank", "post")
+_CODES = ("402", "503")
+_ORDERS = (1, 2, 12)
+
+
+class Responder(Client):
+    """Submits tasks that fail, and then deletes, retries or hastens some of them."""
+
+    async def run(self) -> None:
+        for number in count(1):
+            await self.rest(0.05)
+            if self.knows(INCIDENTS_FROM):
+                await self.dice.choice((*[self._submit] * 4, self._act, self._hasten))(number)
+
+    async def _submit(self, number: int) -> None:
+        roll = self.dice
+        error = f"{roll.choice(_SERVICES)} answered HTTP {roll.choice(_CODES)}"
+        data = {FAILING: error, "order": roll.choice(_ORDERS), "note": "x" * roll.choice((0, 600))}
+        policy = Policy(roll.choice((1, 2)), Backoff(initial_ms=BACKOFF_MS))
+        payload = json.dumps(data).encode()
+        new = partial(NewTask.of, f"{self.name}-{number}", "echo", payload, JSON, policy=policy)
+        await self.write_until_known(lambda tag: Submit((new(submitted_by=tag),)))
+
+    async def _hasten(self, number: int) -> None:
+        command = RunNow(f"{self.name}-{number - self.dice.randrange(12)}")
+        await self.write(lambda _tag: command)
+
+    async def _act(self, number: int) -> None:
+        roll = self.dice
+        action = roll.choice((OperationKind.DELETE, OperationKind.RETRY, OperationKind.RUN_NOW))
+        status = RETRYING if action is OperationKind.RUN_NOW else FAILED
+        wanted = TaskFilter(status, arguments=(("order", str(roll.choice(_ORDERS))),))
+        if status is FAILED and roll.random() < 0.6:
+            group = f"{roll.choice(_SERVICES)} answered HTTP …"
+            wanted = TaskFilter(status, error_group=group, error_variant=roll.choice(_CODES))
+        await self.write(lambda _tag: ActOnTasks(f"{self.name}-op{number}", action, wanted))

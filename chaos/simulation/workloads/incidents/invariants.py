@@ -1,0 +1,45 @@
+"""Checks when backoffs end, and the counts of errors. `invariants/queues.py` checks the filters."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+from quorate.chaos.simulation.invariants.entries import Answered, Finding
+from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.searches.causes import ListCauses
+from quorate.cluster.state_machine.tasks.commands import Accepted, RunNow
+
+
+class IncidentPromises:
+    """Follows the tasks of the responders."""
+
+    def __init__(self, machine: StateMachine) -> None:
+        self._machine = machine
+        self._errors: dict[str | None, str] = {}  # Of the dead letters.
+
+    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+        """Check one entry."""
+        for command, reply in answered:
+            is_hastened = isinstance(command, RunNow) and isinstance(reply, Accepted)
+            if is_hastened and reply.status == "retrying":
+                yield "a request ends a backoff", f"{reply.task_id} is still retrying"
+        own = [each for each in events if (each.task_id or "").startswith("responder")]
+        for event in own:
+            self._errors.pop(event.task_id, None)
+            if event.kind == "failed" and event.error and "HTTP" in event.error:
+                self._errors[event.task_id] = event.error.partition("\n")[0]
+        if own and (shown := self._shown()) != Counter(self._errors.values()):
+            yield "each dead letter counts in the group of its error", f"{shown}, {self._errors}"
+
+    def _shown(self) -> Counter[str]:
+        counts, query = Counter[str](), ListCauses()
+        while True:
+            answer = self._machine.answer(query)
+            for share in answer.shares:
+                if "HTTP" in share.cause.group:
+                    counts[share.cause.group.replace("…", share.cause.variant)] += len(share.times)
+            if answer.next is None:
+                return counts
+            query = ListCauses(cursor=answer.next)

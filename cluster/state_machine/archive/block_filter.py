@@ -1,0 +1,105 @@
+"""Rules out blocks by their summaries and by the index. Only queries may read the index."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import cached_property
+from itertools import islice
+from typing import Final
+
+from quorate.cluster.state_machine.archive import terms
+from quorate.cluster.state_machine.archive.index import blocks_in, hash_of
+from quorate.cluster.state_machine.archive.records import Archive, Block, PageBlocks, TaskClass
+from quorate.cluster.state_machine.queries import Sees
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.state import State
+
+COMMON_BLOCKS: Final = 2_000  # A term that more blocks have is not worth looking up at each step.
+_TERMS_MAX: Final = 4
+_SORTED_PAGES_MAX: Final = 5_000  # With more, it is quicker to go through all pages.
+
+
+def classes_of(state: State, wanted: TaskFilter) -> list[TaskClass]:
+    """The classes of the archived tasks that may match. This reads no block."""
+    if wanted.signal is not None or wanted.needs_limit:
+        return []
+    status, queue, type_ = wanted[:3]
+    return [
+        each
+        for each in state.of(Archive).classes
+        if (status is None or status is each.status)
+        and (queue is None or queue == each.queue)
+        and (type_ is None or type_ == each.type)
+        and not (each.is_child and wanted.skips_children)
+    ]
+
+
+class BlockFilter:
+    """One query's filter, which has wall times."""
+
+    def __init__(self, state: State, wanted: TaskFilter, sees: Sees | None) -> None:
+        self.wanted = wanted
+        self.terms = terms.of_filter(wanted)
+        self.classes = dict.fromkeys(classes_of(state, wanted))
+        self.queues: dict[str, None] | None = (
+            None  # Those that the reader sees, unless it sees all.
+        )
+        if sees is not None:
+            self.queues = dict.fromkeys(filter(sees, {each.queue: None for each in self.classes}))
+            self.classes = {each: None for each in self.classes if each.queue in self.queues}
+        self._state = state
+
+    def may_have(self, block: Block) -> bool:
+        """False if no task of *block* matches, now or later."""
+        wanted, indexed = self.wanted, self._indexed
+        return (
+            (indexed is None or block.number in indexed)
+            and _is_within(block.created[::-1], wanted.created_from_ms, wanted.created_before_ms)
+            and _is_within(block.finished[::-1], wanted.finished_from_ms, wanted.finished_before_ms)
+            and not block.classes.keys().isdisjoint(self.classes.keys())
+        )
+
+    def covers(self, block: Block) -> bool:
+        """Whether all tasks of *block* are in the wanted periods."""
+        wanted = self.wanted
+        return _is_within(
+            block.created, wanted.created_from_ms, wanted.created_before_ms
+        ) and _is_within(block.finished, wanted.finished_from_ms, wanted.finished_before_ms)
+
+    def pages(self, first: int, sign: int) -> Iterable[PageBlocks]:
+        """The pages from *first* on, upwards (1) or downwards (-1), that may have a match."""
+        archive, indexed = self._state.of(Archive), self._indexed
+        spans = [archive.blocks[each].pages for each in indexed or ()]
+        if indexed is None or sum(map(len, spans)) > _SORTED_PAGES_MAX:
+            return archive.pages.after(first - 1) if sign > 0 else archive.pages.before(first + 1)
+        numbers = [sign * page for pages in spans for page in pages]
+        ahead = sorted(dict.fromkeys([number for number in numbers if number >= sign * first]))
+        return (archive.by_page[sign * number] for number in ahead)
+
+    @cached_property
+    def _indexed(self) -> dict[int, None] | None:
+        """The blocks with the terms, if they are known."""
+        indexed: dict[int, None] | None = None
+        for term in islice(self.terms, _TERMS_MAX):
+            numbers = self._blocks_with(term)
+            if numbers is not None:
+                before = self._state.of(Archive).blocks if indexed is None else indexed
+                indexed = {number: None for number in numbers if number in before}
+        return indexed
+
+    def _blocks_with(self, term: str) -> list[int] | None:
+        hashed, numbers, is_whole = hash_of(term), [], True
+        for section in self._state.of(Archive).sections.values():
+            in_memory, pages = section.terms.find(term, hashed)
+            numbers += in_memory
+            for page in pages:
+                if len(numbers) <= COMMON_BLOCKS:
+                    content = self._state.read_archive(page.body)
+                    numbers += blocks_in(content, hashed)
+                    is_whole &= bool(content) or self._state.lacks_bodies()
+        return numbers if is_whole and len(numbers) <= COMMON_BLOCKS else None
+
+
+def _is_within(span: tuple[int, int], start: int | None, end: int | None) -> bool:
+    """Whether all of *span* is in a period. With its ends swapped, whether any of it is."""
+    return (start is None or span[0] >= start) and (end is None or span[1] < end)

@@ -1,0 +1,141 @@
+"""Chooses the rows of a block that may match a filter, without unpacking them.
+
+It may choose too many, but never too few. It works on all rows at once where it can, because a
+search of a million tasks has only a few microseconds for each.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Container, Iterable, Sequence
+from contextlib import suppress
+from itertools import repeat
+from typing import Any, Final
+
+import msgspec
+
+from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.archive import terms
+from quorate.cluster.state_machine.archive.records import Block
+from quorate.cluster.state_machine.packing import STORED_TYPE
+from quorate.cluster.state_machine.records.argument_search import Argument
+from quorate.cluster.state_machine.records.error_groups import NO_VARIANT
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+
+
+def _reader(**places: int) -> Any:
+    """Decodes the items at these places of each array in a list, and skips the others."""
+    names = {at: name for name, at in places.items()}
+    fields = [
+        (names[at], Any) if at in names else (f"_{at}", msgspec.Raw) for at in range(max(names) + 1)
+    ]
+    record: Any = msgspec.defstruct("Record", fields, array_like=True, gc=False)
+    decode = msgspec.msgpack.Decoder(record).decode
+    return lambda packed: list(map(decode, packed))
+
+
+# The places are those of `rows.pack` and of `TaskSpec`.
+_heads: Final = _reader(spec=1, data=3)
+_ends: Final = _reader(data=3, outcome=16)
+_specs: Final = _reader(queue=2)
+_decode: Final = msgspec.msgpack.Decoder().decode
+_as_json: Final = msgspec.json.Encoder().encode
+_FIRST_OF_MSGPACK: Final = b"\x80"  # JSON is lower, and msgpack only if it has a single byte.
+
+
+class Prefilter:
+    """What can be told from the bytes of rows and bodies."""
+
+    def __init__(self, wanted: TaskFilter, queues: Container[str] | None = None) -> None:
+        """Rows of other *queues* are never chosen, so that no cursor tells what they contain."""
+        named = [*terms.of_filter(wanted).values(), wanted.type, wanted.queue, wanted.status]
+        self._values = [msgspec.msgpack.encode(each) for each in named if each is not None]
+        self._values += [each.encode() for each in _parts_of_errors(wanted) if each]
+        self._queues = queues
+        self._text = None if wanted.arguments else wanted.text
+        self._needles: list[bytes] = []  # Content that matches has one of these, or the digits.
+        self._digits: bytes | None = None
+        if wanted.arguments:
+            self._needles = Argument(*max(wanted.arguments, key=lambda pair: len(pair[1]))).needles
+        elif wanted.text is not None:
+            self._needles = payloads.literals(wanted.text)
+            if payloads.may_be_number(wanted.text):
+                # Encoders of floats differ in the place of the point, and in leading zeros.
+                self._digits = max(re.findall(r"0*(\d*)", wanted.text), key=len).encode()
+
+    @property
+    def unpacks(self) -> bool:
+        """Whether contents must be decoded, which is slower than searching their bytes."""
+        return self._digits is not None
+
+    def choose(self, block: Block, rows: list[bytes]) -> dict[int, bytes]:
+        """The positions of the rows that may match.
+
+        A row whose value is not empty can match only through these packed references to bodies.
+        """
+        chosen: Sequence[int] = range(len(rows))
+        if block.gone:
+            chosen = [at for at in chosen if block.has(at)]
+        for value in self._values:
+            chosen = [chosen[at] for at in _containing([rows[at] for at in chosen], [value])]
+        if self._queues is not None:
+            specs = _specs([head.spec for head in _heads([rows[at] for at in chosen])])
+            chosen = [chosen[at] for at, spec in enumerate(specs) if spec.queue in self._queues]
+        if not self._needles:
+            return dict.fromkeys(chosen, b"")
+        found = self._by_content([rows[at] for at in chosen])
+        return {chosen[at]: references for at, references in found.items()}
+
+    def among(self, contents: list[bytes]) -> list[int]:
+        """The positions of the data or results that may match."""
+        found = _containing(contents, self._needles)
+        if self._digits is not None:
+            found += _with_packed_digits(contents, self._digits)
+        return found
+
+    def _by_content(self, rows: list[bytes]) -> dict[int, bytes]:
+        if self._text is None:
+            columns, likely = [[head.data for head in _heads(rows)]], []
+        else:
+            ends = _ends(rows)
+            columns = [[end.data for end in ends], [end.outcome or b"" for end in ends]]
+            likely = _containing(rows, [self._text.encode()])  # For the errors.
+        stored: dict[int, bytes] = {}
+        for values in columns:
+            for at in [at for at, value in enumerate(values) if type(value) is not bytes]:
+                if values[at].code == STORED_TYPE:
+                    stored[at] = stored.get(at, b"") + values[at].data
+                else:
+                    likely.append(at)
+                values[at] = b""
+            likely += self.among(values)
+        return stored | dict.fromkeys(likely, b"")
+
+
+def _parts_of_errors(wanted: TaskFilter) -> Iterable[str]:
+    if wanted.error_variant not in (None, NO_VARIANT):
+        yield from (wanted.error_variant or "").split(" ", 1)
+    for pattern in (wanted.error, wanted.error_group):
+        yield max((pattern or "").split("…"), key=len)
+
+
+def _containing(contents: list[bytes], needles: list[bytes]) -> list[int]:
+    """The positions of the contents that have one of the *needles*. This is faster than `in`."""
+    found = []
+    for needle in needles:
+        places = list(map(bytes.find, contents, repeat(needle)))
+        if places.count(-1) < len(places):
+            found += [at for at, place in enumerate(places) if place >= 0]
+    return found
+
+
+def _with_packed_digits(contents: list[bytes], digits: bytes) -> list[int]:
+    """The positions of the msgpack that has *digits* as JSON; of all, if one is no such value."""
+    packed = [
+        each for each in dict.fromkeys(contents) if each >= _FIRST_OF_MSGPACK or len(each) == 1
+    ]
+    with suppress(ValueError, TypeError, RecursionError):
+        as_text = list(map(_as_json, map(_decode, packed)))
+        packed = [packed[at] for at in _containing(as_text, [digits])]
+    found = dict.fromkeys(packed)
+    return [at for at, each in enumerate(contents) if each in found] if found else []

@@ -1,0 +1,171 @@
+"""Goes through the archived rows that may match a filter, in the order of their submission.
+
+A page of the listing can be told only when all its blocks are read. If that is too much for one
+step, the cursor stays where it is, and the next step finds the blocks done (`candidates.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from itertools import islice
+from typing import Final, NamedTuple
+
+from quorate.cluster.state_machine import search_cache
+from quorate.cluster.state_machine.archive import blocks
+from quorate.cluster.state_machine.archive.block_filter import BlockFilter
+from quorate.cluster.state_machine.archive.candidates import Candidates
+from quorate.cluster.state_machine.archive.prefilter import Prefilter
+from quorate.cluster.state_machine.archive.records import Archive, Block
+from quorate.cluster.state_machine.packing import REFERENCE
+from quorate.cluster.state_machine.payloads import Stored
+from quorate.cluster.state_machine.queries import EXAMINED_MAX
+from quorate.cluster.state_machine.records import text_search
+from quorate.cluster.state_machine.records.task_index import PAGE_BITS
+from quorate.cluster.state_machine.state import State
+
+# What costs one unit of `Look.examined`.
+_BLOCK_BYTES_A_LOOK: Final = 1_500
+_ITEMS_A_LOOK: Final = 16  # Blocks of a page, or classes of a block.
+_READ_WORK: Final = 10  # For any block, and the next for any body.
+_BODY_WORK: Final = 4
+_BODY_BYTES_AT_ONCE: Final = 100_000
+_UNPACKING_FACTOR: Final = 3
+_PAGES_AHEAD: Final = 64  # A step reads the blocks of this many pages at once, if it has time.
+
+_Undecided = tuple[Stored, tuple[int, Block, int]]  # A body, and where its task is.
+
+
+class Step(NamedTuple):
+    """Like `Look`, with the block, the position and the content of a row instead of a task."""
+
+    cursor: int
+    work: int
+    row: tuple[int, int, bytes] | None = None
+
+
+class Scan:
+    """One query's scan, upwards (*sign* 1) or downwards (-1)."""
+
+    def __init__(
+        self, state: State, by: BlockFilter, takes: Callable[[Block], bool], sign: int
+    ) -> None:
+        """*takes* rules out further blocks, but only for this query."""
+        self._state, self._by, self._takes, self._sign = state, by, takes, sign
+        self._prefilter = Prefilter(by.wanted, by.queues)
+        self._factor = _UNPACKING_FACTOR if self._prefilter.unpacks else 1
+        self._key = search_cache.key_of("candidates", by.wanted, sorted(by.queues or ()))
+        self._room = search_cache.bytes_max(state.memory_bytes_max)
+        known = state.search_cache.get(self._key)
+        self._known = known if isinstance(known, Candidates) else Candidates()
+        self._is_taken: dict[int, bool] = {}
+        self._read: dict[int, blocks.Columns] = {}
+
+    def after(self, cursor: int) -> Iterator[Step]:
+        """The steps beyond *cursor*. They end early if the query has to be asked again."""
+        sign, first = self._sign, cursor + self._sign >> PAGE_BITS
+        if self._known.size > self._room and self._known.page != first:
+            self._known = Candidates()
+        self._known.release_behind(cursor, sign)
+        for number, listed in self._by.pages(first, sign):
+            low, high = number << PAGE_BITS, (number + 1 << PAGE_BITS) - 1
+            low, high = (max(low, cursor + 1), high) if sign > 0 else (low, min(high, cursor - 1))
+            start, end = (low - 1, high) if sign > 0 else (high + 1, low)
+            yield Step(start, 0)  # The caller may stop here.
+            while any(self._unread(listed)):
+                yield Step(start, self._read_blocks(number))
+                if self._state.lacks_bodies():
+                    return
+            yield from self._steps(low, high)
+            yield Step(end, 1 + len(listed) // _ITEMS_A_LOOK + self._known.count_in(number))
+
+    def _unread(self, listed: list[Block]) -> Iterator[Block]:
+        done = self._known.blocks
+        for block in [each for each in listed if each.number not in done]:
+            if block.number not in self._read and self._is_wanted(block):
+                yield block
+
+    def _is_wanted(self, block: Block) -> bool:
+        if block.number not in self._is_taken:
+            self._is_taken[block.number] = self._takes(block)
+        return self._is_taken[block.number]
+
+    def _read_blocks(self, page: int) -> int:
+        """Add the candidates of as many blocks as one step may read, and return the work."""
+        state, known = self._state, self._known
+        batch, work = self._next_blocks(page)
+        for block in filter(batch.get, batch):
+            state.read_archive(block.body)
+        if state.lacks_bodies():  # The index may be missing too, so nothing is ruled out yet.
+            return EXAMINED_MAX
+        for block, may_have in batch.items():
+            if not may_have:
+                known.rule_out(block.number)
+            elif (columns := self._columns(block)).rows:
+                chosen = self._prefilter.choose(block, columns.rows)
+                known.add(block.number, columns, chosen, self._room // 2)
+            else:
+                known.unreadable[block.number] = None
+        known.page = page
+        state.search_cache.put(self._key, known, self._room)
+        return work
+
+    def _next_blocks(self, page: int) -> tuple[dict[Block, bool], int]:
+        """The blocks, each with whether it must be read, and the work for all."""
+        batch, work = dict[Block, bool](), 0
+        for _, listed in islice(self._by.pages(page, self._sign), _PAGES_AHEAD):
+            for block in self._unread(listed):
+                if work >= EXAMINED_MAX:
+                    return batch, work
+                if block not in batch:
+                    batch[block] = self._by.may_have(block)
+                    work += self._work_for(block, is_read=batch[block])
+        return batch, work
+
+    def _work_for(self, block: Block, *, is_read: bool) -> int:
+        if block.number in self._known.unreadable:
+            return 0  # Otherwise enough lost blocks would take all the time of each step.
+        if not is_read:
+            return 1 + len(block.classes) // _ITEMS_A_LOOK
+        return _reading(block) + self._factor * block.count
+
+    def _steps(self, low: int, high: int) -> Iterator[Step]:
+        live, waiting, size = self._state.of(Archive).blocks, list[_Undecided](), 0
+        for number, of_block, at, references in self._known.between(low, high, self._sign):
+            block = live.get(of_block)
+            if block is None or not block.has(at) or not self._is_wanted(block):
+                continue
+            if waiting and (not references or size >= _BODY_BYTES_AT_ONCE):
+                yield from self._search_bodies(waiting)
+                waiting, size = [], 0
+            if not references:
+                yield self._with_row(number, block, at)
+                continue
+            for values in REFERENCE.iter_unpack(references):
+                waiting.append((Stored(*values), (number, block, at)))
+                size += values[1]
+        if waiting:
+            yield from self._search_bodies(waiting)
+
+    def _search_bodies(self, waiting: list[_Undecided]) -> Iterator[Step]:
+        contents = [self._state.read(stored) for stored, _ in waiting]
+        found = [] if self._state.lacks_bodies() else sorted(self._prefilter.among(contents))
+        for candidate in dict.fromkeys([waiting[at][1] for at in found]):
+            yield self._with_row(*candidate)
+        size = self._factor * sum([stored.size for stored, _ in waiting])
+        yield Step(waiting[-1][1][0], _BODY_WORK * len(waiting) + size // text_search.BYTES_A_LOOK)
+
+    def _with_row(self, number: int, block: Block, at: int) -> Step:
+        row, work = self._known.row(number, block.number, at), 0
+        if row is None:
+            work = 0 if block.number in self._read else _reading(block)
+            row = b"".join(self._columns(block).rows[at : at + 1])
+        return Step(number, work, (block.number, at, row))
+
+    def _columns(self, block: Block) -> blocks.Columns:
+        if block.number not in self._read:
+            self._read[block.number] = blocks.read(self._state, block)
+        return self._read[block.number]
+
+
+def _reading(block: Block) -> int:
+    return _READ_WORK + block.body.size // _BLOCK_BYTES_A_LOOK

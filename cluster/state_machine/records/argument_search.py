@@ -1,0 +1,110 @@
+"""Whether the data of a task has an argument with a certain value.
+
+The name is that of a field at any depth, or a path such as `order.id`. A list has a value if one of
+its items has it. The wanted value is a text: it equals the same string, or the number, boolean or
+null that it spells. Encrypted values equal nothing.
+
+Only queries compare arguments. An action gets the leader's results (`operations/text_matches.py`).
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+import msgspec
+
+from quorate.cluster.state_machine.payloads import JSON, MSGPACK
+
+_BY_NAME: Final = "*"  # The `TaskSpec.argument` of data that has the arguments by name.
+_ENCRYPTED: Final = "$encrypted"  # Both fields of `conversion/encryption/envelopes.py` begin so.
+_NUMBER: Final = re.compile(r"-?(?:0|[1-9]\d{0,19})(\.\d+)?([eE][-+]?\d+)?", re.ASCII)
+_WORD: Final = re.compile(r"[\w .@:-]*", re.ASCII)  # JSON never escapes these.
+_CONSTANTS: Final = {
+    "true": True, "false": False, "null": None, "True": True, "False": False, "None": None,
+}  # fmt: skip
+_PLAIN_FROM, _EXACT_BELOW = 1e-4, 1e15  # Such floats have no exponent in JSON.
+_UNREADABLE: Final = object()
+
+
+class Argument:
+    """One condition of a search."""
+
+    def __init__(self, name: str, text: str) -> None:
+        self._suffix = f".{name}"
+        self._values = [(type(each), each) for each in (text, *_meanings(text))]
+        # Data that matches contains one of these.
+        self.needles = list(dict.fromkeys([n for _, each in self._values for n in _needles(each)]))
+
+    def may_be_in(self, content: bytes) -> bool:
+        """False if no task with this data matches. This is quick."""
+        return any(needle in content for needle in self.needles)
+
+    def is_in(self, data: Any, parameter: str | None, *, takes_unnamed: bool) -> bool:
+        """*parameter* is the task's `argument`. An only argument without a name may be any."""
+        if parameter not in (None, _BY_NAME):
+            return self._is_below(data, f".{parameter}")
+        if self._is_below(data, ""):
+            return True
+        match data:
+            case {"args": [only]} if not data.get("kwargs"):  # A task of Django or Celery.
+                data = only
+        return takes_unnamed and any(map(self._equals, data if type(data) is list else [data]))
+
+    def _is_below(self, data: Any, path: str) -> bool:
+        length, left = len(self._suffix), [(data, path)]
+        while left:
+            value, path = left.pop()
+            if type(value) is dict:
+                left += [
+                    (member, f"{path[-length:]}.{name}")
+                    for name, member in value.items()
+                    if not str(name).startswith(_ENCRYPTED)
+                ]
+            elif type(value) is list:
+                left += [(item, path) for item in value]
+            elif path.endswith(self._suffix) and self._equals(value):
+                return True
+        return False
+
+    def _equals(self, value: object) -> bool:
+        return (type(value), value) in self._values
+
+
+def data_of(content: bytes, content_type: str) -> Any:
+    """The decoded data. For a message of Celery in JSON, these are its `args` and `kwargs`."""
+    data: Any = _UNREADABLE
+    with suppress(ValueError, TypeError, KeyError, RecursionError):
+        if content_type in (JSON, MSGPACK):
+            data = json.loads(content) if content_type == JSON else msgspec.msgpack.decode(content)
+        args, kwargs, _ = json.loads(data["celery"]["body"])
+        data = {"args": args, "kwargs": kwargs}
+    return data
+
+
+def _meanings(text: str) -> Iterator[object]:
+    """The values other than strings that *text* spells. `4711` and `4711.0` are the same."""
+    if text in _CONSTANTS:
+        yield _CONSTANTS[text]
+    elif found := _NUMBER.fullmatch(text):
+        number = float(text)
+        if number.is_integer() and abs(number) < _EXACT_BELOW:
+            yield from (int(number), number)
+        else:
+            yield number if found[1] or found[2] else int(text)
+
+
+def _needles(value: object) -> Iterator[bytes]:
+    if isinstance(value, str):
+        yield max(_WORD.findall(value), key=len).encode()
+    elif isinstance(value, float) and value and not _PLAIN_FROM <= abs(value) < _EXACT_BELOW:
+        yield b""  # JSON has several ways to write it.
+    else:
+        yield json.dumps(value).removesuffix(".0").encode()
+        with suppress(OverflowError):
+            packed = msgspec.msgpack.encode(value)
+            # Other encoders may choose a wider type. Each integer still ends with these bytes.
+            yield packed[1:] or packed

@@ -1,0 +1,87 @@
+"""Groups of errors in two levels. Both follow from the first line of one error alone.
+
+The *group* is the error's pattern (`error_patterns.py`), with mail addresses and URLs masked too.
+The *variant* is what the pattern hides although it tells causes apart: a status code, and the
+quoted name of a key, an attribute or a constraint. So `the bank answered HTTP 503` has the group
+`the bank answered HTTP …`, and the variant `503`.
+
+Bulk actions select tasks by both, so the expressions use ASCII mode, and any change needs a new
+version of the rules. None may take more than linear time.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final, NamedTuple
+
+from quorate.cluster.state_machine.model import FAILED
+from quorate.cluster.state_machine.records.error_patterns import first_line, masked, shortened
+from quorate.cluster.state_machine.records.tasks import Task
+
+NO_VARIANT: Final = "-"
+CAUSE_FACTOR: Final = 3  # A cause costs this many times as much as a pattern.
+
+_IN_ADDRESS: Final = r"[^\s<>()\[\]{},;:=@]"
+_ADDRESS: Final = re.compile(
+    rf"(?<!{_IN_ADDRESS}){_IN_ADDRESS}++(?:@[^\s<>()\[\]{{}},;]++|://\S*+)|(?<=url: )/\S*+",
+    re.ASCII,
+)
+_URL: Final = re.compile(r"(?:://|url: /)\S*+", re.ASCII)
+_NUMBER: Final = re.compile(r"\d(?<![\w.]\d)\d{0,4}+(?!\w|[-.:/]\d)", re.ASCII)
+_NUMBERS_MAX: Final = 16  # Later numbers of a line are not examined.
+_LEAD_CHARACTERS_MAX: Final = 24
+_PUNCTUATION: Final = " :='\"([<-"
+# After the first words, any number is a code. After the others, only one from 300 to 599 is.
+_BEFORE_CODE: Final = ("status", "status code", "status_code", "statuscode", "error code", "errno")
+_BEFORE_STATUS: Final = (
+    "http", "http/1.0", "http/1.1", "http/2", "code", "error", "exception", "occurred", "response",
+    "answered", "responded", "replied", "returned", "received", "said", "got", "with", "too many",
+)  # fmt: skip
+_REASON: Final = re.compile(r" [A-Z][a-z]", re.ASCII)  # As in `503 Service Unavailable`.
+_MESSAGE: Final = re.compile(r", b?['\"]")  # As in `(550, b'No such user')` of smtplib and MySQL.
+_NAME: Final = re.compile(
+    r"(?:KeyError:| key|attribute|constraint|column|relation|field|argument| named?):? "
+    r"""(['"`])([^'"`]{1,128}+)\1""",
+    re.ASCII,
+)
+
+
+class Cause(NamedTuple):
+    """The group and the variant of an error."""
+
+    group: str
+    variant: str
+
+
+def cause_of(error: str | None) -> Cause:
+    """The cause of *error*. A group is its own group, and has no variant."""
+    line = first_line(error)
+    group = masked(line)
+    if "@" in group or "/" in group:
+        group = _ADDRESS.sub("…", group)
+    name = _NAME.search(line)
+    parts = _code_in(_URL.sub("", line) if "/" in line else line), name and name[2]
+    return Cause(shortened(group), " ".join([each for each in parts if each]) or NO_VARIANT)
+
+
+def has_cause(task: Task, group: str | None, variant: str | None) -> bool:
+    """Whether the task has an error of this *group* and *variant*. None matches any."""
+    run = task.run
+    if run is None or (run.error is None and task.status is not FAILED):
+        return False
+    cause = cause_of(run.error)
+    return group in (None, cause.group) and variant in (None, cause.variant)
+
+
+def _code_in(line: str) -> str | None:
+    for _, found in zip(range(_NUMBERS_MAX), _NUMBER.finditer(line), strict=False):
+        number, (start, end) = found[0], found.span()
+        before = line[max(0, start - _LEAD_CHARACTERS_MAX) : start]
+        lead = before.rstrip(_PUNCTUATION).encode("ascii", "replace").decode().lower()
+        if lead.endswith(_BEFORE_CODE) or (before.endswith("(") and _MESSAGE.match(line, end)):
+            return number
+        if 300 <= int(number) <= 599 and (
+            lead.endswith(_BEFORE_STATUS) or _REASON.match(line, end)
+        ):
+            return number
+    return None
