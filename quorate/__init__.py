@@ -40,6 +40,7 @@ if _typing.TYPE_CHECKING:
     from quorate.client.blocking import BlockingClient as BlockingClient
     from quorate.client.blocking import BlockingHandle as BlockingHandle
     from quorate.client.client import Client as Client
+    from quorate.client.copies import Copied as Copied
     from quorate.client.declarations import Limit as Limit
     from quorate.client.declarations import Queue as Queue
     from quorate.client.defaults import configure as configure

@@ -18,6 +18,7 @@ _TABLE = {
     ),
     "client.blocking": ("BlockingClient", "BlockingHandle"),
     "client.client": ("Client",),
+    "client.copies": ("Copied",),
     "client.declarations": ("Limit", "Queue"),
     "client.defaults": ("configure",),
     "client.errors": (
@@ -51,7 +52,7 @@ HOMES = {name: home for home, names in _TABLE.items() for name in names}
 # With these, `import *` would replace what a program has imported before, such as `queue.Queue`.
 _COMMON = {
     "BlockingBucket", "Bucket", "Entry", "Queue", "Signal", "Written", "middleware", "resource",
-    "Encrypted", "EncryptionError", "decrypt", "scrubber",
+    "Encrypted", "EncryptionError", "decrypt", "scrubber", "Copied",
 }  # fmt: skip
 
 

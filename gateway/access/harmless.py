@@ -25,6 +25,8 @@ FIELDS: Mapping[type, tuple[str, ...]] = {
     ),
     types.DeadLetterPage: ("next",),
     types.DescribedException: ("type",),
+    types.ErrorGroup: ("queues",),
+    types.ErrorVariant: ("queues",),
     types.Event: ("position", "kind", "queue", "status", "node", "schedule", "by"),
     types.FailureGroup: ("type", "queues"),
     types.Grant: ("queues",),
@@ -34,6 +36,7 @@ FIELDS: Mapping[type, tuple[str, ...]] = {
     types.Limit: ("name", "paused_tenants", "owners"),
     types.LimitPage: ("next",),
     types.Member: ("id", "raft", "http", "waits_for"),
+    types.NamedCount: ("name",),  # A type or a tenant.
     types.Node: ("id", "url", "error"),
     types.Notify: ("type", "queue"),
     types.Operation: ("queue", "type", "by"),
@@ -55,6 +58,7 @@ FIELDS: Mapping[type, tuple[str, ...]] = {
     types.Task: (
         "type", "queue", "tenant", "requires", "limits", "schedule", "submitted_by",
         "code_version", "traceparent", "waiting_for", "step_counts", "child_counts",
+        "origin_tenant",
     ),
     types.TaskEvent: ("position", "kind", "by"),
     types.TaskPage: ("next",),
@@ -76,14 +80,16 @@ FOR_READERS: Mapping[type, tuple[str, ...]] = {
     types.Member: ("other_cluster",),
 }
 # Such a monitor gets these records whole, if it may read their `queue` or all their `queues`.
-OF_QUEUES = frozenset({types.Task, types.Schedule, types.FailureGroup, types.WaitGroup})
+OF_QUEUES = frozenset(
+    {types.Task, types.Schedule, types.ErrorGroup, types.FailureGroup, types.WaitGroup}
+)
 
 # The parameters of queries.
 PARAMETERS = frozenset({
     "children", "code_version", "consistency", "created_after", "created_before", "cursor",
     "finished_after", "finished_before", "from", "kind", "last_event_id", "limit", "min_index",
-    "needs_limit", "origin", "parent", "queue", "range", "schedule", "status", "task", "tenant",
-    "type", "wait", "worker",
+    "needs_limit", "origin", "parent", "queue", "range", "schedule", "sort", "status", "task",
+    "tenant", "type", "wait", "worker",
 })  # fmt: skip
 
 # The labels of metrics.

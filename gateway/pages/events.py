@@ -27,7 +27,7 @@ from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.permits import current_caller, unchanged, while_allowed
 from quorate.gateway.access.redaction import hides_content, readable_queues, redactor
 from quorate.gateway.access.roles import MONITOR
-from quorate.gateway.resources.searches import QUEUE
+from quorate.gateway.resources.task_filters import QUEUE
 from quorate.gateway.responses.events import shown_event
 from quorate.gateway.routing.calls import HttpCall, header_of, weight
 from quorate.gateway.routing.resource import OWN_QUEUES, stream

@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.audit.trail import DAY_MS, Record, Trail
 from quorate.cluster.state_machine.rule_versions import AUDIT_FROM
 from quorate.gateway.access.issuers import is_named
 from quorate.gateway.access.roles import ADMIN, READ
-from quorate.gateway.resources.searches import CREATED_AFTER
+from quorate.gateway.resources.task_filters import CREATED_AFTER
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import (
     ALL_QUEUES,

@@ -10,7 +10,7 @@ from quorate.cluster.state_machine.searches.queries import GetStatus, ListDead
 from quorate.cluster.state_machine.tasks.commands import RemoveDead, Retry
 from quorate.gateway import time_slices
 from quorate.gateway.access.roles import MONITOR, OPERATE
-from quorate.gateway.resources import retries, searches
+from quorate.gateway.resources import retries, searches, task_filters
 from quorate.gateway.resources.operations import started
 from quorate.gateway.resources.previews import deleted
 from quorate.gateway.resources.tasks import TASK_ID
@@ -39,11 +39,11 @@ FILTER = Shape("DeadFilter", QUEUE, TYPE, retries.KEEP_KEYS)
 
 def _listing_of(members: Members) -> tuple[ListDead, Reading]:
     limit, cursor, reading = PAGING.request_of(members)
-    queue, type_ = members.get(searches.QUEUE, None), members.get(searches.TYPE, None)
+    queue, type_ = members.get(task_filters.QUEUE, None), members.get(task_filters.TYPE, None)
     return ListDead(queue=queue, type=type_, limit=limit, cursor=cursor), reading
 
 
-LISTING = queries.query_of(_listing_of, searches.QUEUE, searches.TYPE, *PAGING.fields)
+LISTING = queries.query_of(_listing_of, task_filters.QUEUE, task_filters.TYPE, *PAGING.fields)
 
 
 @resource.get("/failed-tasks", roles=MONITOR, scope=OWN_QUEUES, query=LISTING)

@@ -12,9 +12,9 @@ from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.operations.bulk_operations import unknown
 from quorate.cluster.state_machine.rule_versions import ERASING_FROM
 from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.resources.bulk_actions import OPERATION_ID
 from quorate.gateway.resources.cluster import all_nodes
 from quorate.gateway.resources.operations import started
-from quorate.gateway.resources.searches import OPERATION_ID
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import (
     ALL_QUEUES,

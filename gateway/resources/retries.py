@@ -10,12 +10,13 @@ from quorate.cluster.state_machine.rule_versions import (
     BULK_KEYS_FROM,
     CHILD_RETRIES_FROM,
     DISCARDED_SIGNALS_FROM,
+    INCIDENTS_FROM,
     STEPS_FROM,
     THIRD_REPLAY_FROM,
 )
 from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.cluster.state_machine.step_values import ANEW_MAX
-from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.tasks.commands import Retry, RunNow
 from quorate.cluster.state_machine.workflows.queries import (
     GetLaterSignals,
     GetNewKeys,
@@ -206,3 +207,22 @@ async def get_later_signals(call: Call, task_id: str, query: Members) -> Reply[t
     if later.refused is not None:
         raise of_refusal(later.refused, headers)
     return Reply({"signals": list(later.names)}, headers=headers)
+
+
+@resource.route(
+    "POST",
+    "/{id}/run-now",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    is_audited=True,
+    statuses=[202],
+    problems=["task_unknown", "task_ended", "upgrade_pending"],
+)
+async def run_now(call: Call, task_id: str) -> Reply[types.MovedTask]:
+    """End the backoff of a retrying task, or of its retrying steps.
+
+    Any other unfinished task stays as it is.
+    """
+    await call.service.check_rules(INCIDENTS_FROM, "running tasks now")
+    return await moved(call, RunNow(task_id))

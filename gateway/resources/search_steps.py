@@ -1,4 +1,4 @@
-"""Runs a search in steps. After each, all searches pause for as long as the step took."""
+"""Runs a search in steps. All searches together take at most half the time of a busy node."""
 
 from __future__ import annotations
 
@@ -17,7 +17,9 @@ SEARCH_SECONDS = 60.0  # Time limit for requests that have to examine all tasks.
 
 
 async def next_step(service: Service, query: Query[A], index: int, until: float) -> Answered[A]:
-    """Run the next step of a search, then pause for as long as the step took.
+    """Run the next step of a search. If the log has grown, pause for as long as the step took.
+
+    *index* is that of the previous step.
 
     Raises:
         Problem: the search has taken too long, or the node is stopping.
@@ -31,7 +33,7 @@ async def next_step(service: Service, query: Query[A], index: int, until: float)
             detail = f"the search did not finish within {SEARCH_SECONDS:g} s: use more filters"
             raise Problem("overloaded", detail)
         answered = await service.read(query, Reading(Consistency.STALE, index))
-        await asyncio.sleep(clock.time() - began)
+        await asyncio.sleep(clock.time() - began if answered.index > index else 0)
     return answered
 
 

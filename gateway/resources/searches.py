@@ -1,69 +1,57 @@
-"""`/tasks` by filters: lists of tasks, groups of failures, and actions on many tasks.
+"""`/tasks` by filters: lists of tasks, and of their failures by type.
 
-The node that receives the request searches its own state, in steps of a few milliseconds. After
-each step, all searches pause for as long as the step took, so that the node can do other work. A
-page has as many tasks as requested, or fewer if the response would be too large.
+The node that receives the request searches its own state, in steps of a few milliseconds
+(`search_steps.py`). A page has as many tasks as requested, or fewer if the response would be too
+large, or if the search takes long.
 """
 
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Any, NamedTuple, TypeVar
+from typing import TypeVar
 
 from quorate.cluster.results import Answered, Consistency
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.operations.commands import ActOnTasks
-from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.records.error_patterns import pattern_of
-from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
-from quorate.cluster.state_machine.rule_versions import (
-    CHILD_RETRIES_FROM,
-    DAMAGED_FROM,
-    FILTERS_FROM,
-    STEPS_FROM,
-    WAKING_FROM,
-)
 from quorate.cluster.state_machine.searches.failures import (
     FAILURE_STEP_MS,
     FailureGroup,
     ListFailures,
     joined,
 )
-from quorate.cluster.state_machine.searches.queries import CountTasks, DeadPage, ListTasks, TaskPage
-from quorate.cluster.state_machine.searches.reach import CountReach
+from quorate.cluster.state_machine.searches.queries import (
+    DeadPage,
+    GetSearched,
+    ListTasks,
+    TaskPage,
+)
 from quorate.gateway import time_slices
 from quorate.gateway.access.redaction import has_several_grants, readable_queues
-from quorate.gateway.access.roles import MONITOR, OPERATE
-from quorate.gateway.resources import workers
-from quorate.gateway.resources.operations import started
-from quorate.gateway.resources.previews import preview
-from quorate.gateway.resources.retries import ALONE, KEEP_KEYS, checked_bulk
+from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.search_steps import end_of_search, next_step
+from quorate.gateway.resources.task_filters import (
+    PARAMETERS,
+    WITHOUT_STATUS,
+    filter_of,
+    nested,
+)
 from quorate.gateway.resources.tasks import FORCE
-from quorate.gateway.responses.steps import check_signal_name
 from quorate.gateway.responses.tasks import shown_task, tasks_fitting
-from quorate.gateway.routing.calls import BodyParser, Call
-from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, Route, RouteHandler
+from quorate.gateway.routing.calls import Call
+from quorate.gateway.routing.resource import OWN_QUEUES, Resource
 from quorate.gateway.schema import problems, queries
 from quorate.gateway.schema.outcomes import read_headers
-from quorate.gateway.schema.queries import FRESH, QueryParser, Reading
+from quorate.gateway.schema.queries import STALE, QueryParser, Reading
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
-from quorate.protocol.types.values import STATUS_ALIASES
-from quorate.protocol.validation import field_types
-from quorate.protocol.validation.field_types import Check, Schema
-from quorate.protocol.validation.fields import Field, Members, Shape
-from quorate.protocol.validation.task_options import OPTIONS, check_name, check_tenant, check_type
+from quorate.protocol.validation.fields import Field, Members
 from quorate.protocol.wire import timestamps
-from quorate.protocol.wire.ids import new_id, wall_ms
-from quorate.protocol.wire.retry_safety import RetrySafety
+from quorate.protocol.wire.ids import wall_ms
 
 P = TypeVar("P", TaskPage, DeadPage)
 
@@ -73,180 +61,6 @@ PAGE_SECONDS = 2.0  # After this time, a page is returned even if it is not full
 # Pages with a higher `limit` than this are built one at a time. Building thirty of them at once
 # would block the event loop for a second.
 LIMIT_SMALL = 100
-
-# Filters: parameters in the query of a list, and fields in the body of an action.
-
-META_ENTRIES_MAX = 16
-TEXT_CHARACTERS_MAX = 1_024
-_META_PREFIX = "meta."
-_PLUS_LOST = re.compile(r"(?<=\d) (\d\d(?::?\d\d)?)$")
-
-_check_pairs = field_types.string_map(
-    entries_max=META_ENTRIES_MAX, name_characters_max=256, characters_max=1_024
-)
-
-
-def _check_date() -> Check[int]:
-    """A time, or a day such as 2030-01-31, which means the start of that day in UTC."""
-
-    def read(value: object) -> int:
-        if isinstance(value, str):
-            day_ms = timestamps.parse_day(value)
-            if day_ms is not None:
-                return day_ms
-            # URL decoding turns an unescaped + into a space. Restore the + in offsets like +01:00.
-            value = _PLUS_LOST.sub(r"+\1", value)
-        return field_types.instant(value)
-
-    day = {"type": "string", "format": "date"}
-    return Check(read, {"anyOf": [field_types.instant.schema, day]})
-
-
-def _check_parameters() -> Check[tuple[tuple[str, str], ...]]:
-    def read(value: object) -> tuple[tuple[str, str], ...]:
-        if not isinstance(value, dict):
-            raise field_types.refused("must be given as meta.NAME=value")
-        return _check_pairs(value)
-
-    text = {"type": "string", "maxLength": 1_024}
-    schema = {
-        "type": "object",
-        "patternProperties": {r"^meta\.[A-Za-z0-9_.-]{1,256}$": text},
-        "additionalProperties": False,
-        "maxProperties": META_ENTRIES_MAX,
-    }
-    return Check(read, schema)
-
-
-def _check_members() -> Check[tuple[tuple[str, str], ...]]:
-    def read(value: object) -> tuple[tuple[str, str], ...]:
-        if value == {}:
-            raise field_types.refused("must have at least one member")
-        return _check_pairs(value)
-
-    return Check(read, {**_check_pairs.schema, "minProperties": 1})
-
-
-def _check_true(value: object) -> bool:
-    """`false` would read as "only the others", and must not select all tasks."""
-    if value is not True:
-        raise field_types.refused("must be true, or be left out")
-    return True
-
-
-def _status_field(*statuses: TaskStatus) -> Field[TaskStatus]:
-    named: dict[str, TaskStatus] = {status.value: status for status in statuses}
-    aliases = {alias: name for alias, name in STATUS_ALIASES.items() if name in named}
-    named |= {alias: named[name] for alias, name in aliases.items()}
-    meanings = "".join(f" `{alias}` means `{name}`." for alias, name in aliases.items())
-    return Field("status", field_types.one_of(named), f"Filter by status.{meanings}")
-
-
-STATUS = _status_field(*TaskStatus)
-QUEUE = Field("queue", check_name, "Filter by queue.")
-TYPE = Field("type", check_type, "Filter by task type.")
-WORKER = Field(
-    "worker", field_types.uuid, "Filter by the worker that runs the task, or ran it last."
-)
-CODE_VERSION = Field(
-    "code_version",
-    workers.CODE_VERSION.check,
-    "Filter by the version of the code that runs the task, or ran it last.",
-)
-CREATED_AFTER = Field("created_after", _check_date(), "Only tasks submitted at this time or later.")
-CREATED_BEFORE = Field("created_before", _check_date(), "Only tasks submitted before this time.")
-FINISHED_AFTER = Field(
-    "finished_after", _check_date(), "Only tasks that ended at this time or later."
-)
-FINISHED_BEFORE = Field("finished_before", _check_date(), "Only tasks that ended before this time.")
-META = Field("meta", _check_members(), "Only tasks whose `meta` has all these members.")
-META_PARAMETERS = Field(
-    "meta",
-    _check_parameters(),
-    "`meta.NAME=value`: only tasks whose `meta` has this member. Can be given for several names.",
-)
-TEXT = Field(
-    "text",
-    field_types.text(characters_max=TEXT_CHARACTERS_MAX),
-    "Only tasks with this text in their data, result or error. Case matters.",
-)
-ERROR = Field(
-    "error",
-    field_types.text(characters_min=0, characters_max=TEXT_CHARACTERS_MAX),
-    "Only tasks whose error has the same first line as this text. The comparison ignores quoted"
-    " text and words with digits.",
-)
-_DATES = (CREATED_AFTER, CREATED_BEFORE, FINISHED_AFTER, FINISHED_BEFORE)
-SCHEDULE = Field("schedule", check_name, "Only tasks that this schedule submitted.")
-TENANT = Field("tenant", check_tenant, "Only tasks of this tenant, and those derived from them.")
-KEY = Field("key", OPTIONS["key"].check, "Only tasks with this key.")
-ORIGIN = Field("origin", field_types.uuid, "Only tasks that the handler of this task submitted.")
-PARENT = Field("parent", field_types.uuid, "Only the children of this task.")
-SIGNAL = Field("signal", check_signal_name, "Only tasks that are blocked on a signal of this name.")
-NEEDS_LIMIT = Field("needs_limit", check_name, "Only unfinished tasks that list this limit.")
-DAMAGED = Field(
-    "damaged",
-    Check(_check_true, {"type": "boolean", "const": True}),
-    "`true`: only tasks with a value, or a place in the archive, that is damaged on all members.",
-)
-_RELATED = (
-    QUEUE,
-    TYPE,
-    WORKER,
-    CODE_VERSION,
-    SCHEDULE,
-    TENANT,
-    KEY,
-    ORIGIN,
-    PARENT,
-    SIGNAL,
-    NEEDS_LIMIT,
-)
-WITHOUT_STATUS = (*_RELATED, *_DATES, META_PARAMETERS, TEXT, ERROR)
-PARAMETERS = (STATUS, *WITHOUT_STATUS)  # The query parameters of a list of tasks.
-# The fields in the body of an action.
-_MEMBERS = (*_RELATED, *_DATES, META, TEXT, ERROR)
-
-
-def _parameters(query: Mapping[str, object]) -> dict[str, object]:
-    """Return *query* with its `meta.NAME` parameters merged into a single `meta` object."""
-    others = {name: text for name, text in query.items() if not name.startswith(_META_PREFIX)}
-    if len(others) == len(query):
-        return others
-    meta = {
-        name.removeprefix(_META_PREFIX): text for name, text in query.items() if name not in others
-    }
-    return {**others, META.name: meta}
-
-
-def _filter_of(members: Members) -> TaskFilter:
-    """The filter that a query or body describes."""
-    error = members.get(ERROR, None)
-    return TaskFilter(
-        status=members.get(STATUS, None),
-        queue=members.get(QUEUE, None),
-        type=members.get(TYPE, None),
-        worker_id=members.get(WORKER, None),
-        created_from_ms=members.get(CREATED_AFTER, None),
-        created_before_ms=members.get(CREATED_BEFORE, None),
-        finished_from_ms=members.get(FINISHED_AFTER, None),
-        finished_before_ms=members.get(FINISHED_BEFORE, None),
-        meta=members.get(META, ()),
-        text=members.get(TEXT, None),
-        error=None if error is None else pattern_of(error),
-        code_version=members.get(CODE_VERSION, None),
-        schedule=members.get(SCHEDULE, None),
-        tenant=members.get(TENANT, None),
-        key=members.get(KEY, None),
-        origin=members.get(ORIGIN, None),
-        parent=members.get(PARENT, None),
-        signal=members.get(SIGNAL, None),
-        needs_limit=members.get(NEEDS_LIMIT, None),
-        is_damaged=members.get(DAMAGED, False),
-    )
-
-
-# Lists.
 
 PAGING = queries.paging_by_number("t", limit=queries.LIST_LIMIT)
 CHILDREN = Field(
@@ -266,15 +80,15 @@ _FAILURES_QUERY = queries.query_shape(
 
 
 def _listing_of(query: Mapping[str, object]) -> tuple[ListTasks, Reading]:
-    members = problems.parse(_TASKS_QUERY, _parameters(query))
+    members = problems.parse(_TASKS_QUERY, nested(query))
     limit, cursor, reading = PAGING.request_of(members)
     skips = members.get(CHILDREN, None) is False
-    return ListTasks(_filter_of(members), limit, cursor, skips_children=skips), reading
+    return ListTasks(filter_of(members), limit, cursor, skips_children=skips), reading
 
 
 LISTING = QueryParser(_TASKS_QUERY, _listing_of)
 FAILURE_LISTING = QueryParser(
-    _FAILURES_QUERY, lambda query: problems.parse(_FAILURES_QUERY, _parameters(query))
+    _FAILURES_QUERY, lambda query: problems.parse(_FAILURES_QUERY, nested(query))
 )
 
 
@@ -284,10 +98,11 @@ async def list_tasks(call: Call, listing: tuple[ListTasks, Reading]) -> Reply[ty
     query, reading = listing
     answered = await _found(call.service, query, reading)
     tasks = await time_slices.each(shown_task, answered.value.tasks)
-    return Reply(
-        {"tasks": tasks, "count": len(tasks), "next": PAGING.written(answered.value.next)},
-        headers=read_headers(answered, reading),
-    )
+    cursor = answered.value.next
+    listed: types.TaskPage = {"tasks": tasks, "count": len(tasks), "next": PAGING.written(cursor)}
+    if cursor is not None and len(tasks) < query.limit:
+        listed["searched_percent"] = (await call.service.read(GetSearched(cursor), STALE)).value
+    return Reply(listed, headers=read_headers(answered, reading))
 
 
 @resource.get("/failures", roles=MONITOR, scope=OWN_QUEUES, query=FAILURE_LISTING)
@@ -295,7 +110,7 @@ async def list_failures(call: Call, members: Members) -> Reply[types.Failures]:
     """Group failed tasks by type and error, newest first."""
     limit, reading = queries.limit_of(members), queries.reading_of(members)
     until_ms = (wall_ms() // FAILURE_STEP_MS + 1) * FAILURE_STEP_MS
-    query = ListFailures(_filter_of(members)._replace(status=TaskStatus.FAILED), until_ms=until_ms)
+    query = ListFailures(filter_of(members)._replace(status=TaskStatus.FAILED), until_ms=until_ms)
     query = replace(query, of_children=members.get(FAILED_CHILDREN, False), apart=readable_queues())
     until = end_of_search()
     answered = await call.service.read(query, reading)
@@ -380,180 +195,6 @@ async def _found(service: Service, query: ListTasks, reading: Reading) -> Answer
             break
         tasks, following = (*tasks, *found), answered.value.next
     return replace(answered, value=TaskPage(tasks, following))
-
-
-# Actions.
-
-ALL = Field(
-    "all", field_types.boolean, "Instead of filters: `true` selects all tasks.", default=False
-)
-DRY_RUN = Field(
-    "dry_run",
-    field_types.boolean,
-    "Change nothing, and return how many tasks would be changed.",
-    default=False,
-)
-OPERATION_ID = Field(
-    "id",
-    field_types.uuid,
-    "A UUID of your choice for the operation; with it, the request can be repeated safely.",
-)
-ONLY_CHILDREN = Field(
-    "children",
-    field_types.boolean,
-    "`true`: retry the children that match, instead of the other tasks. `parent` implies this.",
-    default=False,
-)
-
-
-class _Action(NamedTuple):
-    """An action on many tasks. In a dry run, these tasks are only counted."""
-
-    command: ActOnTasks
-    is_dry_run: bool
-
-
-def _action_shape(
-    name: str,
-    *statuses: TaskStatus,
-    more: tuple[Field[Any], ...] = (),
-    options: tuple[Field[Any], ...] = (),
-) -> Shape:
-    """Build the request schema for a bulk action on tasks with these *statuses*.
-
-    The body must contain either filters or `all`.
-    """
-    fields = (_status_field(*statuses), *_MEMBERS, *more)
-    some = {"anyOf": [{"required": [field.name]} for field in fields]}
-    rule: Schema = {
-        "oneOf": [
-            {**some, "properties": {ALL.name: {"const": False}}},
-            {"not": some, "required": [ALL.name], "properties": {ALL.name: {"const": True}}},
-        ]
-    }
-    return Shape(name, *fields, *options, ALL, DRY_RUN, OPERATION_ID, rule=rule)
-
-
-def _action_of(members: Members, kind: OperationKind) -> _Action:
-    """Check the filters of an action. A retry without a `status` applies to failed tasks only."""
-    wanted = _filter_of(members)
-    if members[ALL] and wanted != ANY_TASK:
-        members.refuse(ALL.name, "cannot be combined with filters")
-    elif not members[ALL] and wanted == ANY_TASK and not members.has_errors:
-        members.refuse("", 'give at least one filter, or "all": true for all tasks')
-    problems.raise_errors(members)
-    if kind is OperationKind.RETRY and wanted.status is None:
-        wanted = wanted._replace(status=TaskStatus.FAILED)
-    elif kind is OperationKind.WAKE:  # An index finds these.
-        wanted = wanted._replace(status=TaskStatus.BLOCKED)
-    operation_id = members.get(OPERATION_ID, "") or new_id()
-    keeps_keys = kind is OperationKind.RETRY and members[KEEP_KEYS]
-    command = ActOnTasks(operation_id, kind, wanted, keeps_keys=keeps_keys)
-    if kind is OperationKind.RETRY and (members[ONLY_CHILDREN] or wanted.parent is not None):
-        command = replace(command, action=OperationKind.RETRY_CHILDREN, may_be_alone=members[ALONE])
-    return _Action(command, members[DRY_RUN])
-
-
-def _action_route(
-    path: str, kind: OperationKind, shape: Shape
-) -> Callable[[RouteHandler[_Action]], Route]:
-    """Declare the route of an action. An omitted body gets the error that asks for a filter."""
-    parser = BodyParser(
-        shape, lambda body: _action_of(shape.read(body.value), kind), reads_empty=True
-    )
-    return resource.route(
-        "POST",
-        path,
-        roles=OPERATE,
-        scope=OWN_QUEUES,
-        retry=RetrySafety.IF_NAMED,
-        is_audited=True,
-        body=parser,
-        statuses=[202, 200],
-        problems=["upgrade_pending", "operation_conflict", "operations_full"],
-        response_headers=LOCATION,
-    )
-
-
-_RETRY = _action_shape(
-    "TaskRetry",
-    TaskStatus.FAILED,
-    TaskStatus.CANCELLED,
-    TaskStatus.EXPIRED,
-    options=(ONLY_CHILDREN, ALONE, KEEP_KEYS),
-)
-_CANCELLATION = _action_shape("TaskCancellation", *(s for s in TaskStatus if not s.is_final))
-_DELETION = _action_shape(
-    "TaskDeletion", *(s for s in TaskStatus if s != TaskStatus.PROCESSING), more=(DAMAGED,)
-)
-_WAKING = _action_shape("TaskWaking", TaskStatus.BLOCKED)
-
-
-@_action_route("/retry", OperationKind.RETRY, _RETRY)
-async def retry_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
-    """Retry the failed tasks that match the filters. To retry cancelled or expired tasks, set
-    `status`.
-    """
-    if action.command.action is OperationKind.RETRY_CHILDREN:
-        await call.service.check_rules(CHILD_RETRIES_FROM, "retrying children")
-    command = await checked_bulk(call.service, action.command)
-    return await _act(call, action._replace(command=command))
-
-
-@_action_route("/cancel", OperationKind.CANCEL, _CANCELLATION)
-async def cancel_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
-    """Cancel the unfinished tasks that match the filters."""
-    return await _act(call, action)
-
-
-@_action_route("/delete", OperationKind.DELETE, _DELETION)
-async def delete_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
-    """Permanently delete the matching tasks that do not run, and their descendants."""
-    return await _act(call, action)
-
-
-@_action_route("/wake", OperationKind.WAKE, _WAKING)
-async def wake_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
-    """Let the blocked workflows that match the filters replay."""
-    if not action.is_dry_run:
-        await call.service.check_rules(WAKING_FROM, "waking")
-    return await _act(call, action)
-
-
-async def _act(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
-    """Start the operation. A dry run only counts its tasks, which works under all rules."""
-    command, is_dry_run = action
-    if is_dry_run:
-        return await _count(call.service, command)
-    await call.service.check_rules(FILTERS_FROM, "this action")
-    if command.filter.origin is not None:
-        await call.service.check_rules(OPTIONS["origin"].since, "an action with the filter origin")
-    if command.filter.parent is not None or command.filter.signal is not None:
-        await call.service.check_rules(STEPS_FROM, "an action with the filter parent or signal")
-    if command.filter.needs_limit is not None:
-        await call.service.check_rules(STEPS_FROM, "an action with the filter needs_limit")
-    if command.filter.is_damaged:
-        await call.service.check_rules(DAMAGED_FROM, "an action with the filter damaged")
-    if command.action is OperationKind.DELETE:
-        command = replace(command, descendants_in=await call.service.deletable_queues())
-    return await started(call, command)
-
-
-async def _count(service: Service, command: ActOnTasks) -> Reply[types.Matching]:
-    query = CountTasks(command.action, command.filter, lost=service.replica.reads.lost)
-    until = end_of_search()
-    answered = await service.read(query, FRESH)
-    matching = answered.value.matching
-    while answered.value.next is not None:
-        query = replace(query, cursor=answered.value.next)
-        answered = await next_step(service, query, answered.index, until)
-        matching += answered.value.matching
-    answer: types.Matching = {"matching": matching}
-    if matching and query.action is not OperationKind.WAKE:
-        reach = CountReach(query.action, query.filter, lost=query.lost)
-        reach = replace(reach, may_be_alone=command.may_be_alone, visible=command.visible)
-        answer = await preview(service, reach, matching)
-    return Reply(answer, headers=read_headers(answered))
 
 
 def _is_before(until: float) -> bool:

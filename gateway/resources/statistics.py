@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.statistics.records import RANGES_MS
 from quorate.cluster.state_machine.statistics.symptoms import GetSymptoms
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import MONITOR
-from quorate.gateway.resources.searches import QUEUE, TENANT, TYPE
+from quorate.gateway.resources.task_filters import QUEUE, TENANT, TYPE
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource
 from quorate.gateway.schema import queries

@@ -10,7 +10,7 @@ from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.redaction import has_several_grants, readable_queues
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.search_steps import end_of_search, next_step
-from quorate.gateway.resources.searches import QUEUE, TYPE
+from quorate.gateway.resources.task_filters import QUEUE, TYPE
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource
 from quorate.gateway.schema import queries

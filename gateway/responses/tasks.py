@@ -12,6 +12,7 @@ import msgspec
 
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.searches.queries import TaskView
+from quorate.gateway.access.permits import current_caller
 from quorate.gateway.responses.options import returned_options
 from quorate.gateway.schema.response_sizes import AROUND_BYTES_MAX, fitting_count, stored_bytes
 from quorate.gateway.schema.responses import (
@@ -122,6 +123,10 @@ def _optional_fields(view: TaskView) -> types.OptionalTaskFields:
         shown["child_counts"] = {name.value: count for name, count in view.child_counts}
     if view.has_lost_bodies:
         shown["body_unavailable"] = True
+    if view.extras is not None and view.extras.origin_tenant and view.status.is_final:
+        caller = current_caller()
+        if caller is None or not caller.is_limited:  # It may come from a hidden queue.
+            shown["origin_tenant"] = view.extras.origin_tenant
     return shown
 
 

@@ -56,6 +56,7 @@ from quorate.gateway.server.measurements import Measures
 from quorate.gateway.server.member_views import MemberViews
 from quorate.gateway.server.readiness import Readiness
 from quorate.gateway.server.recorded_reads import Read, RecordedReads
+from quorate.gateway.server.shared_reads import SharedReads
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.server.transfers import Transfers
 from quorate.protocol.wire.ids import random_bits
@@ -133,6 +134,7 @@ class Service:
     # Held while a large page is built.
     large_pages: asyncio.Lock = field(default_factory=asyncio.Lock)
     searching: asyncio.Lock = field(default_factory=asyncio.Lock)  # Held during a step of a search.
+    shared_reads: SharedReads = field(default_factory=SharedReads)
     installation: Installation = field(init=False)
     polls: Polls = field(init=False)
     sessions: Sessions = field(init=False)

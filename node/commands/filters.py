@@ -50,13 +50,29 @@ _OPTIONS = (
         help="Only tasks with this entry in their metadata; can be repeated.",
     ),
     click.option(
+        "--argument",
+        "arguments",
+        metavar="NAME=VALUE",
+        multiple=True,
+        help="Only tasks whose data has a field with this value, at any depth; can be repeated.",
+    ),
+    click.option(
         "--text", cls=Filter, help="Only tasks with this text in their data, result or error."
     ),
     click.option(
         "--error",
         cls=Filter,
         help="Only tasks with this error message. The comparison ignores quoted text and words"
-        " that contain digits.",
+        " that contain digits, such as status codes.",
+    ),
+    click.option(
+        "--error-group",
+        cls=Filter,
+        help="Only tasks with an error of this group of `quorate errors`. A whole error message"
+        " stands for its group and its variant.",
+    ),
+    click.option(
+        "--error-variant", cls=Filter, help="Only tasks whose error has this status code or name."
     ),
     click.option(
         "--created-after",
@@ -81,6 +97,7 @@ _OPTIONS = (
         help="Only tasks that ended before this time.",
     ),
 )
+_PAIRS = {"meta": "meta", "arguments": "argument"}  # These filters, and their options.
 _NAMES = (
     "status",
     "queue",
@@ -89,7 +106,10 @@ _NAMES = (
     "code_version",
     "meta",
     "text",
+    "arguments",
     "error",
+    "error_group",
+    "error_variant",
     "schedule",
     "tenant",
     "key",
@@ -113,7 +133,7 @@ def filter_options(
         @wraps(command)
         def with_filters(**given: Any) -> int:
             filters = {name: given.pop(name, None) for name in _NAMES}
-            filters["meta"] = _entries(filters["meta"])
+            filters |= {name: _entries(flag, filters[name]) for name, flag in _PAIRS.items()}
             given["filters"] = {name: value for name, value in filters.items() if value is not None}
             return command(**given)
 
@@ -127,17 +147,18 @@ def filter_options(
 
 def as_arguments(filters: Mapping[str, Any]) -> list[str]:
     """The words of a command line that give these *filters*."""
-    pairs = [(name, value) for name, value in filters.items() if name != "meta"]
-    pairs += [("meta", f"{name}={value}") for name, value in filters.get("meta", {}).items()]
+    pairs = [(name, value) for name, value in filters.items() if name not in _PAIRS]
+    for field, flag in _PAIRS.items():
+        pairs += [(flag, f"{name}={value}") for name, value in filters.get(field, {}).items()]
     return [word for name, value in pairs for word in (f"--{name.replace('_', '-')}", value)]
 
 
-def _entries(pairs: Iterable[str]) -> dict[str, str] | None:
+def _entries(flag: str, pairs: Iterable[str]) -> dict[str, str] | None:
     entries: dict[str, str] = {}
     for pair in pairs:
         name, equals, value = pair.partition("=")
         if not equals:
-            raise click.BadOptionUsage("meta", f"--meta {pair}: it must be NAME=VALUE")
+            raise click.BadOptionUsage(flag, f"--{flag} {pair}: it must be NAME=VALUE")
         if entries.setdefault(name, value) != value:
-            raise click.BadOptionUsage("meta", f"--meta {name} has two values")
+            raise click.BadOptionUsage(flag, f"--{flag} {name} has two values")
     return entries or None

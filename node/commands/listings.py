@@ -5,6 +5,7 @@ Notes never go to standard output, which a script may read.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Awaitable, Callable, Sequence
 from functools import wraps
 from typing import Any
@@ -14,7 +15,7 @@ import click
 from quorate.client.calls import PAGE_LIMIT
 from quorate.node.commands.calls import number_of_tasks
 from quorate.node.commands.output import Row, print_table
-from quorate.runtime.terminal import echo
+from quorate.runtime.terminal import echo, echo_progress
 
 LIMIT_MAX = 1_000_000_000
 _ADVICE = "use --all or --limit"
@@ -59,20 +60,30 @@ async def print_pages(
     """Print up to *limit* items of a list, and say if there are more. Returns the last page.
 
     `read(limit=…, cursor=…)` gives a page, whose *member* has the items. JSON is printed page by
-    page. A table must wait for all rows, so it keeps only their cells.
+    page. A table must wait for all rows, so it keeps only their cells. But a terminal gets the
+    rows of a long search as they are found.
     """
     rows: list[Row] = []
-    shown, cursor, kept = 0, None, (*columns, "body_unavailable")
+    shown, cursor, progress, kept = 0, None, "", (*columns, "body_unavailable")
     while shown < limit:
         page = await read(limit=min(limit - shown, PAGE_LIMIT), cursor=cursor)
         shown += len(page[member])
+        if progress:  # Clear its line.
+            echo_progress(" " * len(progress), is_last=False)
+            echo_progress(progress := "", is_last=False)
         if wants_json:
             print_table(page[member], columns, wants_json=True)
         else:
             rows += ({name: row.get(name) for name in kept} for row in map(as_row, page[member]))
         if (cursor := page["next"]) is None:
             break
-    if not wants_json:
+        if "searched_percent" in page and sys.stdout.isatty():
+            if rows:
+                print_table(rows, columns, least_first=least_first)
+                rows.clear()
+            progress = f"searched {page['searched_percent']} %, found {shown:,}"
+            echo_progress(progress, is_last=False)
+    if not wants_json and (rows or not shown):
         print_table(rows, columns, least_first=least_first)
     if cursor is not None:  # This says only that the search has not ended.
         _note_rest(shown, await read(limit=1, cursor=cursor), member)

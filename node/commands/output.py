@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import re
 import shutil
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -12,10 +13,27 @@ from quorate.runtime.terminal import echo, echo_heading, escaped_line, json_line
 
 Row = Mapping[str, Any]  # Any object of the API, for code that reads its fields by their names.
 
+CHARACTERS_MAX = 2_000
+_PLAIN_TEXT = re.compile(r"(?!(?:true|false|null)$)(?:[^\W\d]|[(/])[^\\]*(?<! )")
+
 
 def as_json(value: Any) -> str:
     """Return one line of JSON. Bytes are encoded as in the HTTP API."""
     return json_line(value, default=_tagged)
+
+
+def as_value(value: Any) -> str:
+    """A user's value as JSON. A text needs no quotes if it cannot be mistaken for anything else."""
+    if isinstance(value, str) and _PLAIN_TEXT.fullmatch(value) and value.isprintable():
+        return value
+    return as_json(value)
+
+
+def abridged(text: str, option: str) -> str:
+    """The start of a long *text*, and the *option* that prints all of it."""
+    if len(text) <= CHARACTERS_MAX:
+        return text
+    return f"{text[:CHARACTERS_MAX]}… ({len(text):,} characters; {option} prints all)"
 
 
 def print_object(value: Row, *, wants_json: bool = False) -> None:

@@ -1,4 +1,4 @@
-"""`quorate cancel`, `retry`, `wake` and `delete`: for single tasks, or all that match filters."""
+"""`quorate cancel`, `retry`, `run-now`, `wake` and `delete`: for tasks by ids or by filters."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ import click
 from quorate.client.calls import SignalChoice
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
+from quorate.cluster.state_machine.records.error_groups import NO_VARIANT, cause_of
 from quorate.cluster.state_machine.step_values import DORMANT, advice_for_failed
 from quorate.node.commands.calls import (
     check_strict,
@@ -33,9 +34,10 @@ from quorate.node.commands.step_keys import ask_to_keep_keys, key_options, warn_
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
-ActionName = Literal["cancel", "retry", "wake", "delete"]
+ActionName = Literal["cancel", "retry", "run_now", "wake", "delete"]
 
 _PREVIEWED_MAX = 100  # The ids in one request.
+_OTHER_VERBS = {"retrying": "run-now", "completed": "copy"}  # What a retry does not take.
 
 _ids = click.argument("task_ids", metavar="[ID]...", nargs=-1)
 _all = click.option("--all", is_flag=True, help="Select all tasks that this command can change.")
@@ -56,6 +58,7 @@ class _Action(NamedTuple):
 
 _CANCEL = _Action("cancel", "cancelled", Client.cancel, Client.cancel_tasks)
 _RETRY = _Action("retry", "retried", Client.retry, Client.retry_tasks)
+_RUN_NOW = _Action("run_now", "made due", Client.run_now, Client.run_tasks_now)
 _WAKE = _Action("wake", "woken", Client.wake, Client.wake_tasks)
 _DELETE = _Action(
     "delete", "deleted", lambda client, id_: removed(id_, client.delete_task), Client.delete_tasks
@@ -189,6 +192,22 @@ async def _ask_about_signals(client: Client, task_id: str, step: str | None) -> 
     return "keep"
 
 
+@click.command("run-now", short_help="End the backoff of retrying tasks.")
+@_ids
+@filter_options()
+@_all
+@_dry_run
+@wait_option
+@client_options
+def run_now(**given: Any) -> int:
+    """Start the next attempt of the retrying tasks with the given IDs, or that match the filters.
+
+    Use this when you have mended the cause of their errors. It also ends the backoff of a
+    workflow's steps. The attempt counts as usual, and still needs a worker and its limits.
+    """
+    return _run(_RUN_NOW, yes=True, **given)
+
+
 @click.command(short_help="Let blocked workflows replay.")
 @_ids
 @filter_options()
@@ -244,8 +263,9 @@ def _run(
         filters = {**filters, "all": True}
     if bool(task_ids) == bool(filters):
         raise click.UsageError("give either IDs, or filters or --all")
-    if task_ids and dry_run and (action is _WAKE or len(task_ids) > _PREVIEWED_MAX):
-        most = "" if action is _WAKE else f", or up to {_PREVIEWED_MAX} IDs"
+    previewed_max = 0 if action in (_WAKE, _RUN_NOW) else _PREVIEWED_MAX
+    if dry_run and len(task_ids) > previewed_max:
+        most = f", or up to {previewed_max} IDs" if previewed_max else ""
         raise click.UsageError(f"--dry-run requires filters or --all{most}")
 
     async def work(client: Client) -> int:
@@ -273,6 +293,11 @@ def _run(
 
 async def _prepare(client: Client, action: _Action, filters: Any, *, asks: bool) -> bool | None:
     """Warn of what an action by *filters* does, and ask if wanted. Returns what `_ask` does."""
+    if action.name == "retry" and (verb := _OTHER_VERBS.get(filters.get("status"))):
+        raise click.UsageError(f"for {filters['status']} tasks, use `quorate {verb}`")
+    if (variant := cause_of(filters.get("error")).variant) != NO_VARIANT:
+        advice = "to select only such errors, use --error-group with the same text"
+        echo(f"quorate: --error ignores {variant!r}; {advice}", err=True)
     if action.name == "cancel" and filters:
         await _warn_of_ended(client, filters)
     has_keys = action.name == "retry" and filters and await warn_of_workflows(client, filters)
@@ -305,9 +330,10 @@ async def _ask(client: Client, action: _Action, filters: Any) -> bool | None:
     if found["matching"] == 0:
         echo(f"no task can be {action.done}{_in_words(found)[1]}", err=True)
         return skips or "reach" in found
-    if action.name != "retry" or "reach" in found:
+    is_broad = cause_of(filters.get("error")).variant != NO_VARIANT
+    if action.name != "retry" or "reach" in found or is_broad:
         confirm(_question(action.name, found), cluster=await cluster_name(client))
-        if action.name == "retry" and "keep_keys" not in filters:
+        if action.name == "retry" and "reach" in found and "keep_keys" not in filters:
             filters["keep_keys"] = ask_to_keep_keys()
     return None
 

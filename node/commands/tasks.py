@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import shlex
 from contextlib import suppress
 from functools import partial
 from itertools import groupby
@@ -21,7 +23,7 @@ from quorate.node.commands.events import when
 from quorate.node.commands.filters import as_arguments, filter_options
 from quorate.node.commands.listings import limit_options, note_more_groups, print_pages
 from quorate.node.commands.options import FILE, client_options
-from quorate.node.commands.output import Row, as_json, print_object, print_table
+from quorate.node.commands.output import Row, abridged, as_json, as_value, print_object, print_table
 from quorate.node.commands.step_keys import SECOND_STEP, advised_retry
 from quorate.node.commands.waiting import finished, wait_options
 from quorate.node.commands.workflows import print_steps, print_tree
@@ -36,6 +38,11 @@ _AFTER_COMPENSATION = (
 )
 FAILURE_COLUMNS = ("count", "type", "error", "first_at", "last_at", "last_task_id")
 FAILURE_LEAST_FIRST = ("first_at", "last_task_id")
+# The values of a task, and the options that print them whole.
+_VALUES = {"data": "--data", "result": "--result"} | dict.fromkeys(
+    ("progress", "last_progress", "checkpoint"), "--json"
+)
+_FIELD = re.compile(r'"([^"]+)": ?"?([^"]+?)"?,?')  # As a row shows it.
 EVENT_COLUMNS = ("date", "kind", "status", "by", "worker_id", "lease_token", "attempt", "error")
 
 
@@ -159,12 +166,17 @@ def _dropped_lines(logs: types.Logs) -> str:
 
 def _print_task(task: Row) -> None:
     """Print the task's fields, its warnings, and the exceptions of its failed attempts."""
-    print_object({name: task[name] for name in task if name not in ("exceptions", "warnings")})
+    fields = {name: task[name] for name in task if name not in ("exceptions", "warnings")}
+    for name, option in _VALUES.items():
+        if fields.get(name) is not None:
+            fields[name] = abridged(as_value(fields[name]), option)
+    print_object({**fields, "error": abridged(fields["error"] or "", "--json")})
     for text in task.get("warnings", []):
         echo("", f"warning: {text}")
     for raised in task.get("exceptions", []):  # Nodes that run an older version do not send them.
         echo("", f"attempt {raised['attempt']} failed with {raised['type'] or 'an exception'}")
-        print_object(raised["attributes"])
+        attributes = raised["attributes"].items()
+        print_object({name: abridged(as_value(value), "--json") for name, value in attributes})
         echo_text((raised["traceback"] or "").rstrip())
 
 
@@ -174,6 +186,9 @@ def _print_task(task: Row) -> None:
 @client_options
 def list_tasks(*, filters: Any, limit: int, url: str, patience: float, wants_json: bool) -> int:
     """List tasks, newest first."""
+    if field := _FIELD.fullmatch(filters.get("text", "")):
+        option = f"--argument {shlex.quote('='.join(field.groups()))}"
+        echo(f"quorate: --text looks inside single values; for a field, use {option}", err=True)
 
     async def work(client: Client) -> int:
         read = partial(client.tasks_page, **filters)
@@ -201,7 +216,8 @@ def list_failures(
     """List failed tasks in groups of the same type and error, newest failure first.
 
     A second table has the failed children of workflows that are unfinished or have failed. With
-    --json, only --children lists those.
+    --json, only --children lists those. `quorate errors` tells status codes apart, and shows the
+    tenants.
     """
 
     advice: list[str] = []

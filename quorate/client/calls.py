@@ -15,6 +15,7 @@ from quorate.client.failover import ANSWER_SECONDS, Caller
 from quorate.client.large_values import download
 from quorate.client.older_nodes import KEYS_ONLY_BY_ID, UPGRADE_PENDING
 from quorate.client.signals import Signal, as_sent
+from quorate.conversion.values import plain
 from quorate.protocol import types
 from quorate.protocol.types.values import StatusAlias
 from quorate.protocol.wire.ids import new_id
@@ -134,6 +135,9 @@ class FailureFilters(TypedDict, total=False):
     meta: Mapping[str, str]  # Entries that the task's metadata must contain.
     text: str  # Text that the data, the result or the error must contain.
     error: str  # An error to match. Quoted text and words with digits are ignored.
+    error_group: str  # As `error_groups` returns it, or a whole error message.
+    error_variant: str  # A status code or a name, as `error_groups` returns it.
+    arguments: Mapping[str, object]  # Fields that the data must have, such as {"order_id": 4711}.
 
 
 class TaskFilters(FailureFilters, total=False):
@@ -160,6 +164,7 @@ class DeletionFilters(ActionFilters, total=False):
     """Filters for a deletion of many tasks."""
 
     damaged: Literal[True]  # Tasks that depend on data which is damaged on all members.
+    children: bool  # False: children do not match by themselves, but go with their parents.
 
 
 class RetryFilters(ActionFilters, total=False):
@@ -180,16 +185,29 @@ _DATES = frozenset(
 
 
 def as_parameters(filters: Mapping[str, Any]) -> dict[str, object]:
-    """Return *filters* as query parameters, with one for each entry of `meta`."""
-    parameters = as_members(filters)
-    meta: Mapping[str, str] = filters.get("meta", {})
-    parameters.pop("meta", None)
-    return parameters | {f"meta.{name}": text for name, text in meta.items()}
+    """Return *filters* as query parameters, with one for each entry of `meta` and `arguments`."""
+    parameters: dict[str, Any] = as_members(filters)
+    for field in ("meta", "arguments"):
+        parameters |= {f"{field}.{name}": text for name, text in parameters.pop(field, {}).items()}
+    return parameters
 
 
 def as_members(filters: Mapping[str, Any]) -> dict[str, object]:
     """Return *filters* as members of a request body."""
-    return {name: of_caller(value) if name in _DATES else value for name, value in filters.items()}
+    members = {name: of_caller(each) if name in _DATES else each for name, each in filters.items()}
+    if arguments := filters.get("arguments"):
+        members["arguments"] = {name: _as_text(name, each) for name, each in arguments.items()}
+    return members
+
+
+def _as_text(name: str, argument: object) -> str:
+    value = plain(argument)
+    if isinstance(value, dict | list | bytes):
+        raise TypeError(
+            f"arguments[{name!r}] must be a single value, not {type(argument).__name__}: name one"
+            f" of its fields, as in '{name}.id', or give one of its items"
+        )
+    return str(value)
 
 
 class Pages(Calls):
@@ -283,6 +301,31 @@ class Pages(Calls):
                 answer["others"],
             )
         return answer["failures"]
+
+    async def error_groups(
+        self,
+        *,
+        sort: Literal["count", "first", "last"] = "count",
+        limit: int = 50,
+        children: bool = False,
+        **filters: Unpack[FailureFilters],
+    ) -> types.ErrorGroups:
+        """Return failed tasks in groups by error, each with its variants, types and tenants.
+
+        Args:
+            sort: the largest group first, the one that began last, or the one that occurred last.
+            limit: the most groups to return, up to 1,000. `others` counts the tasks of the rest.
+            children: as in `failures`.
+            **filters: the `FailureFilters` that a task must match.
+
+        Examples:
+            ```python
+            for group in (await client.error_groups())["groups"]:
+                print(group["count"], group["error_group"])
+            ```
+        """
+        body = {"sort": sort, "limit": limit, "children": children, **as_parameters(filters)}
+        return await self.call("error_groups", body, answer_seconds=SEARCH_SECONDS)
 
     async def waits(
         self,
@@ -427,6 +470,20 @@ class Pages(Calls):
         """
         return await self.call("wake", {"id": task_id})
 
+    async def run_now(self, task_id: str) -> types.MovedTask:
+        """End the backoff of a retrying task, or of its retrying steps.
+
+        Returns the task. Any other unfinished task stays as it is.
+
+        Args:
+            task_id: the task's id.
+
+        Raises:
+            TaskEnded: the task has ended.
+            TaskUnknown: there is no task with this id, or it is no longer kept.
+        """
+        return await self.call("run_now", {"id": task_id})
+
     async def delete_task(self, task_id: str) -> types.Reach | None:
         """Delete a task permanently, with its descendants, unless it is running.
 
@@ -512,105 +569,3 @@ class Pages(Calls):
                 by_name.clear()
             by_name.update((step["name"], step) for step in page["steps"])
         return sorted(by_name.values(), key=lambda step: step["added"])
-
-    async def retry_tasks(self, **filters: Unpack[RetryFilters]) -> str:
-        """Start an operation that retries all matching failed tasks. Returns the operation's id.
-
-        To retry cancelled or expired tasks instead, set *status* to "cancelled" or "expired". To
-        retry children, give their *parent* or `children=True`. For workflows, first try
-        `keep_keys=True`, because a new `step_key` can repeat a step's side effect.
-
-        Args:
-            **filters: the `RetryFilters` that a task must match, or `all=True`.
-
-        Raises:
-            InvalidRequest: there is neither a filter nor `all=True`.
-            RequestRefused: too many operations are in progress (`operations_full`).
-
-        Examples:
-            ```python
-            operation_id = await client.retry_tasks(type="shop.charge", keep_keys=True)
-            print((await client.operation(operation_id))["done"])
-            ```
-        """
-        return await self._act_on_tasks("retry_tasks", filters)
-
-    async def cancel_tasks(self, **filters: Unpack[ActionFilters]) -> str:
-        """Start cancelling all unfinished tasks that match. Returns the operation's id.
-
-        Args:
-            **filters: the `ActionFilters` that a task must match, or `all=True`.
-
-        Raises:
-            InvalidRequest: there is neither a filter nor `all=True`.
-            RequestRefused: too many operations are in progress (`operations_full`).
-        """
-        return await self._act_on_tasks("cancel_tasks", filters)
-
-    async def delete_tasks(self, **filters: Unpack[DeletionFilters]) -> str:
-        """Start deleting all tasks that match, except running ones. Returns the operation's id.
-
-        Args:
-            **filters: the `DeletionFilters` that a task must match, or `all=True`.
-
-        Raises:
-            InvalidRequest: there is neither a filter nor `all=True`.
-            RequestRefused: too many operations are in progress (`operations_full`).
-        """
-        return await self._act_on_tasks("delete_tasks", filters)
-
-    async def wake_tasks(self, **filters: Unpack[ActionFilters]) -> str:
-        """Start waking all blocked workflows that match. Returns the operation's id.
-
-        Args:
-            **filters: the `ActionFilters` that a task must match, or `all=True`.
-
-        Raises:
-            InvalidRequest: there is neither a filter nor `all=True`.
-            RequestRefused: too many operations are in progress (`operations_full`).
-        """
-        return await self._act_on_tasks("wake_tasks", filters)
-
-    async def count_tasks(
-        self,
-        action: Literal["retry", "cancel", "delete", "wake"],
-        **filters: Unpack[PreviewFilters],
-    ) -> int:
-        """Return how many tasks the *action*, such as that of `retry_tasks`, would change.
-
-        Args:
-            action: "retry", "cancel", "delete" or "wake".
-            **filters: those that you would give to the action.
-
-        Raises:
-            InvalidRequest: there is neither a filter nor `all=True`.
-        """
-        return (await self.preview(action, **filters))["matching"]
-
-    async def preview(
-        self,
-        action: Literal["retry", "cancel", "delete", "wake"],
-        *task_ids: str,
-        **filters: Unpack[PreviewFilters],
-    ) -> types.Matching:
-        """Return what the *action* would reach, including the children of workflows.
-
-        Args:
-            action: "retry", "cancel" or "delete"; with filters also "wake".
-            *task_ids: up to 100 ids.
-            **filters: instead of ids, those that you would give to the action.
-
-        Raises:
-            InvalidRequest: there are neither ids, nor a filter, nor `all=True`.
-        """
-        name, body = f"{action}_tasks", {"dry_run": True, "id": new_id()}
-        if task_ids:
-            name, body = "preview", {"action": action, "ids": ",".join(task_ids)}
-        answer: types.Matching = await self._action(
-            name, {**as_members(filters), **body}, answer_seconds=SEARCH_SECONDS
-        )
-        return answer
-
-    async def _act_on_tasks(self, name: str, filters: Mapping[str, Any]) -> str:
-        # The id makes the request safe to repeat on another node.
-        return str((await self._action(name, {**as_members(filters), "id": new_id()}))["operation"])

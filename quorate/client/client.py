@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, Unpack, overloa
 
 from quorate.client.audit import Audit
 from quorate.client.blocking_submissions import DirectCall
+from quorate.client.bulk_actions import BulkActions
 from quorate.client.callers import Callers, DefaultCallers
-from quorate.client.calls import Pages
 from quorate.client.connection import Answer
+from quorate.client.copies import Copies
 from quorate.client.defaults import ClientOptions, ClientSettings
 from quorate.client.flow_control import FlowControl
 from quorate.client.handles import Handle
@@ -50,7 +51,8 @@ T = TypeVar("T")
 
 
 class Client(
-    Pages,
+    Copies,
+    BulkActions,
     Nodes,
     Queues,
     FlowControl,

@@ -16,7 +16,7 @@ READS = frozenset({
     "later_signals", "maintenance", "operations", "waits", "audit", "erasure", "preview",
     "retry_preview",
     "task_chunk", "statistics", "type_statistics", "tenant_statistics", "queue_statistics",
-    "symptoms",
+    "symptoms", "error_groups",
     "encryption_rules", "issuer", "issuers",
 })  # fmt: skip
 _ALWAYS = READS | {
@@ -26,11 +26,11 @@ _ALWAYS = READS | {
     "disown_limit", "disown_queue", "disown_schedule", "copy_keys",
     "add_chunk", "drop_upload", "set_audit_retention", "set_encryption_rule", "resubmit",
     "begin_maintenance", "end_maintenance", "refuse_type", "accept_type", "cancel_operation",
-    "emit", "keep_logs", "set_type_options", "add_steps", "suspend", "restart", "wake",
+    "emit", "keep_logs", "set_type_options", "add_steps", "suspend", "restart", "wake", "run_now",
 }  # fmt: skip
 _IF_NAMED = (
     "cancel_tasks", "delete_tasks", "register", "retry_tasks", "run_schedule", "signal", "submit",
-    "clear_bucket", "delete_key", "put_key", "wake_tasks", "erase_tenant", "send",
+    "clear_bucket", "delete_key", "put_key", "wake_tasks", "erase_tenant", "send", "run_tasks_now",
 )  # fmt: skip
 _RETRY_SAFETY = {
     **dict.fromkeys(_ALWAYS, RetrySafety.ALWAYS),

@@ -30,7 +30,7 @@ EXAMPLES = {
 # Programs get these from Quorate. `BlockingClient` has the arguments of `Client`.
 WITHOUT_ARGUMENTS = {
     "BlockingBucket", "BlockingClient", "BlockingHandle", "Bucket", "Context", "Entry", "GiveUp",
-    "Handle", "Handler", "Resource", "Step", "Written", "BatchItem",
+    "Handle", "Handler", "Resource", "Step", "Copied", "Written", "BatchItem",
 }  # fmt: skip
 
 

@@ -6,14 +6,18 @@ from quorate.protocol.types.tasks import Task
 from quorate.protocol.types.values import Count, Cursor, Id, Keywords, Named, Time
 
 OperationKind = Literal[
-    "purge", "retry_dead", "retry", "cancel", "delete", "wake", "erase", "retry_children"
-]
+    "purge", "retry_dead", "retry", "cancel", "delete", "wake", "erase", "retry_children",
+    "run_now",
+]  # fmt: skip
 
 
 class TaskPage(TypedDict):
     tasks: list[Task]
     count: Count
     next: Cursor
+    searched_percent: NotRequired[
+        Annotated[Count, "If the page is neither full nor the last: about how far the search is."]
+    ]
 
 
 class FailureGroup(TypedDict):
@@ -33,6 +37,45 @@ class FailureGroup(TypedDict):
 
 class Failures(TypedDict):
     failures: list[FailureGroup]
+    count: Count
+    others: Annotated[Count, "Number of failed tasks in the groups cut off by `limit`."]
+    until: Annotated[Time, "End of the last interval in `steps`."]
+    step_seconds: Count
+
+
+class NamedCount(TypedDict):
+    name: str
+    count: Count
+
+
+class ErrorFigures(TypedDict):
+    count: Count
+    first_at: Time
+    last_at: Time
+    last_task_id: Id
+    last_error: Annotated[str, "The first line of that task's error, 256 characters at most."]
+    queues: list[str]
+    type_count: Count
+    types: Annotated[list[NamedCount], "The types with the most of these tasks."]
+    tenant_count: Count
+    tenants: Annotated[list[NamedCount], "The tenants with the most of these tasks."]
+    steps: Annotated[list[Count], "Number of failed tasks in each interval of `step_seconds`."]
+
+
+class ErrorVariant(ErrorFigures):
+    error_variant: Annotated[str, "A status code, a name, both, or `-` for errors with neither."]
+
+
+class ErrorGroup(ErrorFigures):
+    error_group: Annotated[
+        str, "The first line, with `…` for quoted text, words with digits, addresses and URLs."
+    ]
+    variant_count: Count
+    variants: Annotated[list[ErrorVariant], "The largest ones."]
+
+
+class ErrorGroups(TypedDict):
+    groups: list[ErrorGroup]
     count: Count
     others: Annotated[Count, "Number of failed tasks in the groups cut off by `limit`."]
     until: Annotated[Time, "End of the last interval in `steps`."]

@@ -112,6 +112,11 @@ class OptionalTaskFields(TypedDict):
     content_hidden: NotRequired[
         Annotated[Literal[True], "For the role `monitor`: content is shown as `(hidden)`."]
     ]
+    origin_tenant: NotRequired[
+        Annotated[
+            str, "The tenant from which an ended task is derived; for tokens with all queues."
+        ]
+    ]
     body_unavailable: NotRequired[
         Annotated[Literal[True], "Only in lists: values that could not be read are shown as null."]
     ]

@@ -37,6 +37,7 @@ SHOP = {"owners": ["shop"]}
 # Requests that succeed in this order. The parameter in their paths is "x".
 SETTINGS = (
     *[(f"{verb}_tasks", SEARCH) for verb in ("cancel", "retry", "delete", "wake")],
+    ("run_tasks_now", {"arguments": {PRIVATE: PRIVATE}, "error_group": PRIVATE}),
     ("retry_dead_letters", {}),
     ("send", {"task": TASK, "data": PRIVATE, "id": PRIVATE}),
     ("set_queue", {"max_length": 5, **SHOP}),
@@ -107,6 +108,8 @@ async def act_on_single_tasks(user):
     await user.do("signal", {"data": PRIVATE, "id": PRIVATE}, task)
     await user.do("suspend", {**await lease(), "until": [["signal:other#1"]]}, task)
     await user.do("wake", on=task)
+    await user.do("fail", {**await lease(), "error": PRIVATE, "retry_after": 3_600}, task)
+    await user.do("run_now", on=task)
     for action in ("retry_dead_letter", "delete_dead_letter"):
         await user.do("fail", {**await lease(), "error": PRIVATE, "retry": False}, task)
         await user.do(action, on=task)

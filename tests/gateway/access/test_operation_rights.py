@@ -9,6 +9,7 @@ from quorate.client.errors import RequestRefused
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.operations.commands import PurgeQueue, RetryDead
 from quorate.protocol.wire.ids import new_id
+from tests.gateway.resources.test_searches import fail
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -42,3 +43,23 @@ async def test_a_token_wakes_only_the_workflows_of_its_queues(guarded):
             with pytest.raises(RequestRefused, match=code):
                 await refused()
         assert await team.count_tasks("wake", queue="shop") == 0
+
+
+async def test_errors_and_arguments_tell_nothing_that_a_token_may_not_read(guarded):
+    async with (
+        Client(guarded.url, token=guarded.issue("root", ["admin"])) as admin,
+        Client(guarded.url, token=guarded.issue("reader", ["read"], ["sales"])) as team,
+        Client(guarded.url, token=guarded.issue("watcher", ["monitor"])) as monitor,
+    ):
+        await fail(admin, "sales", "KeyError: 'price'")
+        await fail(admin, "wages", "KeyError: 'salary'")
+        await admin.submit("t", {"salary": 7}, queue="wages")
+
+        answers = await asyncio.gather(*[each.error_groups() for each in (admin, team, monitor)])
+
+        assert [each["groups"][0]["count"] for each in answers] == [2, 1, 2]
+        assert ["salary" in str(each) for each in answers] == [True, False, False]
+        assert (await team.tasks_page(arguments={"salary": 7}))["tasks"] == []
+        for guess in ({"arguments": {"salary": 7}}, {"error_variant": "a"}, {"error_group": "a"}):
+            with pytest.raises(RequestRefused, match="forbidden"):
+                await monitor.error_groups(**guess)

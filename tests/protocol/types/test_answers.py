@@ -88,13 +88,15 @@ async def use_a_worker(client):
     await client.restart(*await leased(), "checkpoint")
     await client.release(*await leased())
     await failed()
-    for method in ("failures", "dead_letters", "dead_letters_page"):
+    for method in ("failures", "error_groups", "dead_letters", "dead_letters_page"):
         await getattr(client, method)()
     await client.retry_dead_letter(task)
     await failed()
     await client.retry_preview(task)
     await client.retry(task)
     await client.wake(task)
+    await client.run_now(task)
+    await client.run_tasks_now(type="none")
     run = await leased()
     await client.complete(*run, 1)
     await client.complete(*run, 1)

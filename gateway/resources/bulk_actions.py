@@ -1,0 +1,243 @@
+"""`/tasks/retry` and the other actions on all tasks that match filters, and their dry runs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.operations.commands import ActOnTasks
+from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.records.task_filter import ANY_TASK
+from quorate.cluster.state_machine.rule_versions import (
+    CHILD_RETRIES_FROM,
+    DAMAGED_FROM,
+    FILTERS_FROM,
+    INCIDENTS_FROM,
+    STEPS_FROM,
+    WAKING_FROM,
+)
+from quorate.cluster.state_machine.searches.queries import CountTasks
+from quorate.cluster.state_machine.searches.reach import CountReach
+from quorate.gateway.access.roles import OPERATE
+from quorate.gateway.resources.operations import started
+from quorate.gateway.resources.previews import preview
+from quorate.gateway.resources.retries import ALONE, KEEP_KEYS, checked_bulk
+from quorate.gateway.resources.search_steps import end_of_search, next_step
+from quorate.gateway.resources.task_filters import (
+    DAMAGED,
+    MEMBERS,
+    filter_of,
+    status_field,
+)
+from quorate.gateway.routing.calls import BodyParser, Call
+from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, Route, RouteHandler
+from quorate.gateway.schema import problems
+from quorate.gateway.schema.outcomes import read_headers
+from quorate.gateway.schema.queries import FRESH
+from quorate.gateway.schema.responses import Reply
+from quorate.gateway.server.service import Service
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import Schema
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.task_options import OPTIONS
+from quorate.protocol.wire.ids import new_id
+from quorate.protocol.wire.retry_safety import RetrySafety
+
+resource = Resource("/tasks")
+
+ALL = Field(
+    "all", field_types.boolean, "Instead of filters: `true` selects all tasks.", default=False
+)
+DRY_RUN = Field(
+    "dry_run",
+    field_types.boolean,
+    "Change nothing, and return how many tasks would be changed.",
+    default=False,
+)
+OPERATION_ID = Field(
+    "id",
+    field_types.uuid,
+    "A UUID of your choice for the operation; with it, the request can be repeated safely.",
+)
+ONLY_CHILDREN = Field(
+    "children",
+    field_types.boolean,
+    "`true`: retry the children that match, instead of the other tasks. `parent` implies this.",
+    default=False,
+)
+WITH_CHILDREN = Field(
+    "children",
+    field_types.boolean,
+    "`false`: children do not match by themselves. They still go with their parents.",
+    default=True,
+)
+
+
+class _Action(NamedTuple):
+    """An action on many tasks. In a dry run, these tasks are only counted."""
+
+    command: ActOnTasks
+    is_dry_run: bool
+
+
+def _action_shape(
+    name: str,
+    *statuses: TaskStatus,
+    more: tuple[Field[Any], ...] = (),
+    options: tuple[Field[Any], ...] = (),
+) -> Shape:
+    """Build the request schema for a bulk action on tasks with these *statuses*.
+
+    The body must contain either filters or `all`.
+    """
+    fields = (status_field(*statuses), *MEMBERS, *more)
+    some = {"anyOf": [{"required": [field.name]} for field in fields]}
+    rule: Schema = {
+        "oneOf": [
+            {**some, "properties": {ALL.name: {"const": False}}},
+            {"not": some, "required": [ALL.name], "properties": {ALL.name: {"const": True}}},
+        ]
+    }
+    return Shape(name, *fields, *options, ALL, DRY_RUN, OPERATION_ID, rule=rule)
+
+
+def _action_of(members: Members, kind: OperationKind) -> _Action:
+    """Check the filters of an action. A retry without a `status` applies to failed tasks only."""
+    wanted = filter_of(members)
+    if members[ALL] and wanted != ANY_TASK:
+        members.refuse(ALL.name, "cannot be combined with filters")
+    elif not members[ALL] and wanted == ANY_TASK and not members.has_errors:
+        members.refuse("", 'give at least one filter, or "all": true for all tasks')
+    problems.raise_errors(members)
+    if kind is OperationKind.RETRY and wanted.status is None:
+        wanted = wanted._replace(status=TaskStatus.FAILED)
+    elif kind is OperationKind.WAKE:  # An index finds these.
+        wanted = wanted._replace(status=TaskStatus.BLOCKED)
+    elif kind is OperationKind.DELETE:
+        wanted = wanted._replace(skips_children=not members[WITH_CHILDREN])
+    operation_id = members.get(OPERATION_ID, "") or new_id()
+    keeps_keys = kind is OperationKind.RETRY and members[KEEP_KEYS]
+    command = ActOnTasks(operation_id, kind, wanted, keeps_keys=keeps_keys)
+    if kind is OperationKind.RETRY and (members[ONLY_CHILDREN] or wanted.parent is not None):
+        command = replace(command, action=OperationKind.RETRY_CHILDREN, may_be_alone=members[ALONE])
+    return _Action(command, members[DRY_RUN])
+
+
+def _action_route(
+    path: str, kind: OperationKind, shape: Shape
+) -> Callable[[RouteHandler[_Action]], Route]:
+    """Declare the route of an action. An omitted body gets the error that asks for a filter."""
+    parser = BodyParser(
+        shape, lambda body: _action_of(shape.read(body.value), kind), reads_empty=True
+    )
+    return resource.route(
+        "POST",
+        path,
+        roles=OPERATE,
+        scope=OWN_QUEUES,
+        retry=RetrySafety.IF_NAMED,
+        is_audited=True,
+        body=parser,
+        statuses=[202, 200],
+        problems=["upgrade_pending", "operation_conflict", "operations_full"],
+        response_headers=LOCATION,
+    )
+
+
+_RETRY = _action_shape(
+    "TaskRetry",
+    TaskStatus.FAILED,
+    TaskStatus.CANCELLED,
+    TaskStatus.EXPIRED,
+    options=(ONLY_CHILDREN, ALONE, KEEP_KEYS),
+)
+_CANCELLATION = _action_shape("TaskCancellation", *(s for s in TaskStatus if not s.is_final))
+_DELETION = _action_shape(
+    "TaskDeletion",
+    *(s for s in TaskStatus if s != TaskStatus.PROCESSING),
+    more=(DAMAGED,),
+    options=(WITH_CHILDREN,),
+)
+_WAKING = _action_shape("TaskWaking", TaskStatus.BLOCKED)
+_RUNNING_NOW = _action_shape("TaskRunNow", TaskStatus.RETRYING, TaskStatus.BLOCKED)
+
+
+@_action_route("/retry", OperationKind.RETRY, _RETRY)
+async def retry_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
+    """Retry the failed tasks that match the filters. To retry cancelled or expired tasks, set
+    `status`.
+    """
+    if action.command.action is OperationKind.RETRY_CHILDREN:
+        await call.service.check_rules(CHILD_RETRIES_FROM, "retrying children")
+    command = await checked_bulk(call.service, action.command)
+    return await _act(call, action._replace(command=command))
+
+
+@_action_route("/cancel", OperationKind.CANCEL, _CANCELLATION)
+async def cancel_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
+    """Cancel the unfinished tasks that match the filters."""
+    return await _act(call, action)
+
+
+@_action_route("/delete", OperationKind.DELETE, _DELETION)
+async def delete_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
+    """Permanently delete the matching tasks that do not run, and their descendants."""
+    return await _act(call, action)
+
+
+@_action_route("/wake", OperationKind.WAKE, _WAKING)
+async def wake_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
+    """Let the blocked workflows that match the filters replay."""
+    if not action.is_dry_run:
+        await call.service.check_rules(WAKING_FROM, "waking")
+    return await _act(call, action)
+
+
+@_action_route("/run-now", OperationKind.RUN_NOW, _RUNNING_NOW)
+async def run_tasks_now(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
+    """End the backoff of the matching tasks that are retrying, or that have a retrying step."""
+    if not action.is_dry_run:
+        await call.service.check_rules(INCIDENTS_FROM, "running tasks now")
+    return await _act(call, action)
+
+
+async def _act(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
+    """Start the operation. A dry run only counts its tasks, which works under all rules."""
+    command, is_dry_run = action
+    if is_dry_run:
+        return await _count(call.service, command)
+    await call.service.check_rules(FILTERS_FROM, "this action")
+    if command.filter.origin is not None:
+        await call.service.check_rules(OPTIONS["origin"].since, "an action with the filter origin")
+    if command.filter.parent is not None or command.filter.signal is not None:
+        await call.service.check_rules(STEPS_FROM, "an action with the filter parent or signal")
+    if command.filter.needs_limit is not None:
+        await call.service.check_rules(STEPS_FROM, "an action with the filter needs_limit")
+    if command.filter.is_damaged:
+        await call.service.check_rules(DAMAGED_FROM, "an action with the filter damaged")
+    if command.filter.is_of_incidents:
+        what = "an action with the filter arguments, error_group, error_variant or children"
+        await call.service.check_rules(INCIDENTS_FROM, what)
+    if command.action is OperationKind.DELETE:
+        command = replace(command, descendants_in=await call.service.deletable_queues())
+    return await started(call, command)
+
+
+async def _count(service: Service, command: ActOnTasks) -> Reply[types.Matching]:
+    query = CountTasks(command.action, command.filter, lost=service.replica.reads.lost)
+    until = end_of_search()
+    answered = await service.read(query, FRESH)
+    matching = answered.value.matching
+    while answered.value.next is not None:
+        query = replace(query, cursor=answered.value.next)
+        answered = await next_step(service, query, answered.index, until)
+        matching += answered.value.matching
+    answer: types.Matching = {"matching": matching}
+    if matching and query.action not in (OperationKind.WAKE, OperationKind.RUN_NOW):
+        reach = CountReach(query.action, query.filter, lost=query.lost)
+        reach = replace(reach, may_be_alone=command.may_be_alone, visible=command.visible)
+        answer = await preview(service, reach, matching)
+    return Reply(answer, headers=read_headers(answered))

@@ -1,0 +1,220 @@
+"""`/tasks/errors`: what has failed, how often, since when and for whom."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import replace
+from functools import partial
+from heapq import nlargest
+from itertools import chain, pairwise
+from operator import attrgetter
+from typing import NamedTuple
+
+from quorate.cluster.state_machine.event_queries import GetEventSpan
+from quorate.cluster.state_machine.queue_patterns import matches
+from quorate.cluster.state_machine.records.error_groups import Cause
+from quorate.cluster.state_machine.searches.causes import ListCauses, Share
+from quorate.gateway import time_slices
+from quorate.gateway.access.permits import current_caller
+from quorate.gateway.access.redaction import readable_queues
+from quorate.gateway.access.roles import MONITOR
+from quorate.gateway.resources.search_steps import end_of_search, next_step
+from quorate.gateway.resources.searches import FAILED_CHILDREN
+from quorate.gateway.resources.task_filters import WITHOUT_STATUS, filter_of, nested
+from quorate.gateway.routing.calls import Call
+from quorate.gateway.routing.resource import OWN_QUEUES, Resource
+from quorate.gateway.schema import problems, queries
+from quorate.gateway.schema.outcomes import read_headers
+from quorate.gateway.schema.queries import QueryParser
+from quorate.gateway.schema.responses import Reply
+from quorate.gateway.server.service import Service
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.fields import Field, Members
+from quorate.protocol.wire import timestamps
+from quorate.protocol.wire.ids import wall_ms
+
+resource = Resource("/tasks")
+
+CAUSES_MAX = 20_000  # The tasks with further causes count as `others`.
+STEPS = 60
+_STEP_MINUTES = (1, 2, 5, 10, 15, 30, 60, 180, 360, 720, 1_440, 10_080)
+# How many variants, types and tenants a group lists. The only group of an answer lists more.
+LISTED, LISTED_ALONE = 5, 50
+_DETAILED_MAX = 100  # Later groups list one of each, which keeps the response small.
+
+SORT = Field(
+    "sort",
+    field_types.one_of({"count": "count", "first": "first_ms", "last": "last"}),
+    "Which groups come first: the largest (`count`, the default), those that began most recently"
+    " (`first`), or those that occurred most recently (`last`).",
+)
+_QUERY = queries.query_shape(
+    *WITHOUT_STATUS, FAILED_CHILDREN, SORT, queries.LIMIT, *queries.FRESHNESS
+)
+_LISTING = QueryParser(_QUERY, lambda query: problems.parse(_QUERY, nested(query)))
+
+
+class _Variant:
+    """The sum of the shares with one cause. Lists grow much faster than counters do."""
+
+    __slots__ = ("last", "queues", "tenants", "times", "types")
+
+    def __init__(self) -> None:
+        self.last = (0, "", "")
+        self.queues: set[str] = set()
+        self.times: list[int] = []
+        self.types: list[str] = []
+        self.tenants: list[str | None] = []
+
+    def add(self, share: Share) -> None:
+        queue, _, last, times, type_names, tenants = share
+        if last > self.last:
+            self.last = last
+        self.queues.add(queue)
+        self.times += times
+        self.types += type_names
+        self.tenants += tenants
+
+
+class _Group:
+    """The variants of one group."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.variants: dict[str, _Variant] = {}
+        self.count = self.first_ms = 0
+        self.last = (0, "", "")
+
+    def add(self, name: str, variant: _Variant) -> None:
+        variant.times.sort()
+        self.variants[name] = variant
+        self.first_ms = min(self.first_ms, variant.times[0]) if self.count else variant.times[0]
+        self.count += len(variant.times)
+        self.last = max(self.last, variant.last)
+
+
+class _Sums:
+    """All shares. A monitor's readable queues share no group with its other queues."""
+
+    def __init__(self) -> None:
+        self.total = 0
+        self._readable = readable_queues()
+        self._variants: dict[tuple[Cause, bool], _Variant] = {}
+
+    def add(self, shares: list[Share]) -> None:
+        variants, readable = self._variants, self._readable
+        self.total += sum([len(share.times) for share in shares])
+        for share in shares:
+            key = share.cause, bool(readable) and matches(readable, share.queue)
+            if (variant := variants.get(key)) is None:
+                if len(variants) >= CAUSES_MAX:
+                    continue
+                variant = variants[key] = _Variant()
+            variant.add(share)
+
+    async def groups(self) -> list[_Group]:
+        groups: dict[tuple[str, bool], _Group] = {}
+        for (cause, is_readable), variant in self._variants.items():
+            await time_slices.next_step()
+            group = groups.setdefault((cause.group, is_readable), _Group(cause.group))
+            group.add(cause.variant, variant)
+        return list(groups.values())
+
+
+class _Period(NamedTuple):
+    """The intervals of `steps`. They reach back to the first failure."""
+
+    until_ms: int  # Calendar time.
+    step_ms: int
+    calendar_offset_ms: int
+
+    @classmethod
+    def of(cls, groups: list[_Group], calendar_offset_ms: int) -> _Period:
+        now_ms = wall_ms()
+        first_ms = min([each.first_ms + calendar_offset_ms for each in groups], default=now_ms)
+        least = (now_ms - first_ms) / 60_000 / (STEPS - 1)
+        step_ms = 60_000 * next((n for n in _STEP_MINUTES if n >= least), _STEP_MINUTES[-1])
+        return cls((now_ms // step_ms + 1) * step_ms, step_ms, calendar_offset_ms)
+
+    def steps(self, times: list[int]) -> list[int]:
+        """This node's clock may be slow, so later failures count in the last interval."""
+        end = self.until_ms - self.calendar_offset_ms
+        starts = range(end - STEPS * self.step_ms, end, self.step_ms)
+        places = [*map(partial(bisect_left, times), starts), len(times)]
+        return [after - before for before, after in pairwise(places)]
+
+
+@resource.get("/errors", roles=MONITOR, scope=OWN_QUEUES, query=_LISTING)
+async def list_error_groups(call: Call, members: Members) -> Reply[types.ErrorGroups]:
+    """Group failed tasks of all types by error, and each group by status code or name."""
+    service, reading, caller = call.service, queries.reading_of(members), current_caller()
+    query = ListCauses(filter_of(members), of_children=members.get(FAILED_CHILDREN, False))
+    request = query, members.get(SORT, "count"), queries.limit_of(members)
+    compute = partial(_grouped, service, end_of_search(), *request)
+    begun = await service.read(GetEventSpan(), reading)
+    key = request, caller and caller.queues, readable_queues()
+    listed = await service.shared_reads.get(key, begun.index, compute)
+    return Reply(listed, headers=read_headers(begun, reading))
+
+
+async def _grouped(
+    service: Service, until: float, query: ListCauses, sort: str, limit: int
+) -> types.ErrorGroups:
+    answered, sums = await next_step(service, query, 0, until), _Sums()
+    sums.add(answered.value.shares)
+    while answered.value.next is not None:
+        query = replace(query, cursor=answered.value.next)
+        answered = await next_step(service, query, answered.index, until)
+        sums.add(answered.value.shares)
+    groups = nlargest(limit, await sums.groups(), key=attrgetter(sort, "last"))
+    period = _Period.of(groups, answered.value.calendar_offset_ms)
+    most = LISTED_ALONE if len(groups) == 1 else LISTED
+    return {
+        "groups": [
+            await _shown(group, period, most if at < _DETAILED_MAX else 1)
+            for at, group in enumerate(groups)
+        ],
+        "count": len(groups),
+        "others": sums.total - sum(group.count for group in groups),
+        "until": timestamps.written(period.until_ms),
+        "step_seconds": period.step_ms // 1000,
+    }
+
+
+async def _shown(group: _Group, period: _Period, most: int) -> types.ErrorGroup:
+    variants = group.variants
+    whole = await _figures(list(variants.values()), period, most)
+    shown: list[types.ErrorVariant] = []
+    for name in nlargest(most, variants, key=lambda name: len(variants[name].times)):
+        own = whole if len(variants) == 1 else await _figures([variants[name]], period, most)
+        shown.append({"error_variant": name, **own})
+    return {"error_group": group.name, **whole, "variant_count": len(variants), "variants": shown}
+
+
+async def _figures(variants: list[_Variant], period: _Period, most: int) -> types.ErrorFigures:
+    await time_slices.next_step()
+    times = sorted(chain.from_iterable(each.times for each in variants))
+    by_type = await _counted(each.types for each in variants)
+    by_tenant = await _counted(each.tenants for each in variants)
+    last_ms, task_id, error = max(each.last for each in variants)
+    return {
+        "count": len(times),
+        "first_at": timestamps.written(times[0] + period.calendar_offset_ms),
+        "last_at": timestamps.written(last_ms + period.calendar_offset_ms),
+        "last_task_id": task_id,
+        "last_error": error,
+        "queues": sorted(set().union(*[each.queues for each in variants])),
+        "type_count": len(by_type),
+        "types": [{"name": name, "count": count} for name, count in by_type.most_common(most)],
+        "tenant_count": len(by_tenant),
+        "tenants": [{"name": name, "count": count} for name, count in by_tenant.most_common(most)],
+        "steps": period.steps(times),
+    }
+
+
+async def _counted(lists: Iterable[Iterable[str | None]]) -> Counter[str]:
+    await time_slices.next_step()
+    return Counter(filter(None, chain.from_iterable(lists)))

@@ -1,0 +1,225 @@
+"""The filters for tasks: parameters in the query of a list, and fields in the body of an action."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.records.error_groups import NO_VARIANT, cause_of
+from quorate.cluster.state_machine.records.error_patterns import pattern_of
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.gateway.resources import workers
+from quorate.gateway.responses.steps import check_signal_name
+from quorate.protocol.types.values import STATUS_ALIASES
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import Check
+from quorate.protocol.validation.fields import Field, Members
+from quorate.protocol.validation.task_options import OPTIONS, check_name, check_tenant, check_type
+from quorate.protocol.wire import timestamps
+
+META_ENTRIES_MAX = 16
+TEXT_CHARACTERS_MAX = 1_024
+_PLUS_LOST = re.compile(r"(?<=\d) (\d\d(?::?\d\d)?)$")
+
+_check_pairs = field_types.string_map(
+    entries_max=META_ENTRIES_MAX, name_characters_max=256, characters_max=1_024
+)
+
+
+def _check_date() -> Check[int]:
+    """A time, or a day such as 2030-01-31, which means the start of that day in UTC."""
+
+    def read(value: object) -> int:
+        if isinstance(value, str):
+            day_ms = timestamps.parse_day(value)
+            if day_ms is not None:
+                return day_ms
+            # URL decoding turns an unescaped + into a space. Restore the + in offsets like +01:00.
+            value = _PLUS_LOST.sub(r"+\1", value)
+        return field_types.instant(value)
+
+    day = {"type": "string", "format": "date"}
+    return Check(read, {"anyOf": [field_types.instant.schema, day]})
+
+
+def _check_parameters(field: str) -> Check[tuple[tuple[str, str], ...]]:
+    def read(value: object) -> tuple[tuple[str, str], ...]:
+        if not isinstance(value, dict):
+            raise field_types.refused(f"must be given as {field}.NAME=value")
+        return _check_pairs(value)
+
+    text = {"type": "string", "maxLength": 1_024}
+    schema = {
+        "type": "object",
+        "patternProperties": {rf"^{field}\.[A-Za-z0-9_.-]{{1,256}}$": text},
+        "additionalProperties": False,
+        "maxProperties": META_ENTRIES_MAX,
+    }
+    return Check(read, schema)
+
+
+def _check_members() -> Check[tuple[tuple[str, str], ...]]:
+    def read(value: object) -> tuple[tuple[str, str], ...]:
+        if value == {}:
+            raise field_types.refused("must have at least one member")
+        return _check_pairs(value)
+
+    return Check(read, {**_check_pairs.schema, "minProperties": 1})
+
+
+def _check_arguments() -> Check[tuple[tuple[str, str], ...]]:
+    """Like `meta`, but a number or a boolean needs no quotes."""
+    texts = _check_members()
+
+    def read(value: object) -> tuple[tuple[str, str], ...]:
+        if isinstance(value, dict):
+            value = {n: str(v) if isinstance(v, int | float) else v for n, v in value.items()}
+        return texts(value)
+
+    scalar = {"type": ["string", "number", "boolean"], "maxLength": 1_024}
+    return Check(read, {**texts.schema, "additionalProperties": scalar})
+
+
+def _check_true(value: object) -> bool:
+    """`false` would read as "only the others", and must not select all tasks."""
+    if value is not True:
+        raise field_types.refused("must be true, or be left out")
+    return True
+
+
+def status_field(*statuses: TaskStatus) -> Field[TaskStatus]:
+    named: dict[str, TaskStatus] = {status.value: status for status in statuses}
+    aliases = {alias: name for alias, name in STATUS_ALIASES.items() if name in named}
+    named |= {alias: named[name] for alias, name in aliases.items()}
+    meanings = "".join(f" `{alias}` means `{name}`." for alias, name in aliases.items())
+    return Field("status", field_types.one_of(named), f"Filter by status.{meanings}")
+
+
+STATUS = status_field(*TaskStatus)
+QUEUE = Field("queue", check_name, "Filter by queue.")
+TYPE = Field("type", check_type, "Filter by task type.")
+WORKER = Field(
+    "worker", field_types.uuid, "Filter by the worker that runs the task, or ran it last."
+)
+CODE_VERSION = Field(
+    "code_version",
+    workers.CODE_VERSION.check,
+    "Filter by the version of the code that runs the task, or ran it last.",
+)
+CREATED_AFTER = Field("created_after", _check_date(), "Only tasks submitted at this time or later.")
+CREATED_BEFORE = Field("created_before", _check_date(), "Only tasks submitted before this time.")
+FINISHED_AFTER = Field(
+    "finished_after", _check_date(), "Only tasks that ended at this time or later."
+)
+FINISHED_BEFORE = Field("finished_before", _check_date(), "Only tasks that ended before this time.")
+META = Field("meta", _check_members(), "Only tasks whose `meta` has all these members.")
+META_PARAMETERS = Field(
+    "meta",
+    _check_parameters("meta"),
+    "`meta.NAME=value`: only tasks whose `meta` has this member. Can be given for several names.",
+)
+TEXT = Field(
+    "text",
+    field_types.text(characters_max=TEXT_CHARACTERS_MAX),
+    "Only tasks with this text in their data, result or error. Case matters.",
+)
+ERROR = Field(
+    "error",
+    field_types.text(characters_min=0, characters_max=TEXT_CHARACTERS_MAX),
+    "Only tasks whose error has the same first line as this text. The comparison ignores quoted"
+    " text and words with digits.",
+)
+ARGUMENTS = Field(
+    "arguments", _check_arguments(), "Only tasks whose data has all these fields, at any depth."
+)
+ARGUMENT_PARAMETERS = Field(
+    "arguments",
+    _check_parameters("arguments"),
+    "`arguments.NAME=value`: only tasks whose data has this field, at any depth.",
+)
+ERROR_GROUP = Field(
+    "error_group",
+    ERROR.check,
+    "Only tasks whose error is in this group of `/tasks/errors`. A whole error message stands for"
+    " its group and its variant.",
+)
+ERROR_VARIANT = Field(
+    "error_variant",
+    TEXT.check,
+    "Only tasks whose error has this status code or name, as `/tasks/errors` shows it.",
+)
+_TEXTS = (TEXT, ERROR, ERROR_GROUP, ERROR_VARIANT)
+_DATES = (CREATED_AFTER, CREATED_BEFORE, FINISHED_AFTER, FINISHED_BEFORE)
+SCHEDULE = Field("schedule", check_name, "Only tasks that this schedule submitted.")
+TENANT = Field("tenant", check_tenant, "Only tasks of this tenant, and those derived from them.")
+KEY = Field("key", OPTIONS["key"].check, "Only tasks with this key.")
+ORIGIN = Field("origin", field_types.uuid, "Only tasks that the handler of this task submitted.")
+PARENT = Field("parent", field_types.uuid, "Only the children of this task.")
+SIGNAL = Field("signal", check_signal_name, "Only tasks that are blocked on a signal of this name.")
+NEEDS_LIMIT = Field("needs_limit", check_name, "Only unfinished tasks that list this limit.")
+DAMAGED = Field(
+    "damaged",
+    Check(_check_true, {"type": "boolean", "const": True}),
+    "`true`: only tasks with a value, or a place in the archive, that is damaged on all members.",
+)
+_RELATED = (
+    QUEUE,
+    TYPE,
+    WORKER,
+    CODE_VERSION,
+    SCHEDULE,
+    TENANT,
+    KEY,
+    ORIGIN,
+    PARENT,
+    SIGNAL,
+    NEEDS_LIMIT,
+)
+WITHOUT_STATUS = (*_RELATED, *_DATES, META_PARAMETERS, *_TEXTS, ARGUMENT_PARAMETERS)
+PARAMETERS = (STATUS, *WITHOUT_STATUS)  # The query parameters of a list of tasks.
+# The fields in the body of an action.
+MEMBERS = (*_RELATED, *_DATES, META, *_TEXTS, ARGUMENTS)
+
+
+def nested(query: Mapping[str, object]) -> dict[str, object]:
+    """Return *query* with one object for its parameters `meta.NAME`, and one for the arguments."""
+    others, objects = {}, dict[str, dict[str, object]]()
+    for name, text in query.items():
+        field, dot, member = name.partition(".")
+        if dot and field in (META.name, ARGUMENTS.name):
+            objects.setdefault(field, {})[member] = text
+        else:
+            others[name] = text
+    return {**others, **objects}
+
+
+def filter_of(members: Members) -> TaskFilter:
+    """The filter that a query or body describes."""
+    error, message = members.get(ERROR, None), members.get(ERROR_GROUP, None)
+    group, variant = (None, NO_VARIANT) if message is None else cause_of(message)
+    return TaskFilter(
+        status=members.get(STATUS, None),
+        queue=members.get(QUEUE, None),
+        type=members.get(TYPE, None),
+        worker_id=members.get(WORKER, None),
+        created_from_ms=members.get(CREATED_AFTER, None),
+        created_before_ms=members.get(CREATED_BEFORE, None),
+        finished_from_ms=members.get(FINISHED_AFTER, None),
+        finished_before_ms=members.get(FINISHED_BEFORE, None),
+        meta=members.get(META, ()),
+        text=members.get(TEXT, None),
+        error=None if error is None else pattern_of(error),
+        code_version=members.get(CODE_VERSION, None),
+        schedule=members.get(SCHEDULE, None),
+        tenant=members.get(TENANT, None),
+        key=members.get(KEY, None),
+        origin=members.get(ORIGIN, None),
+        parent=members.get(PARENT, None),
+        signal=members.get(SIGNAL, None),
+        needs_limit=members.get(NEEDS_LIMIT, None),
+        is_damaged=members.get(DAMAGED, False),
+        arguments=members.get(ARGUMENTS, ()),
+        error_group=group,
+        error_variant=members.get(ERROR_VARIANT, None if variant == NO_VARIANT else variant),
+    )

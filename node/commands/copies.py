@@ -1,0 +1,83 @@
+"""`quorate copy`: submits ended tasks once more."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+import click
+
+from quorate.client.client import Client
+from quorate.client.copies import ROUND_MAX, Copied
+from quorate.node.commands.calls import (
+    cluster_name,
+    confirm,
+    number_of_tasks,
+    with_client,
+    yes_option,
+)
+from quorate.node.commands.filters import filter_options
+from quorate.node.commands.options import client_options
+from quorate.node.commands.output import as_json
+from quorate.runtime.terminal import echo
+
+
+@click.command(short_help="Submit completed tasks once more.")
+@click.argument("task_ids", metavar="[ID]...", nargs=-1)
+@filter_options()
+@click.option(
+    "--round",
+    "round_",
+    type=click.IntRange(1, ROUND_MAX),
+    default=1,
+    show_default=True,
+    help="No task is copied twice in one round. To copy tasks again, give the next number.",
+)
+@click.option("--dry-run", is_flag=True, help="Change nothing, and print what would be copied.")
+@yes_option
+@client_options
+def copy(
+    *,
+    task_ids: tuple[str, ...],
+    filters: Any,
+    round_: int,
+    dry_run: bool,
+    yes: bool,
+    url: str,
+    patience: float,
+    wants_json: bool,
+) -> int:
+    """Submit a new task for each of the given IDs, or for each completed task that matches.
+
+    A copy has the same data and options, but no delay, dependencies or deduplication. The copy of a
+    workflow runs all steps again. If the command is interrupted, repeat it.
+    """
+    if bool(task_ids) == bool(filters):
+        raise click.UsageError("give either IDs or filters")
+
+    async def work(client: Client) -> int:
+        run = partial(client.copy_tasks, *task_ids, round=round_, **filters)
+        asks = not (task_ids or yes or dry_run)
+        done = await run(dry_run=dry_run or asks)
+        if asks and done.copied:
+            question = f"Copy {number_of_tasks(done.copied)}? Their side effects happen again"
+            confirm(question, cluster=await cluster_name(client))
+            done = await run()
+        told = f"{number_of_tasks(done.copied)} {'would be copied' if dry_run else 'copied'}"
+        echo(as_json(done._asdict()) if wants_json else told)
+        _tell_of_others(done, round_)
+        return int(bool(task_ids and done.skipped))
+
+    return with_client(url, patience, work)
+
+
+def _tell_of_others(done: Copied, round_: int) -> None:
+    if done.existing:
+        advice = f"for another copy, use --round {round_ + 1}"
+        echo(f"{number_of_tasks(done.existing)} already had a copy; {advice}", err=True)
+    if done.skipped:
+        echo(
+            f"{number_of_tasks(done.skipped)} skipped: unfinished tasks, children of workflows,"
+            " tasks of Celery and tasks whose data you cannot read are not copied",
+            err=True,
+        )

@@ -1,0 +1,75 @@
+"""`quorate errors`: failed tasks of all types, by their error and its status code or name."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import click
+
+from quorate.client.calls import PAGE_LIMIT
+from quorate.client.client import Client
+from quorate.node.commands.calls import with_client
+from quorate.node.commands.filters import as_arguments, filter_options
+from quorate.node.commands.listings import limit_options, note_more_groups
+from quorate.node.commands.options import client_options
+from quorate.node.commands.output import Row, print_table
+from quorate.node.commands.step_keys import advised_retry
+from quorate.protocol import types
+from quorate.runtime.terminal import echo
+
+COLUMNS = ("count", "variant", "types", "tenants", "first_at", "last_at", "group")
+
+
+@click.command("errors")
+@filter_options(has_status=False)
+@click.option(
+    "--sort",
+    type=click.Choice(["count", "first", "last"]),
+    default="count",
+    show_default=True,
+    help="Begin with the largest group, the one that began last, or the one that occurred last.",
+)
+@click.option("--children", is_flag=True, help="Group the failed children of workflows instead.")
+@limit_options("groups", default=20, most=PAGE_LIMIT)
+@client_options
+def list_errors(
+    *, filters: Any, url: str, patience: float, wants_json: bool, **options: Any
+) -> int:
+    """Group dead letters by their error, with a row for each status code or name in it."""
+
+    async def work(client: Client) -> int:
+        answer = await client.error_groups(**options, **filters)
+        groups = answer["groups"]
+        rows: list[Row] = [*groups] if wants_json else [r for each in groups for r in _rows(each)]
+        print_table(rows, COLUMNS, wants_json=wants_json)
+        if answer["others"]:
+            note_more_groups(len(groups), tasks=answer["others"], otherwise="add a filter")
+        if groups and not wants_json:
+            words = as_arguments({**filters, "error_group": "GROUP", "error_variant": "VARIANT"})
+            retry = advised_retry(*["--children"] * options["children"], *words)
+            echo("", f"When you have fixed a cause, retry its row: {retry}", err=True)
+        return 0
+
+    return with_client(url, patience, work)
+
+
+def _rows(group: types.ErrorGroup) -> Iterator[Row]:
+    name, variants = group["error_group"], group["variants"]
+    for each in variants:
+        yield {
+            **each,
+            "group": name,
+            "variant": each["error_variant"],
+            "types": _first(each["types"], each["type_count"]),
+            "tenants": _first(each["tenants"], each["tenant_count"]),
+        }
+    if more := group["variant_count"] - len(variants):
+        count = group["count"] - sum(each["count"] for each in variants)
+        yield {"count": count, "variant": f"({more:,} more)", "group": name}
+
+
+def _first(listed: list[types.NamedCount], count: int) -> str | None:
+    if not listed:
+        return None
+    return listed[0]["name"] + (f" +{count - 1:,}" if count > 1 else "")

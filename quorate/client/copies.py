@@ -1,0 +1,138 @@
+"""Submits ended tasks once more, as new tasks.
+
+The id of a copy follows from the id of its original and from the *round*. A copy of a copy counts
+as a copy of the original. So an interrupted call can be repeated, even if its first copies have
+ended and match its filters. `gateway/dashboard/copies.js` makes the same ids.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncIterator, Mapping
+from typing import Any, Literal, NamedTuple, Unpack
+
+from quorate.client.calls import Pages, TaskFilters
+from quorate.client.errors import TaskUnknown
+from quorate.protocol import types
+
+ROUND_MAX = 9_999
+_PRIME = (1 << 80) - 65
+_MARK = "-8c0b-a7e5-"  # The version and the variant of a UUIDv8, and 26 bits of our own.
+_AT_ONCE = 100
+_ENDED = ("completed", "failed", "cancelled", "expired")
+_KEPT = (
+    "type", "argument", "queue", "priority", "max_attempts", "backoff", "timeout", "ttl",
+    "retention", "requires", "meta", "key", "key_on_failure", "tenant", "limits", "notify",
+    "origin", "origin_tenant",
+)  # fmt: skip
+
+_Outcome = Literal["copied", "existing", "skipped"]
+
+
+class Copied(NamedTuple):
+    """What `Client.copy_tasks` has done.
+
+    Attributes:
+        copied: how many new tasks were submitted.
+        existing: how many tasks already had a copy of this round.
+        skipped: how many are unfinished, are children of workflows or tasks of Celery, or have
+            lost their data.
+    """
+
+    copied: int = 0
+    existing: int = 0
+    skipped: int = 0
+
+
+class Copies(Pages):
+    """Copies of tasks."""
+
+    async def copy_tasks(
+        self,
+        *task_ids: str,
+        round: int = 1,  # noqa: A002 - The manual's word.
+        dry_run: bool = False,
+        **filters: Unpack[TaskFilters],
+    ) -> Copied:
+        """Submit a new task for each matching completed task, with the same data and options.
+
+        A copy has no delay, dependencies or deduplication, and a workflow's copy runs all steps
+        again. If the call is interrupted, repeat it: no task is copied twice in one round.
+
+        Args:
+            *task_ids: the ids of ended tasks.
+            round: to copy tasks that were copied before, give the next number.
+            dry_run: only count.
+            **filters: instead of ids, the `TaskFilters` that a task must match. Set `status` to
+                copy tasks that have ended in another way.
+
+        Raises:
+            ValueError: there are neither ids nor filters, or both, or *round* is out of range.
+            TaskUnknown: one of the ids is unknown. Nothing was copied then.
+
+        Examples:
+            ```python
+            done = await client.copy_tasks(type="shop.send_receipt", code_version="2.4.0")
+            print(done.copied)
+            ```
+        """
+        if bool(task_ids) == any(value not in (None, {}) for value in filters.values()):
+            raise ValueError("give either the ids of tasks, or at least one filter")
+        if not 1 <= round <= ROUND_MAX:
+            raise ValueError(f"round must be from 1 to {ROUND_MAX:,}, not {round}")
+        counts, seen = Counter[str](), set[str]()
+        async for tasks in self._originals(task_ids, filters):
+            by_copy = {copy_id(task["id"], round): task for task in tasks}
+            new = [(id_, task) for id_, task in by_copy.items() if id_ not in seen]
+            seen.update(by_copy)
+            calls = [self._copy(id_, task, dry_run=dry_run) for id_, task in new]
+            for outcome in await asyncio.gather(*calls, return_exceptions=True):
+                if isinstance(outcome, BaseException):
+                    raise outcome
+                counts[outcome] += 1
+        return Copied(**counts)
+
+    async def _originals(
+        self, task_ids: tuple[str, ...], filters: TaskFilters
+    ) -> AsyncIterator[list[types.Task]]:
+        if task_ids:
+            yield [await self.task(task_id) for task_id in task_ids]
+            return
+        wanted: Any = {**filters, "status": filters.get("status") or "completed"}
+        page = await self.tasks_page(limit=_AT_ONCE, **wanted)
+        yield page["tasks"]
+        while page["next"] is not None:
+            page = await self.tasks_page(limit=_AT_ONCE, cursor=page["next"], **wanted)
+            yield page["tasks"]
+
+    async def _copy(self, id_: str, task: Mapping[str, Any], *, dry_run: bool) -> _Outcome:
+        if not _can_be_copied(task):
+            return "skipped"
+        try:
+            await self.task(id_)
+        except TaskUnknown:
+            return "copied" if dry_run else await self._submit_copy(id_, task)
+        return "existing"
+
+    async def _submit_copy(self, id_: str, task: Mapping[str, Any]) -> _Outcome:
+        data = await self.data(task["id"]) if task.get("data_bytes") else task["data"]
+        options = {name: task[name] for name in _KEPT if task.get(name) is not None}
+        await self.call("submit", {**options, "id": id_, "data": data})
+        return "copied"
+
+
+def copy_id(task_id: str, round_: int) -> str:
+    """The id that a copy of this task has in a round."""
+    if task_id[13:24] == _MARK:
+        return f"{task_id[:32]}{round_:04d}"
+    digits = f"{int(task_id.replace('-', ''), 16) % _PRIME:020x}"
+    return f"{digits[:8]}-{digits[8:12]}{_MARK}{digits[12:]}{round_:04d}"
+
+
+def _can_be_copied(task: Mapping[str, Any]) -> bool:
+    match task["data"]:
+        case {"celery": {"envelope": _}}:  # Its message has the id under which its result is kept.
+            return False
+    is_whole = not (task.get("body_unavailable") or task.get("content_hidden"))
+    return is_whole and task["status"] in _ENDED and task.get("parent") is None

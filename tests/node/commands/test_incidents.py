@@ -1,0 +1,169 @@
+"""An incident with the command line and the client: find, group, retry, run now and copy."""
+
+import json
+import shlex
+from uuid import UUID
+
+import pytest
+
+from quorate import BlockingClient, RequestRefused
+from quorate.client.copies import copy_id
+from tests.lone_node import node
+
+BANK = "ApiError: the bank answered HTTP "
+
+
+@pytest.fixture
+def client(quorate_cluster):
+    with BlockingClient(quorate_cluster.url) as client:
+        yield client
+
+
+@pytest.fixture
+def run(quorate_cluster, command_line):
+    return lambda line: command_line.run(*shlex.split(line), "--url", quorate_cluster.url)
+
+
+def work(client, error=None, **options):
+    """End the attempt of each pending task, and return their data."""
+    worker = client.register(slots=300)["worker_id"]
+    leases = client.lease(worker, slots=300, wait=5)
+    for each in leases:
+        if error is None:
+            client.complete(each["id"], each["lease_token"], each["data"])
+        else:
+            client.fail(each["id"], each["lease_token"], error, **options or {"retry": False})
+    client.leave(worker)
+    return [each["data"] for each in leases]
+
+
+def break_bank(client):
+    for code, orders in (("503", (1, 2, 3)), ("402", (4711, 47110))):
+        for order in orders:
+            client.submit(f"charge{order % 2}", {"order_id": order}, tenant=f"shop{code}")
+        work(client, BANK + code)
+    for name in ("ann", "bob"):
+        client.submit("mail", None)
+        work(client, f"cannot deliver to {name}@example.org")
+
+
+def test_a_group_has_all_types_and_shows_its_variants_and_tenants(client, run):
+    break_bank(client)
+
+    bank, mail = client.error_groups()["groups"]
+
+    assert (bank["error_group"], bank["count"], sum(bank["steps"])) == (BANK + "…", 5, 5)
+    assert bank["types"] == [{"name": "charge1", "count": 3}, {"name": "charge0", "count": 2}]
+    assert (mail["error_group"], mail["variant_count"]) == ("cannot deliver to …", 1)
+    assert client.error_groups(sort="first", limit=1)["others"] == 5
+    row = run("errors").stdout.splitlines()[1].split()
+    assert row[:5] == ["3", "503", "charge1", "+1", "shop503"]
+
+
+@pytest.mark.parametrize("given", [f"'{BANK}503'", f"'{BANK}…' --error-variant 503"])
+def test_a_retry_of_the_outage_takes_no_declined_payment(client, run, given):
+    break_bank(client)
+
+    assert run(f"retry --error-group {given}").stdout == "3 tasks retried\n"
+    assert {task["tenant"] for task in client.tasks(status="pending")} == {"shop503"}
+
+
+def test_the_released_filter_selects_as_before_and_names_the_exact_one(client, run):
+    break_bank(client)
+
+    done = run(f"retry --error '{BANK}503' --dry-run")
+
+    assert done.stdout == "5 tasks would be retried\n"
+    assert "--error-group" in done.stderr
+
+
+def test_an_order_is_found_by_its_argument(client, run):
+    break_bank(client)
+    other = client.submit("t", {"user": UUID(int=7)})
+
+    found = json.loads(run("tasks --argument order_id=4711 --json").stdout)
+
+    assert found["data"] == {"order_id": 4711}
+    assert [each["id"] for each in client.tasks(arguments={"user": UUID(int=7)})] == [other.id]
+    body = {"arguments": {"order_id": 4711}, "dry_run": True}
+    assert client.call("retry_tasks", body) == {"matching": 1}
+    with pytest.raises(TypeError, match=r"arguments\['ids'\] must be a single value"):
+        client.tasks_page(arguments={"ids": [1]})
+
+
+def test_retrying_tasks_run_now(client, run):
+    first, *_ = [client.submit("hook", number) for number in range(3)]
+    work(client, "down", retry_after=43_200)
+
+    assert client.run_now(first.id)["status"] == "pending"
+    assert client.count_tasks("run_now", type="hook") == 2
+    assert run("run-now --type hook").stdout == "2 tasks made due\n"
+    assert sorted(work(client)) == [0, 1, 2]
+
+
+def test_an_interrupted_copy_is_finished_even_if_its_first_copies_have_completed(client, run):
+    originals = [client.submit("mail", number).id for number in range(120)]
+    work(client)
+    client.copy_tasks(*originals[:20])
+    sent = work(client)
+
+    done = run("copy --type mail --yes")
+
+    assert (done.stdout, done.stderr[:27]) == ("100 tasks copied\n", "20 tasks already had a copy")
+    assert sorted(sent + work(client)) == list(range(120))
+    assert client.copy_tasks(type="mail", round=2, dry_run=True) == (120, 0, 0)
+
+
+def test_a_copy_has_the_data_and_the_options_and_belongs_to_the_same_tenant(client):
+    origin = client.submit("first", None, tenant="acme", queue="other").id
+    options = {"priority": 7, "meta": {"a": "b"}, "key": "k", "timeout": 50, "origin": origin}
+    task = client.submit("t", [2**64 - 1, 1.0, b"\0"], idempotency_key="once", **options).id
+    work(client)
+    assert client.copy_tasks(origin) == (0, 0, 1)
+    client.delete_task(origin)
+
+    client.copy_tasks(task)
+
+    copy, original = client.tasks(tenant="acme")
+    assert copy["id"] == copy_id(task, 1)
+    assert all(repr(copy[name]) == repr(original[name]) for name in ("data", *options))
+
+
+@pytest.mark.parametrize(
+    ("value", "shown"),
+    [
+        ("Hello World", "Hello World"),
+        ("123", '"123"'),
+        ("", '""'),
+        ([], "[]"),
+        (["a", "b"], '["a", "b"]'),
+        pytest.param(
+            "x" * 800_000, "x" * 2_000 + "… (800,000 characters; --data prints all)", id="long"
+        ),
+    ],
+)
+def test_a_task_shows_its_value_unmistakably_and_briefly(client, run, value, shown):
+    task = client.submit("t", value)
+    work(client)
+
+    printed = run(f"task {task.id}").stdout
+
+    assert dict(line.split(maxsplit=1) for line in printed.splitlines())["data"] == shown
+    assert len(printed) < 6_000
+
+
+def test_before_the_upgrade_all_can_be_found_but_new_actions_are_refused(tmp_path):
+    with node(tmp_path / "data", newest_version=7) as (_, client):
+        break_bank(client)
+        (task,) = client.tasks(arguments={"order_id": 1}, error_group=BANK + "503")
+
+        assert client.error_groups()["count"] == 2
+        for action in (
+            lambda: client.retry_tasks(error_variant="503"),
+            lambda: client.cancel_tasks(arguments={"order_id": 1}),
+            lambda: client.delete_tasks(all=True, children=False),
+            lambda: client.run_tasks_now(all=True),
+            lambda: client.run_now(task["id"]),
+        ):
+            with pytest.raises(RequestRefused, match="upgrade_pending"):
+                action()
