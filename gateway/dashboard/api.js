@@ -1,12 +1,16 @@
 // Requests to the node that served this page.
 
 import { authorization } from "./access.js";
+import { parsed } from "./exact.js";
 import { ago, compareClock } from "./format.js";
 import { search } from "./route.js";
 
 const PATIENCE_MS = 10_000;
+export const SEARCH_MS = 70_000; // A node gives up a search of all tasks after a minute.
 export const LIMIT_MAX = 1_000; // The most items or groups that a node returns at once.
-const written = { index: 0 }; // Reads wait for this log entry, to show the user's own changes.
+
+/** Reads wait for this log entry, to show the user's own changes. */
+export const written = { index: 0 };
 
 /** Seconds since the node last heard from a leader. The node's data is at least that old. */
 export const staleness = { seconds: 0 };
@@ -87,12 +91,10 @@ async function ask(method, path, { query = {}, body, patience = PATIENCE_MS }) {
 	let response, content;
 	try {
 		response = await fetch(path + search(query), options);
-		content = await response.json();
+		content = parsed(await response.text());
 	} catch (error) {
-		throw new Problem({
-			code: "unreachable",
-			detail: `no answer from this node (${error.message})`,
-		});
+		const why = options.signal.aborted ? `within ${patience / 1000} s` : `(${error.message})`;
+		throw new Problem({ code: "unreachable", detail: `no answer from this node ${why}` });
 	}
 	compareClock(response.headers.get("Date"));
 	const age = response.headers.get("Quorate-Staleness");

@@ -81,14 +81,24 @@ function open() {
 		main.focus({ preventScroll: true }); // For keyboard and screen reader users.
 		scrollTo(0, 0);
 	}
-	main.ariaBusy = "true"; // A search may take seconds.
-	if (!view.data) paint(main, h("p.loading", "Loading…"));
+	main.ariaBusy = "true"; // The old rows stay meanwhile, below a label from the style sheet.
+	if (!view.data) paint(main, h("p.loading", { role: "status" }, "Loading…"));
 }
 
 /** Load the page's data now, and again whenever it may have changed. */
 function load(view, route) {
 	const { page } = view;
 	const draw = () => shown === view && view.data && paint(main, page.view(view.data, route, draw));
+	/** A slow page calls this with what it has so far. It returns false once the user has left. */
+	const show = (data) => {
+		if (shown !== view) return false;
+		if (data) {
+			Object.assign(view, { data, isLoaded: true });
+			main.ariaBusy = "false";
+			draw();
+		}
+		return true;
+	};
 	view.live = new Live({
 		events: page.events(route),
 		every: page.every?.(route),
@@ -98,11 +108,9 @@ function load(view, route) {
 			try {
 				// What a page asks for depends on the grants.
 				if (token() && !access.roles) Object.assign(access, await get("access"));
-				const data = await page.load(route, view.data);
-				if (shown !== view) return true;
-				view.data = data;
-				main.ariaBusy = "false";
-				draw();
+				const data = await page.load(route, view.data, show);
+				if (!show(data)) return true;
+				view.problem = null;
 				header();
 				clearInterval(view.clock);
 				if (page.hasClock?.(data)) view.clock = setInterval(() => document.hidden || draw(), 1000);
@@ -110,7 +118,9 @@ function load(view, route) {
 				clearInterval(view.clock);
 				if (problem.code === undefined) throw problem;
 				const issuers = problem.status === 401 && (await readIssuers());
-				if (shown === view && problem.code !== "unreachable") failed(problem, issuers);
+				view.problem = view.isLoaded && problem.code === "unreachable" && problem;
+				if (shown === view && !view.problem) failed(problem, issuers);
+				header();
 				return !["unreachable", "starting", "stopping"].includes(problem.code);
 			}
 			return true;
@@ -138,7 +148,7 @@ function failed(problem, issuers) {
 				: problem.code === "body_unavailable"
 					? "The data of this task cannot be read"
 					: "This page cannot be shown now",
-			p(`The node says: ${problem.message}.`),
+			p(`${problem.code === "unreachable" ? "There was" : "The node says:"} ${problem.message}.`),
 			problem.code === "body_unavailable" &&
 				p(
 					"Start any node that is down. If no node has the data, delete the task and submit it again from a backup.",
@@ -200,6 +210,9 @@ function header() {
 	paint(
 		document.getElementById("banners"),
 		nodes.isLost ? lost() : staleness.seconds > STALE_SECONDS && h("p.banner.warn", stale()),
+		!nodes.isLost &&
+			shown.problem &&
+			h("p.banner.warn", `This page is out of date: ${shown.problem.message}. It asks again.`),
 		nodes.isHeld && held(),
 		hiddenContent() && h("p.banner.busy", hiddenContent()),
 		access.warning && h("p.banner.warn", `Warning: ${access.warning}.`),

@@ -4,6 +4,7 @@ import { h, paint } from "./dom.js";
 import { button } from "./parts.js";
 
 const SHOWN_MS = 8_000;
+const WAITING_MS = 700;
 const notices = [];
 
 /** Show a message for a while. `undo` is `{ label, run }`, if the action can be undone. */
@@ -13,6 +14,25 @@ export function tell(text, { isError = false, undo, stays = false } = {}) {
 	if (notices.length > 4) notices.shift();
 	show();
 	if (!isError && !stays) setTimeout(() => close(notice), SHOWN_MS);
+	return notice;
+}
+
+/** Resolve to the result of `run(say)`. If that takes long, show `text`, or what it has said last. */
+export async function waiting(text, run) {
+	let [notice, said] = [null, text];
+	const timer = setInterval(() => {
+		notice ??= tell(said, { stays: true });
+		notice.text = said;
+		show();
+	}, WAITING_MS);
+	try {
+		return await run((news) => {
+			said = news;
+		});
+	} finally {
+		clearInterval(timer);
+		if (notice) close(notice);
+	}
 }
 
 /** Say why an action has failed, and whether it is certain that it had no effect. */

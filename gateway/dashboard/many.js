@@ -1,7 +1,7 @@
 // Actions on many tasks: count them, ask the user, and report the outcome.
 
-import { change, get, newId, part, readAll } from "./api.js";
-import { act, agreed, tell, tellFailure } from "./ask.js";
+import { change, get, newId, part, readAll, SEARCH_MS } from "./api.js";
+import { act, agreed, tell, tellFailure, waiting } from "./ask.js";
 import { h } from "./dom.js";
 import { counted } from "./format.js";
 import { may } from "./grants.js";
@@ -39,6 +39,12 @@ const ACTIONS = {
 		detail: "Workers are asked to stop the running tasks. Workflows may first undo their work.",
 		more: " Compensations continue.",
 	},
+	"run-now": {
+		verb: "Run",
+		request: (id) => ["POST", `tasks/${id}/run-now`],
+		past: "made due",
+		detail: "Their backoff ends now. The next attempt counts as usual.",
+	},
 	wake: {
 		verb: "Wake",
 		past: "woken",
@@ -74,7 +80,10 @@ export async function changeAll(action, wanted) {
 	}
 }
 
-const dryRun = (action, filter) => change("POST", `tasks/${action}`, { ...filter, dry_run: true });
+const dryRun = (action, filter) =>
+	waiting("Counting the tasks…", () =>
+		change("POST", `tasks/${action}`, { ...filter, dry_run: true }, SEARCH_MS),
+	);
 
 /** A user who may change only some queues changes one at a time. Ask if several have matches. */
 async function chooseQueue(action, filter) {

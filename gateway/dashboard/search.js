@@ -1,6 +1,7 @@
-// The search field. It opens what has this id or name, or else searches the text of all tasks.
+// The search field. It opens what has this id or name, or else searches the data of all tasks.
 
 import { read, readAll } from "./api.js";
+import { waiting } from "./ask.js";
 import { h } from "./dom.js";
 import { hiddenContent, may, metaFilters, SOME } from "./grants.js";
 import { icon } from "./icons.js";
@@ -22,7 +23,7 @@ export const searchField = () =>
 	);
 
 function hint() {
-	if (may("read", SOME)) return "Id, name or text";
+	if (may("read", SOME)) return "Id, text or field=value";
 	return metaFilters().length ? "Id, name or meta" : "Id or name";
 }
 
@@ -33,10 +34,26 @@ async function search(event) {
 	if (!text) return;
 	field.value = "";
 	field.blur();
-	go(...(await destination(text)));
+	go(...(await waiting("Searching…", () => destination(text))));
+}
+
+/** The filter for `order_id=4711`, or for `"order_id":4711` as a row shows it; otherwise null. */
+export function argumentIn(text) {
+	const [, name, value] =
+		/^([\p{L}_][\p{L}\d_.-]*) ?= ?([^=].*)$/u.exec(text) ??
+		/^\{?"([^"]+)": ?("(?:[^"\\]|\\.)+"|[\w.+-]+)[,}]?$/.exec(text) ??
+		[];
+	if (!name) return null;
+	try {
+		return { [`arguments.${name}`]: /^".+"$/.test(value) ? JSON.parse(value) : value };
+	} catch {
+		return { [`arguments.${name}`]: value };
+	}
 }
 
 async function destination(text) {
+	const argument = may("read", SOME) && argumentIn(text);
+	if (argument) return [["tasks"], argument];
 	const listed = (name, query) =>
 		(query ? read(name, query) : readAll(name)).then(
 			(page) => page[name],

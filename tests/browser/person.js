@@ -15,6 +15,7 @@
 		};
 	window.fetch = counting(send);
 	Object.assign(Response.prototype, { json: counting(parse), blob: counting(blob) });
+	Response.prototype.text = counting(Response.prototype.text);
 	Blob.prototype.text = counting(text);
 
 	const all = (selector) => [...document.querySelectorAll(selector)];

@@ -6,7 +6,7 @@ import pytest
 from playwright.sync_api import expect
 
 from quorate import Submission
-from tests.node.commands.test_listings import block, fail
+from tests.node.commands.test_listings import block, fail, lease
 
 pytestmark = [
     pytest.mark.integration,
@@ -42,8 +42,14 @@ def test_the_less_busy_types_can_be_shown(visit, quorate_cluster, client):
     expect(tab.locator("tbody .named")).to_have_count(105)
 
 
+def fail_differently(client, count):
+    for number, each in enumerate(lease(client, count)):
+        client.fail(*each, "".join("abcdefghij"[int(digit)] for digit in str(number)))
+
+
 @pytest.mark.parametrize(
-    ("page", "fill", "status"), [("failures", fail, "failed"), ("workflows", block, "blocked")]
+    ("page", "fill", "status"),
+    [("failures?all=true", fail_differently, "failed"), ("workflows", block, "blocked")],
 )
 def test_further_groups_lead_to_their_tasks(visit, quorate_cluster, client, page, fill, status):
     fill(client, 1_001)

@@ -1,119 +1,173 @@
-// Failed tasks, grouped by type and error, with the number and the time of the failures.
+// Failed tasks by their errors: what has broken, since when, and for whom.
 
-import { LIMIT_MAX, read } from "../api.js";
-import { spark } from "../chart.js";
+import { LIMIT_MAX } from "../api.js";
+import { chart } from "../chart.js";
 import { h } from "../dom.js";
-import { age, brief, counted, number } from "../format.js";
-import { mayInGroup, SOME } from "../grants.js";
+import { compact, counted, number, percent, rough } from "../format.js";
+import { may, SOME } from "../grants.js";
 import { changeAll } from "../many.js";
+import { lacksRules } from "../nodes.js";
 import {
 	actionButton,
 	card,
+	crumbs,
 	DANGER,
 	empty,
 	link,
 	p,
 	removable,
-	rowButton,
-	rowLink,
 	table,
 	titled,
 } from "../parts.js";
-import { given } from "../route.js";
+import { given, to } from "../route.js";
+import { errorTable, readErrors, totalOf } from "./error_table.js";
+import { lastSpans, textField, timeField } from "./task_filters.js";
 
-const COLUMNS = {
-	Tasks: "n state",
-	Error: "grow lead",
-	Type: "name",
-	"Last hour": "wider",
-	First: "n wider",
-	Last: "n",
-	"": "actions",
-};
+const PATH = ["failures"];
+const ROWS = 50;
+const OF_ERRORS = ["error_group", "error_variant"];
+const FILTERS = [
+	"type",
+	"queue",
+	"tenant",
+	"text",
+	"finished_after",
+	"finished_before",
+	...OF_ERRORS,
+];
+const SORTS = { Tasks: "count", First: "first", Last: "last" };
+const CHILDREN_SPARED_FROM = 8; // The version of the rules.
+
+const filterOf = (query) => given(Object.fromEntries(FILTERS.map((name) => [name, query[name]])));
 
 export const failures = {
 	title: () => "Failures",
 	events: () => ({ kind: "failed,ready,removed" }),
-	pauseMax: 60_000, // Each request makes the node examine all failed tasks.
-	async load({ query: { queue, type } }) {
-		const of = (children) => read("tasks/failures", { queue, type, children, limit: LIMIT_MAX });
-		const [dead, children] = await Promise.all([of(null), of("true")]);
-		return { ...dead, children };
+	pauseMax: 60_000, // With a new filter or a text, the node examines all failed tasks.
+	async load({ query }) {
+		const wanted = { ...filterOf(query), sort: query.sort, limit: query.all ? LIMIT_MAX : ROWS };
+		const [dead, children] = await Promise.all([
+			readErrors(wanted),
+			readErrors({ ...wanted, children: "true" }),
+		]);
+		return { dead, children };
 	},
 
-	view({ failures: groups, others, children }, { query }) {
-		const filter = given({ queue: query.queue, type: query.type });
-		const isFiltered = Object.keys(filter).length > 0;
-		const total = groups.reduce((sum, group) => sum + group.count, others);
-		const ofChildren = childrenCard(children, filter);
-		if (!total && ofChildren)
-			return [titled("Failures"), isFiltered && p(removable(["failures"], filter)), ofChildren];
-		if (!total) {
-			return [
-				titled("Failures"),
-				empty(
-					"No task has failed permanently",
-					p(
-						"A task is listed here when all its attempts have failed, unless its workflow has completed or was cancelled. ",
-						isFiltered && link(["failures"], "Show all failures"),
-					),
-					p(link(["tasks"], "Tasks that failed and will be tried again", { status: "retrying" })),
-				),
-			];
-		}
-		const queue = filter.queue ?? SOME;
-		const all = { ...filter, status: "failed" };
+	view({ dead, children }, { query }) {
+		const filter = filterOf(query);
+		const [isFiltered, hasAny] = [Object.keys(filter).length > 0, dead.count + children.count > 0];
+		const heading = (column) => sorting(column, query);
 		return [
-			titled(
-				["Failures", h("small", `${counted(total, "task")} in ${counted(groups.length, "group")}`)],
-				actionButton("Retry all", () => changeAll("retry", all), { queue }),
-				actionButton("Delete all", () => changeAll("delete", all), { ...DANGER, queue }),
-			),
-			isFiltered && p(removable(["failures"], filter)),
-			table("Failures", COLUMNS, rowsOf(groups, filter)),
-			others > 0 &&
-				p(
-					`${counted(others, "further task")} failed with other errors. `,
-					link(["tasks"], "All failed tasks", all),
+			filter.error_group && crumbs(link(PATH, "All failures")),
+			dead.count ? title(dead, filter) : titled("Failures"),
+			(hasAny || isFiltered) && form(query),
+			!hasAny && nothing(isFiltered),
+			dead.count > 0 && [errorTable("Failures", dead, filter, { heading }), rest(dead, query)],
+			children.count > 0 &&
+				card(
+					"Children of workflows that have not completed",
+					link(["tasks"], "List them", { ...filter, status: "failed" }),
+					errorTable("Failed children", children, filter, { ofChildren: true, heading }),
 				),
-			ofChildren,
+			rest(children, query),
+			hasAny && filter.error_group && details(dead.count ? dead : children, query),
 		];
 	},
 };
 
-const childrenCard = ({ failures: groups, others }, filter) =>
-	groups.length > 0 &&
-	card(
-		"Children of workflows that have not completed",
-		others > 0 && `${number(others)} more have other errors`,
-		table("Failed children", COLUMNS, rowsOf(groups, filter, { children: true })),
+function title(dead, filter) {
+	const [queue, all] = [filter.queue ?? SOME, { ...filter, status: "failed" }];
+	const groups = dead.others ? "" : ` in ${counted(dead.count, "group")}`;
+	const remove = async () => {
+		const isOld = await lacksRules(CHILDREN_SPARED_FROM).catch(() => false);
+		await changeAll("delete", isOld ? all : { ...all, children: false });
+	};
+	return titled(
+		["Failures", h("small", counted(totalOf(dead), "task") + groups)],
+		h("a.button", { href: to(["tasks"], { ...all, children: "false" }) }, "List the tasks"),
+		actionButton("Retry all", () => changeAll("retry", all), { queue }),
+		actionButton("Delete all", remove, { ...DANGER, queue }),
+	);
+}
+
+const form = (query) =>
+	h(
+		"form.filters",
+		{ key: "filters", onsubmit: (event) => event.preventDefault() },
+		textField(query, "type", "Type"),
+		textField(query, "queue", "Queue"),
+		textField(query, "tenant", "Tenant"),
+		may("read", query.queue || SOME) && textField(query, "text", "Text"),
+		timeField(query, "finished_after", "Failed from"),
+		timeField(query, "finished_before", "until"),
+		lastSpans(PATH, query, "finished_after"),
+		removable(
+			PATH,
+			query,
+			OF_ERRORS.filter((name) => query[name]),
+		),
+		FILTERS.some((name) => query[name]) && link(PATH, "Remove all filters"),
 	);
 
-const rowsOf = (groups, filter, only) =>
-	groups.map((group) => ({
-		key: mayInGroup("read", group) ? `${group.type}\n${group.error}` : group.last_task_id,
-		cells: cells(group, filter, only),
-	}));
+const sorting = (column, query) =>
+	column in SORTS &&
+	h(
+		"a",
+		{ href: to(PATH, { ...query, sort: SORTS[column] }), title: "Sort" },
+		column,
+		(query.sort ?? "count") === SORTS[column] && " ↓",
+	);
 
-function cells(group, filter, only) {
-	const { type, error, count, steps, first_at: first, last_at: last, last_task_id: id } = group;
-	// Empty filters are left out of URLs, so a single space stands for "no error".
-	const same = { ...filter, status: "failed", type, error: error || " " };
-	const reason = brief(error, 200) || "no reason given";
-	const name = `${type}: ${brief(error, 60)}`;
+const rest = ({ others }, query) =>
+	others > 0 &&
+	p(
+		`${counted(others, "further task")} failed with other errors. `,
+		query.all
+			? link(["tasks"], "All failed tasks", { ...filterOf(query), status: "failed" })
+			: link(PATH, "Show more", { ...query, all: true }),
+	);
+
+const nothing = (isFiltered) =>
+	empty(
+		isFiltered ? "No failed task matches" : "No task has failed permanently",
+		p(
+			"A task is listed here when all its attempts have failed, unless its workflow has completed or was cancelled.",
+		),
+		p(link(["tasks"], "Tasks that failed and will be tried again", { status: "retrying" })),
+	);
+
+/** When the tasks of one group failed, and whose they are. */
+function details({ groups: [group], until, step_seconds: step }, query) {
+	const since = new Date(Date.parse(until) - 1000 * step * group.steps.length).toISOString();
 	return [
-		h("span.tag.bad", `${number(count)} ×`),
-		count === 1 || !mayInGroup("read", group)
-			? rowLink(["tasks", id], reason)
-			: rowLink(["tasks"], reason, same),
-		link(["failures"], type, { ...filter, type }),
-		spark(steps, `${number(steps.reduce((sum, step) => sum + step))} in the last hour`, "bad"),
-		age(first),
-		age(last),
-		mayInGroup("operate", group) && [
-			rowButton("Retry", name, () => changeAll("retry", { ...same, ...only }), { queue: SOME }),
-			!only &&
-				rowButton("Delete", name, () => changeAll("delete", same), { ...DANGER, queue: SOME }),
-		],
+		chart({
+			title: `Failures per ${rough(step)}`,
+			lines: [{ name: "failed", values: group.steps, colour: "bad" }],
+			marks: [],
+			period: { since, until, step_seconds: step },
+			written: compact,
+		}),
+		h("div.views", shares("Type", group, query), shares("Tenant", group, query)),
 	];
+}
+
+function shares(column, group, query) {
+	const field = column.toLowerCase();
+	const [listed, total] = [group[`${field}s`], group[`${field}_count`]];
+	const rows = listed.map(({ name, count }) => ({
+		key: name,
+		cells: [
+			link(PATH, name, { ...query, [field]: name }),
+			number(count),
+			percent(count / group.count),
+		],
+	}));
+	return (
+		total > 0 &&
+		card(
+			counted(total, field),
+			total > listed.length && `the ${listed.length} with the most failures`,
+			table(`Failures by ${field}`, { [column]: "grow lead", Tasks: "n", Share: "n" }, rows),
+		)
+	);
 }

@@ -29,11 +29,13 @@ import {
 	readStatistics,
 } from "../statistics.js";
 import { backlogCell, readBacklog } from "./backlog.js";
+import { errorTable, readErrors, totalOf } from "./error_table.js";
 import { taskTable } from "./task_table.js";
 
 const ROWS = 100;
 const EVERY_MS = 5_000;
 const USUAL = "24h"; // Long enough to include the last deployment.
+const ERRORS_MAX = 5;
 const OPEN_MAX = 3; // How many unfinished tasks of each status are shown.
 // Each column's value for sorting, and how it is shown if it is no duration.
 const FIGURES = {
@@ -171,17 +173,25 @@ function pageOf({ title, field, list }) {
 		every: () => EVERY_MS,
 		pauseMax: 60_000, // The node may have to examine all unfinished tasks.
 
-		async load({ path, query }) {
+		async load({ path, query }, before, show) {
 			const [range, filter] = [await rangeOf(query, USUAL), { [field]: path[1] }];
 			const [answer, ...pages] = await Promise.all([
 				readStatistics(`/${list}`, { range, ...filter }),
 				...OPEN.map((status) => read("tasks", { ...filter, status, limit: OPEN_MAX })),
 			]);
 			const isPartial = pages.some((page) => page.next && !page.tasks.length);
-			return { range, filter, answer, isPartial, unfinished: pages.flatMap((page) => page.tasks) };
+			const data = {
+				range,
+				filter,
+				answer,
+				isPartial,
+				unfinished: pages.flatMap((page) => page.tasks),
+			};
+			show({ ...data, errors: before?.errors }); // The errors may take seconds.
+			return { ...data, errors: await readErrors({ ...filter, limit: ERRORS_MAX }) };
 		},
 
-		view({ range, filter, answer, isPartial, unfinished }, route) {
+		view({ range, filter, answer, isPartial, unfinished, errors }, route) {
 			const one = answer?.[list][0];
 			return [
 				crumbs(link([list], title)),
@@ -191,6 +201,7 @@ function pageOf({ title, field, list }) {
 					answer && rangeChoice(range, route),
 				),
 				one && totals(one, answer, filter),
+				errorsCard(errors, filter),
 				one?.versions && versions(one),
 				unfinished.length > 0 &&
 					card("Unfinished tasks", "the newest of each status", taskTable(unfinished)),
@@ -208,6 +219,12 @@ function pageOf({ title, field, list }) {
 			];
 		},
 	};
+}
+
+function errorsCard(errors, filter) {
+	if (!errors) return h("p.hint", { role: "status" }, "Loading its errors…");
+	const all = link(["failures"], counted(totalOf(errors), "failed task"), filter);
+	return errors.count > 0 && card("Errors", all, errorTable("Failures", errors, filter));
 }
 
 function totals(one, answer, filter) {

@@ -2,6 +2,7 @@
 
 import { get, part, read, readAll } from "../api.js";
 import { h } from "../dom.js";
+import { rounded } from "../exact.js";
 import { brief, counted, duration, since, time } from "../format.js";
 import { may, metaFilters } from "../grants.js";
 import {
@@ -99,7 +100,7 @@ export const task = {
 		const isLive = one.status === "processing";
 		return [
 			crumbs(link(["tasks"], "Tasks"), link(["types", one.type], brief(one.type, 40))),
-			titled([one.type, status(one.status)], actions(one, { mayRetry, approvals })),
+			titled([one.type, status(one.status)], actions(one, { mayRetry, approvals, failing })),
 			step
 				? callout("bad", [
 						"It failed at the step ",
@@ -178,7 +179,8 @@ function failure(one) {
 function values(one) {
 	const { id, last_progress: told, checkpoint } = one;
 	const isInBar =
-		progressBar(told) && Object.keys(told).every((name) => /^(done|total|percent)$/.test(name));
+		progressBar(told) &&
+		Object.keys(rounded(told)).every((name) => /^(done|total|percent)$/.test(name));
 	return [
 		h(
 			"div.columns",

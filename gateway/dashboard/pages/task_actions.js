@@ -1,18 +1,22 @@
-// The buttons of a task's page: retry, run again, signal, wake and cancel.
+// The buttons of a task's page: retry, run now, run again, signal, wake and cancel.
 
-import { change, get, newId, part, read, readWhole } from "../api.js";
+import { change, get, newId, part, read } from "../api.js";
 import { act, agreed, ask, tell, tellFailure } from "../ask.js";
+import { dataText, submitLike } from "../copies.js";
 import { h } from "../dom.js";
+import { indented } from "../exact.js";
 import { brief, counted, number } from "../format.js";
 import { KEYS, keysIn, preview, withReach } from "../many.js";
 import { actionButton, DANGER, OPEN, rowButton } from "../parts.js";
-import { given, go, to } from "../route.js";
+import { go, to } from "../route.js";
 import { toolOf } from "./approvals.js";
 
 export const canRetry = (one) => ["failed", "cancelled", "expired"].includes(one.status);
 
 /** Retry is last, so that no button that cancels appears under the pointer after a click on it. */
-export const actions = (one, { mayRetry, approvals }) => [
+export const actions = (one, { mayRetry, approvals, failing }) => [
+	(one.status === "retrying" || (one.status === "blocked" && failing)) &&
+		actionButton("Run now", () => runNow(one), { queue: one.queue, title: "End its backoff" }),
 	changes(one, approvals.length > 0 ? undefined : awaited(one)),
 	// The data of a Celery task is only a description of its message.
 	!one.data_bytes &&
@@ -215,6 +219,9 @@ const force = async (one) =>
 		done: "The task is cancelled.",
 	});
 
+const runNow = (one) =>
+	act(() => change("POST", `${path(one)}/run-now`), "The next attempt is due now.");
+
 const wake = (one) => act(() => change("POST", `${path(one)}/wake`), "The task replays.");
 
 /** An agent's approval is answered on the task's page, which shows the call. */
@@ -248,25 +255,14 @@ const signal = (one, usual) =>
 		done: "The signal was sent.",
 	});
 
-// The options that a copy of a task keeps.
-const COPIED =
-	"type argument queue priority max_attempts backoff timeout ttl retention requires meta key key_on_failure tenant limits notify".split(
-		" ",
-	);
-
 async function runAgain(one) {
 	let text;
 	try {
-		text = await (await readWhole(`${path(one)}/data`)).text();
-		// Parsing would round large numbers, and turn 1.0 into 1.
-		if (!/\d{16}|\.0\b/.test(text)) text = JSON.stringify(JSON.parse(text), null, 2);
+		text = indented(await dataText(one));
 	} catch (problem) {
 		return tell(`The data cannot be read: ${problem.message}.`, { isError: true });
 	}
-	const options = JSON.stringify({
-		id: newId(),
-		...given(Object.fromEntries(COPIED.map((name) => [name, one[name]]))),
-	});
+	const id = newId();
 	await ask({
 		question: "Run again with other data",
 		detail:
@@ -274,7 +270,7 @@ async function runAgain(one) {
 		fields: [["data", "Data, as JSON", "null", true, text, mistakeInJson, 8]],
 		verb: "Submit",
 		async run({ data }) {
-			const { id } = await change("POST", "tasks", `{"data": ${data}, ${options.slice(1)}`);
+			await submitLike(one, id, data);
 			go(["tasks", id]);
 		},
 		done: "The new task was submitted.",

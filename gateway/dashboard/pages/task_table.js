@@ -1,6 +1,7 @@
 // A table of tasks. Each row says what matters in its status: the error, the reason or the progress.
 
 import { h } from "../dom.js";
+import { rounded } from "../exact.js";
 import {
 	age,
 	brief,
@@ -139,8 +140,9 @@ export const childrenBar = ({ children: total, child_counts: counts }) =>
 	progressBar({ done: total - counts.open, total }, " children have ended");
 
 /** A bar for a report such as `0.4`, `{percent: 40}` or `{done: 2, total: 5}`, or else null. */
-export function progressBar(told, suffix = "") {
-	const { percent: hundredths, done, total } = told ?? {};
+export function progressBar(report, suffix = "") {
+	const told = rounded(report);
+	const [hundredths, done, total] = [told?.percent, told?.done, told?.total].map(rounded);
 	const value =
 		typeof told === "number" ? told : hundredths === undefined ? done / total : hundredths / 100;
 	if (!(value >= 0 && value <= 1)) return null;

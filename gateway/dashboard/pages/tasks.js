@@ -1,9 +1,10 @@
 // A list of tasks, newest first, with filters. A page has at most 50 rows, however many tasks exist.
 
-import { read } from "../api.js";
+import { read, written } from "../api.js";
+import { copyAll } from "../copies.js";
 import { h } from "../dom.js";
-import { ago, compact } from "../format.js";
-import { may, metaFilters, SOME } from "../grants.js";
+import { compact, counted, percent } from "../format.js";
+import { may, SOME } from "../grants.js";
 import { changeAll, changeEach } from "../many.js";
 import {
 	button,
@@ -14,22 +15,21 @@ import {
 	OPEN,
 	p,
 	previousPage,
-	removable,
 	request,
 	STATUSES,
 	tabs,
 	titled,
 	wordFor,
 } from "../parts.js";
-import { given, refine, to } from "../route.js";
+import { given, to } from "../route.js";
 import { sum } from "../verdicts.js";
 import { canRetry } from "./task_actions.js";
+import { filters, form } from "./task_filters.js";
 import { taskTable } from "./task_table.js";
 
 const ROWS = 50;
 const CHILDREN = 10; // For each task whose children the user has opened.
-// After this time, the page shows what was found, and a link that continues the search.
-const SEARCH_MS = 3_000;
+const SLOW_MS = 3_000; // A search that took longer is repeated only after the user's own changes.
 const SEARCH_EVERY_MS = 60_000; // A text search is expensive, because it examines all tasks.
 
 export const tasks = {
@@ -40,7 +40,7 @@ export const tasks = {
 			: given({ queue: query.queue, schedule: query.schedule }),
 	every: ({ query }) => (isSearch(query) ? SEARCH_EVERY_MS : undefined),
 
-	async load({ query }, before) {
+	async load({ query }, before, show) {
 		const address = to([], query);
 		const held = before?.address === address ? before : { chosen: new Set() };
 		// The rows stay while some are selected, or while the user aims at a check box.
@@ -51,18 +51,19 @@ export const tasks = {
 		const isCounted = Object.keys(query).every((name) =>
 			/^(status|queue|cursor|children)$/.test(name),
 		);
+		const { opened = new Set(), chosen } = held;
+		const report = (part) => show(held !== before && { ...part, chosen, opened, below: new Map() });
 		const [page, counts] = await Promise.all([
-			isHeld() ? held : find(query),
+			isHeld() || held.slowAt === written.index ? held : find(query, report),
 			isCounted && read("queues"),
 		]);
 		const queues =
 			counts && !counts.next && counts.queues.filter(({ name }) => name === (query.queue ?? name));
-		const { opened = new Set(), chosen } = held;
 		const below = isHeld() && held.below ? held.below : await childrenOf(page.found, opened);
 		return { ...(isHeld() ? held : page), address, queues, chosen, opened, below };
 	},
 
-	view({ found, next, queues, chosen, opened, below }, { query }, draw) {
+	view({ found, next, searched, slowAt, queues, chosen, opened, below }, { query }, draw) {
 		const turn = (id) => {
 			if (!opened.delete(id)) opened.add(id);
 			chosen.clear(); // The list must be updated.
@@ -74,23 +75,26 @@ export const tasks = {
 			titled("Tasks", mayChange && isFiltered && found.length > 0 && !chosen.size && all(query)),
 			statusTabs(filters(query), queues, query.status ?? ""),
 			form(query),
+			searched >= 0 && searching(found, searched),
+			Number.isInteger(slowAt) &&
+				h("p.hint", "This search took long, so it is not updated. Reload the page to repeat it."),
+			/^\d+$/.test(query.text ?? "") &&
+				h(
+					"p.hint",
+					`A text also matches parts of ids and numbers. For one field, write it like order_id=${query.text} under Argument.`,
+				),
 			found.length
 				? taskTable(
 						found,
 						mayChange ? { chosen, draw } : null,
 						isFolded(query) ? { below, turn } : null,
 					)
-				: nothing(isFiltered, next),
+				: searched === undefined && nothing(query, isFiltered),
 			h(
 				"p.pages",
 				query.cursor && link(["tasks"], "Newest", { ...query, cursor: null }),
 				query.cursor && previousPage(),
-				next &&
-					nextPage(
-						["tasks"],
-						{ ...query, cursor: next },
-						found.length ? "Older →" : "Continue the search →",
-					),
+				next && nextPage(["tasks"], { ...query, cursor: next }),
 				isFolded(query) && link(["tasks"], "List children too", { children: "true" }),
 			),
 			chosen.size > 0 && selected([...found, ...[...below.values()].flat()], chosen, draw),
@@ -98,18 +102,25 @@ export const tasks = {
 	},
 };
 
-async function find(query) {
-	const found = [];
-	let cursor = query.cursor;
-	const until = performance.now() + SEARCH_MS;
+/** Search until the page is full. `report` gets what is found so far, and says whether to go on. */
+async function find(query, report) {
+	const [found, began, { index }] = [[], performance.now(), written];
+	const wanted = { ...filters(query), children: isFolded(query) ? "false" : query.children };
+	let page = { next: query.cursor };
 	do {
-		const wanted = isFolded(query) ? { children: "false" } : filters(query);
-		const page = await read("tasks", { ...wanted, cursor, limit: ROWS - found.length });
+		page = await read("tasks", { ...wanted, cursor: page.next, limit: ROWS - found.length });
 		found.push(...page.tasks);
-		cursor = page.next;
-	} while (cursor && found.length < ROWS && performance.now() < until);
-	return { found, next: cursor };
+	} while (page.next && found.length < ROWS && report({ found, searched: page.searched_percent }));
+	return { found, next: page.next, slowAt: performance.now() - began > SLOW_MS ? index : null };
 }
+
+const searching = (found, searched) =>
+	h(
+		"p.progress",
+		{ role: "status", key: "searching" },
+		h("progress", { value: searched / 100, "aria-label": "Searched" }),
+		`Searching: ${percent(searched / 100)} done, ${counted(found.length, "task")} found so far`,
+	);
 
 /** The newest children of the `opened` tasks, and of their opened children, by the parent's id. */
 async function childrenOf(tasks, opened, below = new Map()) {
@@ -165,134 +176,51 @@ function selected(found, chosen, draw) {
 
 const isSearch = (query) =>
 	Object.keys(query).some((name) =>
-		/^((text|error|origin|parent|signal)$|meta\.|created_|finished_|code_)/.test(name),
+		/^((text|origin|parent|signal)$|error|meta\.|arguments\.|created_|finished_|code_)/.test(name),
 	);
-
-const filters = ({ cursor, children, ...query }) => query;
 
 /** The actions on all matching tasks, including the tasks on other pages. */
 function all(query) {
 	const { status: state } = query;
 	const isOver = ["completed", "failed", "cancelled", "expired"].includes(state);
-	const run = (action) => () => changeAll(action, body(filters(query)));
+	const run = (action) => () =>
+		changeAll(action, {
+			...body(filters(query)),
+			...(action === "delete" && query.children === "false" && { children: false }),
+		});
 	return h(
 		"div.actions",
 		{ role: "group", "aria-label": "All tasks that match" },
 		h("span.hint", "All that match:"),
 		(!state || (isOver && state !== "completed")) && button("Retry", run("retry")),
+		state === "completed" &&
+			may("submit", query.queue || SOME) &&
+			button("Copy", () => copyAll(filters(query))),
+		state === "retrying" && button("Run now", run("run-now")),
 		state === "blocked" && button("Wake", run("wake")),
 		!isOver && button("Cancel", run("cancel")),
 		state !== "processing" && button("Delete", run("delete"), DANGER),
 	);
 }
 
-/** The filters as members of a request's body, where `meta` is an object. */
+/** The filters as members of a request's body, where `meta` and `arguments` are objects. */
 function body(query) {
-	const members = Object.entries(query).filter(([, value]) => value);
-	const meta = members
-		.filter(([name]) => name.startsWith("meta."))
-		.map(([name, value]) => [name.slice(5), value]);
-	return {
-		...Object.fromEntries(members.filter(([name]) => !name.startsWith("meta."))),
-		...(meta.length && { meta: Object.fromEntries(meta) }),
-	};
+	const members = {};
+	for (const [name, value] of Object.entries(given(query))) {
+		const [, field, member] = /^(meta|arguments)\.(.*)$/s.exec(name) ?? [];
+		members[field ?? name] = field ? { ...members[field], [member]: value } : value;
+	}
+	return members;
 }
 
-function form(query) {
-	const wanted = filters(query);
-	const maySearch = may("read", query.queue || SOME);
-	const set = (name, value) => refine({ [name]: value });
-	const field = (name, label, options = {}) =>
-		h(
-			"label",
-			label,
-			h("input", {
-				type: "text",
-				name,
-				value: query[name] ?? "",
-				placeholder: "all",
-				onchange: (event) => set(name, event.target.value.trim()),
-				autocomplete: "off",
-				...options,
-			}),
-		);
-	const time = (name, label) =>
-		field(name, label, {
-			type: "datetime-local",
-			value: localTime(query[name]),
-			onchange: ({ target }) => set(name, target.value && new Date(target.value).toISOString()),
-		});
-	const addMeta = ({ target }) => {
-		const [name, ...value] = target.value.split("=");
-		target.value = "";
-		if (value.length) set(`meta.${name.trim()}`, value.join("=").trim());
-	};
-	const tags = Object.keys(wanted).filter((name) =>
-		/^(worker|schedule|needs_limit|key|origin|parent|error|meta\..*)$/.test(name),
-	);
-	return h(
-		"form.filters",
-		{ onsubmit: (event) => event.preventDefault() },
-		field("type", "Type"),
-		field("queue", "Queue"),
-		field("tenant", "Tenant"),
-		maySearch && field("text", "Text"),
-		metaFilters().map((name) => field(name, name.replace("meta.", ""))),
-		h(
-			"details",
-			{ open: Object.keys(wanted).some((name) => /^(created_|finished_|code_|signal)/.test(name)) },
-			h("summary", "More"),
-			h(
-				"div",
-				time("created_after", "Submitted from"),
-				time("created_before", "until"),
-				h(
-					"span.hint",
-					"or in the last ",
-					SPANS.map(([label, seconds]) =>
-						link(["tasks"], label, { ...wanted, created_after: minuteBefore(seconds) }),
-					),
-				),
-			),
-			h("div", time("finished_after", "Ended from"), time("finished_before", "until")),
-			h(
-				"div",
-				field("code_version", "Version of the code"),
-				maySearch && field("signal", "Waits for the signal"),
-				maySearch && field("", "Meta", { placeholder: "name=value", onchange: addMeta }),
-			),
-		),
-		removable(
-			["tasks"],
-			wanted,
-			tags.filter((name) => !metaFilters().includes(name)),
-		),
-		Object.values(wanted).some(Boolean) && link(["tasks"], "Remove all filters"),
-	);
-}
-
-const SPANS = [
-	["10 min", 600],
-	["hour", 3600],
-	["day", 86400],
-];
-
-const minuteBefore = (seconds) => `${ago(seconds).slice(0, 16)}:00Z`;
-
-/** Convert an RFC 3339 time to the format of an input field for local times. */
-function localTime(written) {
-	const date = new Date(written ?? NaN);
-	if (Number.isNaN(date.getTime())) return "";
-	return new Date(date - date.getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
-}
-
-function nothing(isFiltered, next) {
-	if (next)
+function nothing(query, isFiltered) {
+	const mayBeUnnamed = !query.type && Object.keys(query).some((name) => /^arguments\./.test(name));
+	if (isFiltered)
 		return empty(
-			"No match among the newest tasks",
-			p("There are more, which were not searched yet."),
+			"No task matches",
+			mayBeUnnamed && p("If the value is the whole data of its task, give the type too."),
+			p(link(["tasks"], "Show all tasks")),
 		);
-	if (isFiltered) return empty("No task matches", p(link(["tasks"], "Show all tasks")));
 	return empty(
 		"There are no tasks",
 		p("To submit one:"),

@@ -3,7 +3,7 @@
 import { token } from "../access.js";
 import { readWhole } from "../api.js";
 import { tell } from "../ask.js";
-import { h } from "../dom.js";
+import { h, json } from "../dom.js";
 import { bytes } from "../format.js";
 import { icon } from "../icons.js";
 import { block, card } from "../parts.js";
@@ -13,7 +13,17 @@ import { search } from "../route.js";
 export const valueBlock = (name, id, value, size) =>
 	size
 		? card(name, null, h("p.inside", download(id, name.toLowerCase(), size)))
-		: block(name, value);
+		: abridged(name, id, value);
+
+const CHARACTERS_MAX = 50_000;
+
+function abridged(name, id, value) {
+	const text = json(value);
+	if (text.length <= CHARACTERS_MAX) return block(name, value);
+	const whole = download(id, name.toLowerCase(), new Blob([JSON.stringify(value)]).size);
+	const rest = h("p.inside", "This is only the beginning. ", whole);
+	return block(name, `${text.slice(0, CHARACTERS_MAX)}…`, "text", rest);
+}
 
 export function download(id, what, size, step) {
 	const [href, file] = [`tasks/${id}/${what}${search({ step })}`, `${id}-${what}.json`];

@@ -1,0 +1,105 @@
+// New tasks with the options of ended ones. The ids are those of `quorate/client/copies.py`, so the
+// command line and this page can finish each other's work.
+
+import { change, get, LIMIT_MAX, part, readWhole } from "./api.js";
+import { agreed, tell, waiting } from "./ask.js";
+import { counted, number } from "./format.js";
+import { given } from "./route.js";
+
+const KEPT =
+	"type argument queue priority max_attempts backoff timeout ttl retention requires meta key key_on_failure tenant limits notify origin origin_tenant".split(
+		" ",
+	);
+const PRIME = (1n << 80n) - 65n;
+const MARK = "-8c0b-a7e5-";
+const AT_ONCE = 4; // A browser has six connections.
+
+/** The data of a task, exactly as the node writes it. */
+export const dataText = async ({ id }) => (await readWhole(`tasks/${part(id)}/data`)).text();
+
+const optionsOf = (one) => given(Object.fromEntries(KEPT.map((name) => [name, one[name]])));
+
+/** Submit a task with the options of `one`. `data` is JSON. */
+export const submitLike = (one, id, data) =>
+	change(
+		"POST",
+		"tasks",
+		`{"data": ${data}, ${JSON.stringify({ id, ...optionsOf(one) }).slice(1)}`,
+	);
+
+/** The id of the task's copies, without the round. */
+function stemOf({ id }) {
+	if (id.slice(13, 24) === MARK) return id.slice(0, 32);
+	const digits = (BigInt(`0x${id.replaceAll("-", "")}`) % PRIME).toString(16).padStart(20, "0");
+	return `${digits.slice(0, 8)}-${digits.slice(8, 12)}${MARK}${digits.slice(12)}`;
+}
+
+const isSkipped = (one) =>
+	one.parent ||
+	one.data?.celery?.envelope ||
+	one.data_bytes ||
+	one.body_unavailable ||
+	one.content_hidden;
+
+/** Show how many tasks match the parameters in `filter`. If the user confirms, copy them. */
+export async function copyAll(filter) {
+	try {
+		const { originals, skipped } = await waiting("Counting the tasks…", () => originalsOf(filter));
+		const left = skipped
+			? ` ${counted(skipped, "task is", "tasks are")} skipped: children, tasks of Celery, and those with large or unreadable data.`
+			: "";
+		if (!originals.length) return tell(`No task can be copied.${left}`);
+		const verb = `Copy ${counted(originals.length, "task")}`;
+		const answers = await agreed({
+			question: `${verb}?`,
+			detail: `Each runs again as a new task, with all its steps and side effects. No task is copied twice in one round, so you can repeat this if it is interrupted.${left}`,
+			fields: [["round", "Round", "1", true, "1", mistakeInRound]],
+			verb,
+			isDangerous: true,
+		});
+		if (answers) await copyEach(originals, answers.round.padStart(4, "0"));
+	} catch (problem) {
+		tell(`Copying has stopped: ${problem.message}. You can repeat it.`, { isError: true });
+	}
+}
+
+const mistakeInRound = (text) =>
+	/^[1-9]\d{0,3}$/.test(text) ? "" : "Write a number from 1 to 9999.";
+
+async function originalsOf(filter) {
+	const byStem = new Map();
+	let [skipped, cursor] = [0, null];
+	do {
+		const page = await get("tasks", { ...filter, cursor, limit: LIMIT_MAX });
+		for (const one of page.tasks)
+			if (isSkipped(one)) skipped++;
+			else byStem.set(stemOf(one), { id: one.id, ...optionsOf(one) });
+		cursor = page.next;
+	} while (cursor);
+	return { originals: [...byStem.values()].reverse(), skipped };
+}
+
+async function copyEach(originals, round) {
+	let copied = 0;
+	await waiting("Copying…", async (say) => {
+		for (let at = 0; at < originals.length; at += AT_ONCE) {
+			say(`Copying: ${number(at)} of ${number(originals.length)}. Keep this tab open.`);
+			const some = originals.slice(at, at + AT_ONCE).map((one) => copy(one, round));
+			copied += (await Promise.all(some)).filter(Boolean).length;
+		}
+	});
+	const rest = originals.length - copied;
+	const others = rest ? ` ${number(rest)} already had a copy in this round.` : "";
+	tell(`${counted(copied, "task was", "tasks were")} copied.${others}`, { stays: true });
+	document.dispatchEvent(new Event("changed"));
+}
+
+/** Resolves to whether the copy is new. */
+async function copy(one, round) {
+	try {
+		return !(await submitLike(one, stemOf(one) + round, await dataText(one))).duplicate;
+	} catch (problem) {
+		if (problem.code !== "id_conflict") throw problem;
+		return false; // Another client has made it, in another format.
+	}
+}

@@ -1,0 +1,29 @@
+// Parse JSON without changing a user's numbers. JavaScript rounds 9007199254740993, and turns 1.0
+// into 1. Such numbers become raw JSON here, which `JSON.stringify` writes as it was.
+
+const MAY_CHANGE = /[:,[]\s*-?(\d{16}|\d+\.0\b|[\d.]+e)/i;
+// The fields of responses that have a user's values.
+const VALUES = /^(data|result|value|progress|last_progress|checkpoint|attributes)$/;
+
+const keeping = (_, value, context) =>
+	typeof value === "number" && context && context.source !== String(value)
+		? JSON.rawJSON(context.source)
+		: value;
+
+/** A number to calculate with. Any other value stays as it is. */
+export const rounded = (value) => (JSON.isRawJSON?.(value) ? Number(value.rawJSON) : value);
+
+/** A user's value with indentation, if this browser can do that exactly. */
+export const indented = (text) =>
+	JSON.rawJSON ? JSON.stringify(JSON.parse(text, keeping), null, 2) : text;
+
+/** A response of the node. Its own numbers are ordinary ones. */
+export const parsed = (text) =>
+	MAY_CHANGE.test(text) ? withOwnNumbers(JSON.parse(text, keeping)) : JSON.parse(text);
+
+function withOwnNumbers(value) {
+	if (value === null || typeof value !== "object" || JSON.isRawJSON?.(value)) return rounded(value);
+	for (const name of Object.keys(value))
+		if (!VALUES.test(name)) value[name] = withOwnNumbers(value[name]);
+	return value;
+}

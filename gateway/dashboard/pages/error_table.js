@@ -1,0 +1,105 @@
+// A table of failed tasks by their errors. A group with several variants has a row for each.
+
+import { read, SEARCH_MS } from "../api.js";
+import { spark } from "../chart.js";
+import { h } from "../dom.js";
+import { age, brief, counted, number, rough, time } from "../format.js";
+import { mayInGroup, SOME } from "../grants.js";
+import { changeAll } from "../many.js";
+import { DANGER, link, none, rowButton, rowLink, table } from "../parts.js";
+
+const NO_VARIANT = "-";
+
+export const readErrors = (query) => read("tasks/errors", query, SEARCH_MS);
+
+export const totalOf = ({ groups, others }) =>
+	groups.reduce((sum, { count }) => sum + count, others);
+
+/** `filter` is that of the request. `heading` is as in `table`. */
+export function errorTable(name, answer, filter, { ofChildren = false, heading } = {}) {
+	const span = `Last ${rough(answer.step_seconds * answer.groups[0].steps.length)}`;
+	const columns = {
+		Tasks: "n state",
+		Error: "grow lead",
+		Types: "short",
+		Tenants: "short wide",
+		[span]: "wider",
+		First: "n wide",
+		Last: "n",
+		"": "actions",
+	};
+	const rows = answer.groups.flatMap((group) => rowsOf(group, filter, ofChildren));
+	return table(name, columns, rows, heading);
+}
+
+function rowsOf(group, filter, ofChildren) {
+	const { error_group: name, variants, variant_count: count } = group;
+	if (!mayInGroup("read", group)) {
+		const label = rowLink(["tasks", group.last_task_id], name);
+		return [{ key: group.last_task_id, cells: [...cells(group, label, filter), ""] }];
+	}
+	// Empty filters are left out of URLs, so a single space stands for "no error".
+	const whole = { ...filter, error_group: name || " " };
+	const rows = variants.map((variant) => {
+		const same = { ...whole, error_variant: variant.error_variant };
+		const label = labelOf(variant, same, count > 1 ? null : name);
+		return {
+			key: `${name}\n${variant.error_variant}`,
+			class: count > 1 && "variant",
+			cells: [...cells(variant, label, same), actions(variant, same, ofChildren)],
+		};
+	});
+	if (count === 1) return rows;
+	const more = count - variants.length;
+	const note =
+		counted(count, "variant") + (more ? `, of which ${number(more)} are not listed` : "");
+	const label = [rowLink(["failures"], name, whole), h("div.detail", note)];
+	return [{ key: name, cells: [...cells(group, label, whole), ""] }, ...rows];
+}
+
+/** The name of the `group` is null in a row below that of the group. */
+function labelOf(
+	{ error_variant: variant, last_error: example, last_task_id: id, count },
+	same,
+	group,
+) {
+	const own = variant === NO_VARIANT ? "no code or name" : variant;
+	const text = group === null ? own : (count === 1 ? example : group) || "no reason given";
+	return [
+		count === 1 ? rowLink(["tasks", id], text) : rowLink(["failures"], text, same),
+		example && example !== text && h("div.detail", "last: ", link(["tasks", id], example)),
+	];
+}
+
+const cells = (figures, label, filter) => [
+	h("span.tag.bad", `${number(figures.count)} ×`),
+	label,
+	named(figures.types, figures.type_count, "type", filter),
+	named(figures.tenants, figures.tenant_count, "tenant", filter),
+	spark(figures.steps, `${number(figures.steps.at(-1))} in the newest interval`, "bad"),
+	time(figures.first_at),
+	age(figures.last_at),
+];
+
+/** The type or tenant with the most tasks, and how many others there are. */
+function named(listed, count, field, filter) {
+	if (!count) return none();
+	const title = listed.map((each) => `${each.name}: ${number(each.count)}`).join("\n");
+	return [
+		link(["failures"], listed[0].name, { ...filter, [field]: listed[0].name }),
+		count > 1 && h("div.detail", { title }, `and ${number(count - 1)} more`),
+	];
+}
+
+function actions(variant, same, ofChildren) {
+	const types = variant.type_count > 1 ? counted(variant.type_count, "type") : variant.types[0].name;
+	const name = `${types}: ${brief(variant.last_error, 60)}`;
+	const run = (action) => () =>
+		changeAll(action, { ...same, status: "failed", children: ofChildren });
+	return (
+		mayInGroup("operate", variant) && [
+			rowButton("Retry", name, run("retry"), { queue: SOME }),
+			!ofChildren && rowButton("Delete", name, run("delete"), { ...DANGER, queue: SOME }),
+		]
+	);
+}
