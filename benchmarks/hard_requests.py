@@ -64,17 +64,19 @@ class Watch:
     def __init__(self, pipe: Connection) -> None:
         self._pipe = pipe
         self._before = self._longest = (0.0, 0.0)
+        asyncio.get_running_loop().add_reader(pipe.fileno(), self._answer)
 
     def look(self) -> None:
-        """Note the time since the last call, and answer a waiting message."""
+        """Note the time since the last call."""
         now = time.thread_time(), time.process_time()
         own, together = (max(self._longest[n], now[n] - self._before[n]) for n in (0, 1))
         self._before, self._longest = now, (own, together)
-        if self._pipe.poll():
-            self._pipe.recv()
-            self._pipe.send((round(own * 1000), round(together * 1000)))
-            self._longest = (0.0, 0.0)
         asyncio.get_running_loop().call_later(TURN_SECONDS, self.look)
+
+    def _answer(self) -> None:
+        self._pipe.recv()
+        self._pipe.send(tuple(round(each * 1000) for each in self._longest))
+        self._longest = (0.0, 0.0)
 
 
 def run_node(pipe: Connection, data: str) -> None:
