@@ -27,6 +27,7 @@ from quorate.cluster.state_machine.scope import (
     UsesTasks,
     UsesWorker,
 )
+from quorate.cluster.state_machine.searches.causes import ListCauses
 from quorate.cluster.state_machine.searches.failures import ListFailures
 from quorate.cluster.state_machine.searches.queries import CountTasks, GetTask, ListTasks
 from quorate.cluster.state_machine.store.commands import ClearBucket
@@ -59,6 +60,7 @@ def scope_of(request):
         (ListTasks(), []),
         (ListTasks(IN_SHOP), [UsesQueue("shop")]),
         (ListFailures(), []),
+        (ListCauses(), []),
         (CountTasks(OperationKind.CANCEL, IN_SHOP), [UsesQueue("shop")]),
     ],
 )

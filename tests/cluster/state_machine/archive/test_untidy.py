@@ -14,9 +14,10 @@ from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.state_machine import search_cache
 from quorate.cluster.state_machine.archive import blocks, rows, scan
 from quorate.cluster.state_machine.archive.records import ArchiveSettings
-from quorate.cluster.state_machine.bodies import Bodies
+from quorate.cluster.state_machine.archive.search import Search
+from quorate.cluster.state_machine.bodies import Bodies, BodiesMissing
 from quorate.cluster.state_machine.model import FAILED
-from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.new_task import NewTask, Notify
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.payloads import JSON, MSGPACK
@@ -243,3 +244,44 @@ def test_an_error_leaves_the_caches_with_its_task(age_ms, change):
     driver.do(change("a"))
 
     assert "private" not in cached()
+
+
+def test_lost_blocks_do_not_stop_a_search_and_are_searched_once_they_are_back(untidy):
+    driver, tasks = untidy
+    lost = {block.body: b"" for block in driver.archive.blocks.values()}
+    pages = [driver.machine.answer(ListTasks(), lost)]
+
+    while pages[-1].next is not None:
+        pages.append(driver.machine.answer(ListTasks(cursor=pages[-1].next), lost))
+
+    assert sum(len(page.tasks) for page in pages) == len(tasks) - driver.archive.tasks
+    assert ids(listed(driver, ListTasks())) == ids(tasks)
+
+
+def test_a_caller_that_does_not_stop_asks_for_only_a_few_blocks(untidy, monkeypatch):
+    state = untidy[0].machine.state
+    monkeypatch.setattr(state, "bodies", Bodies())
+
+    with pytest.raises(BodiesMissing) as missing:
+        state.answer(lambda *given: list(Search(*given).oldest_first(0)), TaskFilter(), {})
+
+    assert len(missing.value.bodies) <= 3
+
+
+def test_the_dead_letters_of_another_period_are_not_read(untidy, monkeypatch):
+    reads = calls_of(monkeypatch, blocks, "read")
+
+    assert listed(untidy[0], ListFailures(TaskFilter(finished_before_ms=1))) == reads == []
+
+
+def test_a_notification_is_found_by_the_stored_result_in_its_data():
+    driver = Archiving(rules=8)
+    driver.worker()
+    driver.submit("a", notify=Notify("told", ("completed",)))
+    result = json.dumps({"order": 7, "note": "x" * 600}).encode()
+    driver.do(Complete("a", driver.token("a"), result, JSON))
+    (told,) = driver.work_off()
+    driver.after(1_000)
+
+    assert driver.is_archived(told)
+    assert ids(listed(driver, ListTasks(TaskFilter(arguments=(("order", "7"),))))) == [told]

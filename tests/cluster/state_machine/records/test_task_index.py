@@ -49,9 +49,7 @@ wanted = st.builds(
     type=st.none() | st.sampled_from("tu"),
     worker_id=st.none() | st.sampled_from("vw"),
     # Without this, Hypothesis would also fill the optional fields.
-    **dict.fromkeys((*TaskFilter._fields[4:8], *TaskFilter._fields[9:-1]), st.none()),
-    meta=st.just(()),
-    is_damaged=st.just(False),
+    **{name: st.just(getattr(TaskFilter(), name)) for name in TaskFilter._fields[4:]},
 )
 
 
