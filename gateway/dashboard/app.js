@@ -82,7 +82,7 @@ function open() {
 		scrollTo(0, 0);
 	}
 	main.ariaBusy = "true"; // The old rows stay meanwhile, below a label from the style sheet.
-	if (!view.data) paint(main, h("p.loading", { role: "status" }, "Loading…"));
+	if (!view.data) paint(main, h("p.loading", "Loading…"));
 }
 
 /** Load the page's data now, and again whenever it may have changed. */

@@ -17,13 +17,18 @@ export function tell(text, { isError = false, undo, stays = false } = {}) {
 	return notice;
 }
 
+/** Change the text of a message that `tell` has returned. */
+export function retell(notice, text) {
+	notice.text = text;
+	show();
+}
+
 /** Resolve to the result of `run(say)`. If that takes long, show `text`, or what it has said last. */
 export async function waiting(text, run) {
 	let [notice, said] = [null, text];
 	const timer = setInterval(() => {
 		notice ??= tell(said, { stays: true });
-		notice.text = said;
-		show();
+		retell(notice, said);
 	}, WAITING_MS);
 	try {
 		return await run((news) => {
@@ -45,7 +50,7 @@ export function tellFailure({ mayHaveHappened, message, code }) {
 	tell(`${outcome}: ${why}.`, { isError: true });
 }
 
-function close(notice, then) {
+export function close(notice, then) {
 	const at = notices.indexOf(notice);
 	if (at >= 0) notices.splice(at, 1);
 	show();

@@ -1,9 +1,9 @@
 // Actions on many tasks: count them, ask the user, and report the outcome.
 
 import { change, get, newId, part, readAll, SEARCH_MS } from "./api.js";
-import { act, agreed, tell, tellFailure, waiting } from "./ask.js";
+import { act, agreed, close, retell, tell, tellFailure, waiting } from "./ask.js";
 import { h } from "./dom.js";
-import { counted } from "./format.js";
+import { brief, counted } from "./format.js";
 import { may } from "./grants.js";
 
 const POLL_MS = 500;
@@ -70,7 +70,7 @@ export async function changeAll(action, wanted) {
 		const { matching, reach } = await dryRun(action, filter);
 		if (!matching)
 			return tell(reach ? `This reaches ${reach.summary}.` : "No task matches any more.");
-		const answers = await confirmed(action, matching, reach, queue);
+		const answers = await confirmed(action, matching, reach, queue, wanted);
 		if (!answers) return;
 		const body = { ...filter, ...keysIn(answers), id: newId() };
 		const { operation } = await change("POST", `tasks/${action}`, body);
@@ -138,11 +138,21 @@ export const preview = (action, ids) =>
 export const withReach = (reach, detail) =>
 	reach ? [h("b.reach", `This reaches ${reach.summary}.`), detail] : detail;
 
-export function confirmed(action, count, reach, queue) {
+/** A line for each filter of an action. */
+const described = ({ children, all, ...filter }) =>
+	Object.entries(filter).map(
+		([name, value]) =>
+			value && h("span.reach", `${name.replaceAll("_", " ")}: ${brief(value, 120)}`),
+	);
+
+export function confirmed(action, count, reach, queue, filter = {}) {
 	const verb = `${ACTIONS[action].verb} ${counted(count, "task")}`;
 	return agreed({
 		question: queue ? `${verb} in ${queue}?` : `${verb}?`,
-		detail: withReach(reach, ACTIONS[action].detail + ((reach && ACTIONS[action].more) ?? "")),
+		detail: [
+			described(filter),
+			withReach(reach, ACTIONS[action].detail + ((reach && ACTIONS[action].more) ?? "")),
+		],
 		choice: ACTIONS[action].choice,
 		verb,
 		isDangerous: ["cancel", "delete"].includes(action),
@@ -152,15 +162,16 @@ export function confirmed(action, count, reach, queue) {
 /** Show a message when the operation has finished. If it takes a while, offer to stop it. */
 export function follow(id, past) {
 	const stop = () => act(() => change("POST", `operations/${part(id)}/cancel`), "It has ended.");
-	let isOffered = false;
+	let notice = null;
 	const timer = setInterval(async () => {
 		const operation = await get(`operations/${part(id)}`).catch(() => null);
 		if (operation && !operation.finished) {
-			if (!isOffered) tell("The operation is running.", { undo: { label: "Stop", run: stop } });
-			isOffered = true;
+			notice ??= tell("", { undo: { label: "Stop", run: stop }, stays: true });
+			retell(notice, `The operation is running: ${counted(operation.done, "task")} so far.`);
 			return;
 		}
 		clearInterval(timer);
+		if (notice) close(notice);
 		if (operation) tell(`${counted(operation.done, ...WERE)} ${past}.${remarks(operation)}`);
 		else tell("The operation has begun, but its outcome cannot be read now.", { stays: true });
 		document.dispatchEvent(new Event("changed"));

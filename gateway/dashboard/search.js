@@ -23,7 +23,7 @@ export const searchField = () =>
 	);
 
 function hint() {
-	if (may("read", SOME)) return "Id, text or field=value";
+	if (may("read", SOME)) return "Id, name or text";
 	return metaFilters().length ? "Id, name or meta" : "Id or name";
 }
 

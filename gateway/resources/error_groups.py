@@ -47,8 +47,8 @@ _DETAILED_MAX = 100  # Later groups list one of each, which keeps the response s
 
 SORT = Field(
     "sort",
-    field_types.one_of({"count": "count", "first": "first_ms", "last": "last"}),
-    "Which groups come first: the largest (`count`, the default), those that began most recently"
+    field_types.one_of({"count": "count", "first": "began_ms", "last": "last"}),
+    "Which groups come first: the largest (`count`, the default), those with the newest variant"
     " (`first`), or those that occurred most recently (`last`).",
 )
 _QUERY = queries.query_shape(
@@ -78,6 +78,14 @@ class _Variant:
         self.types += type_names
         self.tenants += tenants
 
+    @property
+    def count(self) -> int:
+        return len(self.times)
+
+    @property
+    def began_ms(self) -> int:
+        return self.times[0]  # Its group has sorted them.
+
 
 class _Group:
     """The variants of one group."""
@@ -85,14 +93,15 @@ class _Group:
     def __init__(self, name: str) -> None:
         self.name = name
         self.variants: dict[str, _Variant] = {}
-        self.count = self.first_ms = 0
+        self.count = self.first_ms = self.began_ms = 0
         self.last = (0, "", "")
 
     def add(self, name: str, variant: _Variant) -> None:
         variant.times.sort()
         self.variants[name] = variant
         self.first_ms = min(self.first_ms, variant.times[0]) if self.count else variant.times[0]
-        self.count += len(variant.times)
+        self.began_ms = max(self.began_ms, variant.began_ms)
+        self.count += variant.count
         self.last = max(self.last, variant.last)
 
 
@@ -174,7 +183,7 @@ async def _grouped(
     most = LISTED_ALONE if len(groups) == 1 else LISTED
     return {
         "groups": [
-            await _shown(group, period, most if at < _DETAILED_MAX else 1)
+            await _shown(group, period, sort, most if at < _DETAILED_MAX else 1)
             for at, group in enumerate(groups)
         ],
         "count": len(groups),
@@ -184,11 +193,11 @@ async def _grouped(
     }
 
 
-async def _shown(group: _Group, period: _Period, most: int) -> types.ErrorGroup:
+async def _shown(group: _Group, period: _Period, sort: str, most: int) -> types.ErrorGroup:
     variants = group.variants
     whole = await _figures(list(variants.values()), period, most)
     shown: list[types.ErrorVariant] = []
-    for name in nlargest(most, variants, key=lambda name: len(variants[name].times)):
+    for name in nlargest(most, variants, key=lambda name: getattr(variants[name], sort)):
         own = whole if len(variants) == 1 else await _figures([variants[name]], period, most)
         shown.append({"error_variant": name, **own})
     return {"error_group": group.name, **whole, "variant_count": len(variants), "variants": shown}

@@ -40,6 +40,7 @@ def test_only_the_outage_is_retried(visit, quorate_cluster, client):
     tab.get_by_role("link", name="503", exact=True).click()
     expect(tab.get_by_role("table", name="Failures by tenant")).to_contain_text("shop503")
     tab.get_by_role("button", name="Retry all").click()
+    expect(tab.get_by_role("dialog")).to_contain_text("error variant: 503")
     confirm(tab, "Retry 3 tasks", "3 tasks were put back")
 
     assert {task["tenant"] for task in client.tasks(status="pending")} == {"shop503"}

@@ -3,7 +3,7 @@
 import { read, SEARCH_MS } from "../api.js";
 import { spark } from "../chart.js";
 import { h } from "../dom.js";
-import { age, brief, counted, number, rough, time } from "../format.js";
+import { brief, counted, duration, number, time } from "../format.js";
 import { mayInGroup, SOME } from "../grants.js";
 import { changeAll } from "../many.js";
 import { DANGER, link, none, rowButton, rowLink, table } from "../parts.js";
@@ -17,7 +17,7 @@ export const totalOf = ({ groups, others }) =>
 
 /** `filter` is that of the request. `heading` is as in `table`. */
 export function errorTable(name, answer, filter, { ofChildren = false, heading } = {}) {
-	const span = `Last ${rough(answer.step_seconds * answer.groups[0].steps.length)}`;
+	const span = `Last ${duration(answer.step_seconds * answer.groups[0].steps.length)}`;
 	const columns = {
 		Tasks: "n state",
 		Error: "grow lead",
@@ -78,7 +78,7 @@ const cells = (figures, label, filter) => [
 	named(figures.tenants, figures.tenant_count, "tenant", filter),
 	spark(figures.steps, `${number(figures.steps.at(-1))} in the newest interval`, "bad"),
 	time(figures.first_at),
-	age(figures.last_at),
+	time(figures.last_at),
 ];
 
 /** The type or tenant with the most tasks, and how many others there are. */
@@ -87,12 +87,18 @@ function named(listed, count, field, filter) {
 	const title = listed.map((each) => `${each.name}: ${number(each.count)}`).join("\n");
 	return [
 		link(["failures"], listed[0].name, { ...filter, [field]: listed[0].name }),
-		count > 1 && h("div.detail", { title }, `and ${number(count - 1)} more`),
+		count > 1 &&
+			h(
+				"div.detail",
+				{ title },
+				`and ${(count === 2 && listed[1]?.name) || `${number(count - 1)} more`}`,
+			),
 	];
 }
 
 function actions(variant, same, ofChildren) {
-	const types = variant.type_count > 1 ? counted(variant.type_count, "type") : variant.types[0].name;
+	const types =
+		variant.type_count > 1 ? counted(variant.type_count, "type") : variant.types[0].name;
 	const name = `${types}: ${brief(variant.last_error, 60)}`;
 	const run = (action) => () =>
 		changeAll(action, { ...same, status: "failed", children: ofChildren });

@@ -222,7 +222,7 @@ function pageOf({ title, field, list }) {
 }
 
 function errorsCard(errors, filter) {
-	if (!errors) return h("p.hint", { role: "status" }, "Loading its errors…");
+	if (!errors) return h("p.hint", "Loading its errors…");
 	const all = link(["failures"], counted(totalOf(errors), "failed task"), filter);
 	return errors.count > 0 && card("Errors", all, errorTable("Failures", errors, filter));
 }

@@ -78,7 +78,7 @@ export function form(query) {
 		field("queue", "Queue"),
 		field("tenant", "Tenant"),
 		maySearch &&
-			field("argument", "Argument", { placeholder: "order_id=4711", onchange: addArgument }),
+			field("argument", "Argument", { placeholder: "name=value", onchange: addArgument }),
 		maySearch && field("text", "Text", { onchange: setText }),
 		metaFilters().map((name) => field(name, name.replace("meta.", ""))),
 		h(

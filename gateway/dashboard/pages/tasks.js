@@ -77,7 +77,10 @@ export const tasks = {
 			form(query),
 			searched >= 0 && searching(found, searched),
 			Number.isInteger(slowAt) &&
-				h("p.hint", "This search took long, so it is not updated. Reload the page to repeat it."),
+				h(
+					"p.hint",
+					`${next ? "The page is full" : `The search is complete, and has found ${counted(found.length, "task")}`}. Reload the page to repeat it.`,
+				),
 			/^\d+$/.test(query.text ?? "") &&
 				h(
 					"p.hint",
@@ -117,7 +120,7 @@ async function find(query, report) {
 const searching = (found, searched) =>
 	h(
 		"p.progress",
-		{ role: "status", key: "searching" },
+		{ key: "searching" },
 		h("progress", { value: searched / 100, "aria-label": "Searched" }),
 		`Searching: ${percent(searched / 100)} done, ${counted(found.length, "task")} found so far`,
 	);

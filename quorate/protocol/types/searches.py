@@ -71,7 +71,7 @@ class ErrorGroup(ErrorFigures):
         str, "The first line, with `…` for quoted text, words with digits, addresses and URLs."
     ]
     variant_count: Count
-    variants: Annotated[list[ErrorVariant], "The largest ones."]
+    variants: Annotated[list[ErrorVariant], "The first ones in the order of `sort`."]
 
 
 class ErrorGroups(TypedDict):

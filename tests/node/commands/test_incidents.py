@@ -60,6 +60,16 @@ def test_a_group_has_all_types_and_shows_its_variants_and_tenants(client, run):
     assert row[:5] == ["3", "503", "charge1", "+1", "shop503"]
 
 
+def test_a_new_variant_of_an_old_group_can_come_first(client):
+    break_bank(client)
+    client.submit("charge", None)
+    work(client, BANK + "401")
+
+    newest = client.error_groups(sort="first")["groups"][0]
+
+    assert [each["error_variant"] for each in newest["variants"]] == ["401", "402", "503"]
+
+
 @pytest.mark.parametrize("given", [f"'{BANK}503'", f"'{BANK}…' --error-variant 503"])
 def test_a_retry_of_the_outage_takes_no_declined_payment(client, run, given):
     break_bank(client)
