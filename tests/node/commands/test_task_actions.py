@@ -76,7 +76,9 @@ def test_a_task_can_be_submitted_for_a_time(
         (["tasks", "--meta", "customer"], "--meta customer: it must be NAME=VALUE"),
         (["tasks", "--meta", "a=1", "--meta", "a=2"], "--meta a has two values"),
         (["submit", "a", "--run-at", "2026-02-30T10:00:00Z"], "there is no 2026-02-30"),
-        (["retry", "--status", "completed"], "must be one of failed, cancelled, expired"),
+        (["retry", "--status", "pending"], "must be one of failed, cancelled, expired"),
+        (["retry", "--status", "completed"], "use `quorate copy`"),
+        (["retry", "--status", "retrying"], "use `quorate run-now`"),
     ],
 )
 def test_wrong_usage_is_explained(
