@@ -111,7 +111,9 @@ class SharedSpec:
         self.level = queue.level(plain.priority)  # The queue's pending tasks of this priority.
         self.partition_key: PartitionKey = (plain.queue, self.requires)
         if plain.is_child or plain.has_steps:
-            self.partition_key += (plain.priority, plain.is_urgent)
+            self.partition_key += (plain.priority,)
+            if plain.is_urgent:
+                self.partition_key += (True,)
         self.tasks = 0  # How many tasks share this record.
         # The wait and run times of this task type; None before the first run.
         self.durations: TypeDurations | None = None

@@ -36,7 +36,8 @@ if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
     from quorate.cluster.state_machine.records.ready.worker_pools import Pool, PoolKey
 
-# Queue and required tags. For started work, the priority and the urgency follow.
+# Queue and required tags. For started work, the priority follows, and then True if it is urgent.
+# Snapshots have these keys, so those of released rules must stay as they are.
 PartitionKey = tuple[Any, ...]
 SuspectsKey = tuple[str, str | None, Limits, int]  # Type, tenant, limits and `Run.suspects_max`.
 
@@ -422,7 +423,7 @@ class QueuePartition(Waiter):
         super().__init__()
         self.key = key
         self.started_priority: int | None = key[2] if key[2:] else None
-        self.is_urgent: bool = key[3] if key[2:] else False
+        self.is_urgent: bool = len(key) > 3
         self.is_main = key[1:] == ((),)  # Each queue has one partition of new tasks without tags.
         self.is_paused = is_paused  # Whether the queue is paused, so that no task is leased.
         self.sub_queues: dict[str, SubQueue] = {}  # By type.
