@@ -68,8 +68,8 @@ SHARDS = {
     "browser": 3,
     "benchmarks": 3,
     "celery": 2,
-    "python-3.15": 3,
-    "python-3.14-compiled": 2,
+    "python-3.15": 4,
+    "python-3.14-compiled": 3,
     "oldest-celery": 2,
     "newest-celery": 2,
 }
