@@ -1,8 +1,9 @@
 """Lets programs import packages of Quorate 0.1.0, such as `gateway`, by their old names.
 
-Wheels install the files of this folder beside the package `quorate`. `quorate_former_names.pth`
-makes Python import this module at every startup. To keep startup fast, this module imports only
-`sys` and leaves the work to `quorate/former_names.py`.
+Wheels install the files of this folder beside the package `quorate`. `quorate_former_names.start`
+(PEP 829), or before Python 3.15 the `.pth` file, makes Python call `install` at every startup. To
+keep startup fast, this module imports only `sys` and leaves the work to
+`quorate/former_names.py`.
 
 The marker PYTEST_DONT_REWRITE in this docstring keeps pytest from warning that it cannot rewrite
 this module's assertions.
@@ -33,4 +34,7 @@ class FormerPackages:
         return package_spec(name)
 
 
-sys.meta_path.append(FormerPackages)
+def install() -> None:
+    """Add the finder. Python may read a folder's startup files twice."""
+    if FormerPackages not in sys.meta_path:
+        sys.meta_path.append(FormerPackages)

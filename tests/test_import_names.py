@@ -142,6 +142,17 @@ def test_an_installed_program_has_packages_with_the_former_names(
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.skipif(sys.version_info < (3, 15), reason="older versions know no .start files")
+def test_the_former_names_need_no_import_in_a_pth_file(python, tmp_path):
+    old = site_of(python) / "quorate_former_names.pth"  # Python 3.18 ignores its line (PEP 829).
+    moved = old.rename(tmp_path / "moved")
+
+    done = run(python, tmp_path, "-c", "from gateway import Client")
+
+    moved.rename(old)
+    assert done.returncode == 0, done.stderr
+
+
 def test_a_program_for_the_first_release_runs(python: Path, tmp_path: Path) -> None:
     (tmp_path / "program.py").write_text(FORMER)
 

@@ -23,7 +23,7 @@ ROOT = Path(__file__).resolve().parent.parent
 PACKAGES = {"cluster", "node", "gateway", "chaos"}
 FORMER_NAMES = {
     path.relative_to(ROOT / "former_names").as_posix()
-    for path in (ROOT / "former_names").rglob("*.p*")
+    for path in (ROOT / "former_names").rglob("*.*")
     if path.suffix != ".pyc"
 }
 
