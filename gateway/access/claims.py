@@ -21,6 +21,12 @@ SKEW_SECONDS = 60  # How far the issuer's clock may be ahead.
 _YEAR_9999_SECONDS = 253_370_764_800
 _VALUE_CHARACTERS_MAX = 300
 _CAUSE_CHARACTERS_MAX = 2_000  # In a header. nginx takes 4 KiB for all headers of a response.
+_MISSING = object()
+# The scope for which providers usually send a claim.
+_SCOPES = {
+    "groups": "groups", "roles": "roles", "email": "email", "name": "profile",
+    "preferred_username": "profile",
+}  # fmt: skip
 
 
 class TokenRefused(Problem):
@@ -65,9 +71,10 @@ def caller_from(issuer: Issuer, claims: Claims) -> Caller:
     expires_ms = _expiry_ms(claims)
     person = verified(claims).get(issuer.name_claim)
     if not isinstance(person, str) or not person:
+        path = (issuer.name_claim,)
         cause = (
             f"name_claim of the issuer {issuer.name} must name a claim with a text, but"
-            f" {_said_of(claims, (issuer.name_claim,))}"
+            f" {_said_of(claims, path)}{_scope_advice(issuer, claims, path)}"
         )
         raise TokenRefused("lacks the claim with the name", cause, claims)
     name = issuer.name_of(person)
@@ -140,7 +147,24 @@ def _why_no_rule(issuer: Issuer, claims: Claims) -> str:
     paths = dict.fromkeys(path for rule in issuer.rules for path in _paths(rule.when))
     if not paths:
         return f"the issuer {issuer.name} has no [[issuer.rule]]"
-    return f"the rules of {issuer.name} need exactly equal values, and {_said_of(claims, *paths)}"
+    said = _said_of(claims, *paths) + _scope_advice(issuer, claims, *paths)
+    return f"the rules of {issuer.name} need exactly equal values, and {said}"
+
+
+def _scope_advice(issuer: Issuer, claims: Claims, *paths: tuple[str, ...]) -> str:
+    """Vault and Dex send `groups` only for a scope of that name. Others refuse unknown scopes."""
+    login = issuer.login
+    if login is None or login.client_id not in as_list(claims.get("aud")):
+        return ""
+    asked = login.parameters["scope"].split()
+    missing = (path[0] for path in paths if _known(claims, path[0], path[:1]) is None)
+    scopes = list(dict.fromkeys([*asked, *(_SCOPES[name] for name in missing if name in _SCOPES)]))
+    if len(scopes) == len(set(asked)):
+        return ""
+    return (
+        f"; the provider may need a further scope, so try this in the issuer {issuer.name}:"
+        f" login_parameters = {{ scope = {shown(' '.join(scopes))} }}"
+    )
 
 
 def _paths(when: Claims) -> Iterator[tuple[str, ...]]:
@@ -162,8 +186,10 @@ def _said_of(claims: Claims, *paths: tuple[str, ...]) -> str:
 def _known(claims: Claims, name: str, path: tuple[str, ...]) -> str | None:
     found: Any = verified(claims)
     for each in path:
-        found = found.get(each) if isinstance(found, dict) else None
-    if found is not None:
+        found = found.get(each, _MISSING) if isinstance(found, dict) else _MISSING
+    if found in (None, "", []):
+        return f"the claim {name} is empty"
+    if found is not _MISSING:
         return f"the claim {name} is {shown(found)}"
     if name == "email" and claims.get("email"):
         return "the claim email is ignored, because email_verified is false"
