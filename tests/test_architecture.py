@@ -67,7 +67,7 @@ WORKER_LAYERS = {
         "resources", "retry",
         "batch_item", "context", "signatures", "progress", "renames", "kept_values", "inbox",
         "readings", "other_verbs", "handler", "tasks", "schedules", "middleware",
-        "webhooks", "builtin_tasks",
+        "webhook_pace", "webhook_requests", "webhooks", "builtin_tasks",
     ),
     "finding handlers": ("loading",),
     "outcomes": ("exceptions", "outcomes", "batches"),

@@ -49,6 +49,7 @@ from quorate.worker.loading.handlers import (
 )
 from quorate.worker.middleware import RunMiddleware
 from quorate.worker.runs.open_resources import Resources
+from quorate.worker.webhook_pace import is_paced
 from quorate.worker.worker import Worker, WorkerSettings
 
 R = TypeVar("R")
@@ -235,6 +236,7 @@ class MemoryCluster:
         **around: Any,
     ) -> tuple[Worker, asyncio.Task[None]]:
         raised.set(self._history.raised)
+        is_paced.set(False)
         await create_queues(self.url, declared)
         if any(each.require_encryption for each in handlers):
             await require_encryption(self.url, handlers)

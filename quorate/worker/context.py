@@ -121,7 +121,7 @@ _WORKFLOW_LOCK = threading.RLock()
 class Cancellation:
     """Whether a handler should stop. Set on the worker's event loop, and readable on any thread."""
 
-    __slots__ = ("_event", "reason", "was_noticed")
+    __slots__ = ("__weakref__", "_event", "reason", "was_noticed")
 
     def __init__(self) -> None:
         # Why the run was stopped, or None. Reading this does not count as noticing.
@@ -197,6 +197,7 @@ class Context:
             of each, or the exception of a failed one.
         traceparent: the W3C trace context, or None without a trace.
         tracestate: the vendors' part of that context, or None.
+        baggage: the W3C header `baggage` that came with that context, or None.
         waited_seconds: how long the task waited before this run, or None without a trace.
         resources: for a test, the value of each resource, as in `Context(resources={http: fake})`.
         signals: for a test, the data of the signals of each name or `Signal`, oldest first.
@@ -219,6 +220,7 @@ class Context:
     meta: Mapping[str, str] = field(default_factory=dict)
     traceparent: str | None = None
     tracestate: str | None = None
+    baggage: str | None = None
     waited_seconds: float | None = None
     scheduled_for: datetime | None = None
     last_checkpoint: Any = None
@@ -233,6 +235,7 @@ class Context:
     _is_origin: bool = field(default=True, repr=False, compare=False)
     _origin_tenant: str | None = field(default=None, repr=False, compare=False)
     _first_attempt: Mapping[str, Any] | None = field(default=None, repr=False, compare=False)
+    _timeout_seconds: float | None = field(default=None, repr=False, compare=False)
     _source: WorkflowSource | None = field(default=None, repr=False, compare=False)
     _workflow: Workflow | None = field(default=None, repr=False, compare=False)
     _secrets: RunSecrets | None = field(default=None, repr=False, compare=False)

@@ -6,36 +6,35 @@ those. The same holds for text from the receiver, which may repeat the address.
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import contextlib
 import hmac
-import os
-import ssl
+import json
+import random
+import threading
+import time
+import uuid
+from collections import Counter
 from collections.abc import Mapping, Sequence
-from email.utils import mktime_tz, parsedate_tz
 from http import HTTPStatus
-from typing import Any, NamedTuple, Unpack, cast
-from urllib.parse import urlsplit
+from typing import Any, Unpack, cast
+from weakref import WeakKeyDictionary, WeakValueDictionary
 
-import aiohttp
-from aiohttp.helpers import netrc_from_env
-
-from quorate.client.send_once import SentOnce
 from quorate.client.submissions import TaskOptions, without_none
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.encoding import Format, encode
 from quorate.protocol.wire.ids import new_id, normalized, unix_ms_of, wall_ms
-from quorate.worker.context import Context, GiveUp
+from quorate.worker.context import Cancellation, Context, GiveUp
 from quorate.worker.handler import AsyncHandler, Handler
 from quorate.worker.retry import Retry
 from quorate.worker.tasks import task
+from quorate.worker.webhook_pace import SPREAD_SECONDS_MAX, Pace, is_paced
+from quorate.worker.webhook_requests import Answer, Endpoint
 
-ANSWER_SECONDS = 15
-RETRY_AFTER_SECONDS_MAX = 86_400
-# Limits for an answer. A success that exceeds them counts as a failure, so they are generous.
-HEADER_BYTES_MAX = 64 << 10
-HEADERS_MAX = 512
+ANSWER_SECONDS = 15  # Without the option `timeout`.
+SLOW_SECONDS = 2  # An unreachable host, or a gateway's 504, holds a slot as silence does.
+# After this many runs, each refusal uses an attempt. A receiver may refuse one message forever.
+FREE_RUNS_MAX = 100
 # The standard's limits for a secret, after decoding.
 SECRET_BYTES_MIN = 24
 SECRET_BYTES_MAX = 64
@@ -44,6 +43,12 @@ _DEFAULTS: dict[str, Any] = {
     "max_attempts": 12,
     "backoff": {"initial": 5, "multiplier": 4, "max": 43_200, "jitter": 0.1},
 }
+_BUSY = (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
+
+_paces: WeakValueDictionary[str, Pace] = WeakValueDictionary()  # By address.
+# The messages so far. Each run, and each attempt of a step, has a `Cancellation` of its own.
+_messages: WeakKeyDictionary[Cancellation, Counter[uuid.UUID]] = WeakKeyDictionary()
+_MESSAGES_LOCK = threading.Lock()
 
 
 class DeliveryFailed(Exception):
@@ -51,7 +56,12 @@ class DeliveryFailed(Exception):
 
 
 def webhook(
-    name: str, *, url: str, secrets: Sequence[str], **options: Unpack[TaskOptions]
+    name: str,
+    *,
+    url: str,
+    secrets: Sequence[str],
+    headers: Mapping[str, str] | None = None,
+    **options: Unpack[TaskOptions],
 ) -> AsyncHandler[[Any], None]:
     """Return a handler for tasks of type *name*, which posts each task's data to *url*.
 
@@ -59,16 +69,18 @@ def webhook(
         name: the name of the task type.
         url: the receiver's `http://` or `https://` address.
         secrets: each is `whsec_` and 24 to 64 bytes in base64. A request has a signature for each.
-        **options: those of `@task`. By default, there are 12 attempts in 2 to 3 days.
+        headers: further headers of each request, such as `Authorization`.
+        **options: those of `@task`. By default, there are 12 attempts in 2 to 3 days. Without a
+            `timeout`, the receiver has 15 seconds to answer.
 
     Raises:
         TypeError, ValueError: an argument is invalid.
     """
-    if not _is_address(url):
-        raise ValueError(f"url of the webhook {name!r} must be an http:// or https:// address")
+    endpoint = Endpoint(name, url, {} if headers is None else headers)
     chosen: dict[str, Any] = {**_DEFAULTS, **without_none(options)}
     chosen["backoff"] = {**_DEFAULTS["backoff"], **without_none(chosen["backoff"])}
-    receiver = _Receiver(name, url, _keys_of(name, secrets), chosen["backoff"])
+    pace = _paces.setdefault(url, Pace())
+    receiver = _Receiver(name, endpoint, pace, _keys_of(name, secrets), chosen)
     return task(name, **cast("TaskOptions", chosen))(receiver.deliver)
 
 
@@ -77,148 +89,126 @@ def is_webhook(handler: Handler[..., Any]) -> bool:
     return handler.function.__module__ == __name__
 
 
-class _Answer(NamedTuple):
-    status: int
-    retry_after_seconds: float | None
-
-
 class _Receiver:
     """An address with its keys. Error reports that show local variables do not show attributes."""
 
-    def __init__(self, name: str, url: str, keys: list[bytes], backoff: Mapping[str, Any]) -> None:
+    def __init__(
+        self,
+        name: str,
+        endpoint: Endpoint,
+        pace: Pace,
+        keys: list[bytes],
+        options: Mapping[str, Any],
+    ) -> None:
         self._name = name
-        self._url = url
+        self._endpoint = endpoint
+        self._pace = pace
         self._keys = keys
-        self._backoff = backoff
+        self._options = options
 
     async def deliver(self, context: Context, data: Any) -> None:
         """Post *data* once."""
-        message_id = context.task_id or new_id()  # A test's context has no id.
-        message = {"type": self._name, "timestamp": _time_of(message_id), "data": data}
-        answer = await self._post(message_id, encode(message, Format.JSON))
-        if isinstance(answer, str):
-            raise DeliveryFailed(answer)
-        if answer.status // 100 == 2:
-            return
-        reason = f"the receiver answered with the status {answer.status}"
-        if answer.status == HTTPStatus.GONE:
-            raise GiveUp(f"{reason}: it wants no more webhooks")
-        if answer.status // 100 == 3:
-            raise DeliveryFailed(f"{reason}; redirects are not followed")
-        if answer.retry_after_seconds is None or context.is_last_attempt:
-            raise DeliveryFailed(reason)
-        # With shorter delays than usual, a brief outage would use up all attempts.
-        usual = self._backoff_seconds(context.attempt)
-        raise Retry(reason, after=max(answer.retry_after_seconds, usual))
+        # To defer a call from another handler would repeat all that this handler has done.
+        is_own_task = context.type == self._name and context._source is not None
+        pace = self._pace if is_own_task and is_paced.get() else Pace()
+        if not pace.may_send(time.monotonic()):
+            raise self._deferral(context, pace)
+        task_id = context.task_id or new_id()  # A test's context has no id.
+        body = encode(
+            {"type": self._name, "timestamp": _time_of(task_id), "data": data}, Format.JSON
+        )
+        message_id = task_id if is_own_task else _id_of_call(context, task_id, body)
+        timeout = context._timeout_seconds if is_own_task else self._options.get("timeout")
+        seconds = cast("float", timestamps.in_seconds(timeout or ANSWER_SECONDS))
+        answer = await self._post(pace, message_id, body, seconds)
+        if answer.status // 100 != 2:
+            raise self._failure(context, pace, answer)
 
-    async def _post(self, message_id: str, body: bytes) -> _Answer | str:
-        """The answer, or why there is none. An exception raised here would keep aiohttp's."""
-        headers = self._headers(message_id, body)
+    async def _post(self, pace: Pace, message_id: str, body: bytes, seconds: float) -> Answer:
+        """Send the request, and tell *pace* how it ended, even if the task's timeout stops it."""
+        began, answer = time.monotonic(), Answer(0, "the receiver did not answer in time")
+        pace.open_requests += 1
         try:
-            async with (
-                asyncio.timeout(ANSWER_SECONDS),
-                _session(has_login=await asyncio.to_thread(self._has_login)) as http,
-                http.post(self._url, data=body, headers=headers, allow_redirects=False) as response,
-            ):
-                return _Answer(response.status, _retry_after_seconds(response.headers))
-        except TimeoutError:
-            return f"the receiver did not answer within {ANSWER_SECONDS} s"
-        except aiohttp.ClientConnectorCertificateError:
-            return "the receiver's certificate is not trusted, has expired or is for another host"
-        except aiohttp.ClientConnectorDNSError:
-            return "the host name was not found"
-        except Exception as error:  # noqa: BLE001 - Any message may contain the address.
-            return f"the request failed: {_cause_of(error)}"
+            answer = await self._endpoint.post(body, self._headers(message_id, body), seconds)
+        finally:
+            pace.open_requests -= 1
+            now = time.monotonic()
+            if answer.status // 100 == 2:
+                pace.accepted(now)
+            elif answer.status in _BUSY and answer.retry_after_seconds is not None:
+                pace.rest(now, answer.retry_after_seconds, answer.reason)
+            elif now - began >= min(SLOW_SECONDS, seconds / 2):
+                pace.failed_slowly(now, now - began, answer.reason)
+            else:
+                pace.failed_quickly()
+        return answer
 
-    def _has_login(self) -> bool:
-        """Whether the address has a login, or `.netrc` names its host."""
-        parts, logins = urlsplit(self._url), netrc_from_env()
-        return "@" in parts.netloc or (logins is not None and parts.hostname in logins.hosts)
+    def _deferral(self, context: Context, pace: Pace) -> Retry:
+        """If waiting never used attempts, a steady stream to a dead receiver would never fail."""
+        reason, delay = f"not sent yet, because {pace.reason}", pace.defer(time.monotonic())
+        if pace.is_down and not context.is_last_attempt:
+            return self._next_attempt(context, reason, delay)
+        return Retry(reason, after=delay, counts=False)
 
-    def _backoff_seconds(self, attempt: int) -> float:
-        backoff: Any = {name: timestamps.in_seconds(each) for name, each in self._backoff.items()}
+    def _failure(self, context: Context, pace: Pace, answer: Answer) -> Exception:
+        reason, now = answer.reason, time.monotonic()
+        if answer.status == HTTPStatus.GONE:
+            return GiveUp(f"{reason}: it wants no more webhooks")
+        if answer.status // 100 == 3:
+            return DeliveryFailed(f"{reason}; redirects are not followed")
+        if answer.retry_after_seconds is None:
+            return DeliveryFailed(reason)
+        is_throttled = answer.status in _BUSY and pace.has_accepted_lately(now)
+        if is_throttled and context.deliveries <= FREE_RUNS_MAX:
+            return Retry(reason, after=pace.defer(now), counts=False)
+        if context.is_last_attempt:
+            return DeliveryFailed(reason)
+        return self._next_attempt(context, reason, answer.retry_after_seconds)
+
+    def _next_attempt(self, context: Context, reason: str, seconds_min: float) -> Retry:
+        """With shorter delays than those of `backoff`, a brief outage would use up all attempts."""
+        given = self._options["backoff"]
+        backoff: Any = {name: timestamps.in_seconds(each) for name, each in given.items()}
         seconds: float = backoff["initial"]
-        for _ in range(1, attempt):  # A power could overflow.
+        for _ in range(1, context.attempt):  # A power could overflow.
             seconds = min(seconds * backoff["multiplier"], backoff["max"])
-        return seconds
+        seconds = max(seconds, seconds_min)
+        spread = min(seconds * backoff["jitter"], SPREAD_SECONDS_MAX)
+        return Retry(reason, after=seconds + random.uniform(0, spread))  # noqa: S311 - Jitter.
 
     def _headers(self, message_id: str, body: bytes) -> dict[str, str]:
         seconds = wall_ms() // 1_000
         signed = f"{message_id}.{seconds}.".encode() + body
         digests = (base64.b64encode(hmac.digest(key, signed, "sha256")) for key in self._keys)
         return {
-            "content-type": "application/json",
-            "user-agent": "Quorate",
             "webhook-id": message_id,
             "webhook-timestamp": str(seconds),
             "webhook-signature": " ".join(f"v1,{digest.decode()}" for digest in digests),
         }
 
 
-class _WithoutLogin(aiohttp.ClientRequest):
-    """Leaves out the `default` login of `.netrc`, which aiohttp gives to every host."""
+def _id_of_call(context: Context, task_id: str, body: bytes) -> str:
+    """The id of a message that another handler sends, which must be the same in its next attempt.
 
-    async def send(self, conn: aiohttp.connector.Connection) -> aiohttp.ClientResponse:
-        self.headers.pop("authorization", None)
-        return await super().send(conn)
-
-
-def _session(*, has_login: bool) -> aiohttp.ClientSession:
-    limits: dict[str, Any] = dict.fromkeys(("max_line_size", "max_field_size"), HEADER_BYTES_MAX)
-    if "_max_headers" in aiohttp.ClientSession.ATTRS:  # Older versions take any number.
-        limits["max_headers"] = HEADERS_MAX
-    http = aiohttp.ClientSession(
-        cookie_jar=aiohttp.DummyCookieJar(),
-        request_class=aiohttp.ClientRequest if has_login else _WithoutLogin,
-        response_class=SentOnce,
-        trust_env=True,
-        auto_decompress=False,  # The body is not read, so its encoding must not matter.
-        **limits,
-    )
-    http.trace_configs.clear()  # Sentry and tracers add hooks that record the address.
-    return http
-
-
-def _retry_after_seconds(headers: Mapping[str, str]) -> float | None:
-    """What `Retry-After` asks for (RFC 9110, §10.2.3). A date counts by the receiver's clock."""
-    text = headers.get("retry-after", "").strip()
-    if text.isdecimal():
-        return min(float(text), RETRY_AFTER_SECONDS_MAX)
-    if (until := _unix_seconds(text)) is None:
-        return None
-    now = _unix_seconds(headers.get("date", "")) or wall_ms() / 1_000
-    return min(until - now, RETRY_AFTER_SECONDS_MAX)
-
-
-def _unix_seconds(date: str) -> float | None:
-    with contextlib.suppress(ValueError, OverflowError, IndexError):
-        if parsed := parsedate_tz(date):
-            return float(mktime_tz(parsed))
-    return None
-
-
-def _cause_of(error: Exception) -> str:
-    # The numbers of TLS errors are not those of the operating system.
-    if isinstance(error, ssl.SSLError) or isinstance(error.__cause__, ssl.SSLError):
-        return "TLS error"
-    number = error.errno if isinstance(error, OSError) else None
-    return os.strerror(number) if number else type(error).__name__
+    The calls are not numbered, because a retry may change their order.
+    """
+    first = task_id
+    if context._workflow is not None:  # In each run, another step may make the first call.
+        with contextlib.suppress(RuntimeError):
+            first = str(uuid.UUID(context.step_key))
+    text = json.dumps([first, json.loads(body) | {"timestamp": None}], sort_keys=True)
+    content = uuid.uuid5(uuid.NAMESPACE_OID, text)
+    with _MESSAGES_LOCK:  # A handler may use several threads.
+        counts = _messages.setdefault(context.cancelled, Counter())
+        is_first = not counts
+        counts[content] += 1
+        return first if is_first else str(uuid.uuid5(content, str(counts[content])))
 
 
 def _time_of(task_id: str) -> str:
     """When the task was submitted, so that all attempts have one body. Else the current time."""
     unix_ms = unix_ms_of(task_id) if normalized(task_id) else None
     return timestamps.written(unix_ms or wall_ms())
-
-
-def _is_address(url: object) -> bool:
-    if not isinstance(url, str) or url.split() != [url]:
-        return False
-    try:
-        parts = urlsplit(url)
-        return parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
-    except ValueError:
-        return False
 
 
 def _keys_of(name: str, secrets: object) -> list[bytes]:

@@ -12,7 +12,7 @@ import pytest
 import trustme
 from standardwebhooks import Webhook, WebhookVerificationError
 
-from quorate import Context, webhook
+from quorate import Context, task, webhook
 from quorate.worker import webhooks
 from quorate.worker.webhooks import DeliveryFailed
 from tests.worker.webhook_receiver import receiving
@@ -203,12 +203,102 @@ async def test_a_silent_receiver_fails_the_attempt(receiver, monkeypatch):
     assert caught.value.__context__ is None
 
 
-async def test_the_proxy_of_the_environment_is_used(receiver, monkeypatch, free_port):
-    monkeypatch.setenv("http_proxy", f"http://127.0.0.1:{receiver.server_port}")
+@pytest.mark.slow
+async def test_the_option_timeout_replaces_the_usual_one(deliver, receiver, monkeypatch):
+    monkeypatch.setattr(webhooks, "ANSWER_SECONDS", 0)
+
+    await webhook("hook", url=receiver.url, secrets=[OLD], timeout=timedelta(minutes=1))(
+        Context(), 7
+    )
+
+    assert deliver(timeout=60, max_attempts=1)["status"] == "completed"
+
+
+async def test_headers_of_ones_own_replace_the_defaults(receiver, monkeypatch, tmp_path):
+    (tmp_path / "netrc").write_text("machine 127.0.0.1 login bob password b")
+    monkeypatch.setenv("NETRC", str(tmp_path / "netrc"))
+    url = f"http://127.0.0.1:{receiver.server_port}"
+    headers = {"Authorization": "Bearer a\n", "User-Agent": "Shop", "X-Tenant": "7"}
+
+    await webhook("hook", url=url, secrets=[OLD], headers=headers)(Context(), 7)
+
+    assert [receiver.requests[0][1][name.lower()] for name in headers] == ["Bearer a", "Shop", "7"]
+
+
+def sent_ids(receiver):
+    return [(json.loads(body)["data"], each["webhook-id"]) for body, each in receiver.requests]
+
+
+@pytest.mark.slow
+def test_each_call_of_a_run_has_an_id_that_its_retry_repeats(quorate_cluster, receiver):
+    hook = webhook("hook", url=receiver.url, secrets=[OLD])
+
+    @task("caller")
+    async def caller(context: Context):
+        for data in "abab" if context.attempt == 1 else "aabb":
+            await hook(context, data)
+        assert context.attempt == 2
+
+    quorate_cluster.serve(caller)
+    handle = caller.submit()
+    quorate_cluster.run_until_idle()
+
+    sent = sent_ids(receiver)
+    assert (sent[0], len({id_ for _, id_ in sent})) == (("a", handle.id), 4)
+    assert sorted(sent[:4]) == sorted(sent[4:])
+
+
+@pytest.mark.slow
+def test_the_steps_of_a_workflow_send_ids_of_their_own(quorate_cluster, receiver):
+    hook = webhook("hook", url=receiver.url, secrets=[OLD])
+    receiver.answers = [204, 500]
+
+    @task("flow")
+    async def flow(context: Context):
+        for _ in range(2):
+            await context.step("tell", lambda: hook(context, "same"))
+
+    quorate_cluster.serve(flow, replay=True)
+    flow.submit()
+    quorate_cluster.run_until_idle()
+
+    first, second, its_retry = sent_ids(receiver)
+    assert first != second == its_retry
+
+
+@pytest.mark.slow
+def test_the_retries_after_a_retry_after_keep_their_jitter(quorate_cluster, receiver):
+    receiver.answers = [b"HTTP/1.1 429 Slow down\r\nretry-after: 3000\r\n\r\n"] * 20
+    quorate_cluster.serve(hook := webhook("hook", url=receiver.url, secrets=[OLD]))
+
+    handles = [hook.submit(number) for number in range(20)]
+    quorate_cluster.advance(0)
+
+    times = [datetime.fromisoformat(each.task()["retry_at"]) for each in handles]
+    assert max(times) - min(times) > timedelta(minutes=1)
+
+
+@pytest.mark.parametrize("listed", ["127.0.0.1", "a.example, 127.0.0.1:{port}", "*"])
+async def test_no_proxy_is_obeyed(receiver, monkeypatch, free_port, listed):
+    monkeypatch.setenv("http_proxy", f"127.0.0.1:{free_port}")
+    hook = webhook("hook", url=receiver.url, secrets=[OLD])
+    with pytest.raises(DeliveryFailed, match="the proxy cannot be reached"):
+        await hook(Context(), 7)
+
+    monkeypatch.setenv("no_proxy", listed.format(port=receiver.server_port))
+    await hook(Context(), 7)
+
+    assert len(receiver.requests) == 1
+
+
+@pytest.mark.parametrize("start", ["http://", "", "bob:b@"])
+async def test_the_proxy_of_the_environment_is_used(receiver, monkeypatch, free_port, start):
+    monkeypatch.setenv("http_proxy", f"{start}127.0.0.1:{receiver.server_port}")
 
     await webhook("hook", url=f"http://127.0.0.1:{free_port}", secrets=[OLD])(Context(), 7)
 
     assert Webhook(OLD).verify(*receiver.requests[0])["data"] == 7
+    assert ("Proxy-Authorization" in receiver.requests[0][1]) == ("@" in start)
 
 
 @pytest.mark.parametrize(
@@ -217,6 +307,11 @@ async def test_the_proxy_of_the_environment_is_used(receiver, monkeypatch, free_
         *(({"url": url}, "url of") for url in ("hidden", "http://a:hidden", "http://a\n", None)),
         *(({"secrets": each}, "must be a list") for each in ("hidden", [], None)),
         *(({"secrets": [OLD, each]}, r"secrets\[1\]") for each in ("hidden", "hidden ü" * 8, None)),
+        ({"headers": ["hidden"]}, "headers of the webhook 'hook' must be a dict"),
+        ({"headers": {"X-Key: hidden": ""}}, "name 1 must be a header's name"),
+        *(({"headers": {"X-Key": each}}, "value of X-Key") for each in ("hidden\nA: b", None)),
+        ({"headers": {"Webhook-Id": "hidden"}}, "Webhook-Id cannot be changed"),
+        ({"headers": {"Authorization": "hidden"}, "url": "http://a:hidden@b"}, "login in both"),
         ({"retries": 3}, "unknown options for task type 'hook': retries"),
     ],
 )

@@ -1,0 +1,77 @@
+"""Decides when this process may send to a receiver of webhooks that is silent or asks for a rest.
+
+It does no I/O and reads no clock. All times are monotonic seconds.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+from contextvars import ContextVar
+
+# Deliveries that wait use no attempt until the receiver has been in trouble for this long.
+PATIENCE_SECONDS = 600
+# After a slow failure, the rest grows to this multiple of its duration. So a dead receiver takes a
+# fifth of one slot, and several dead receivers do not fill a worker.
+REST_FACTOR = 4
+# Deferred deliveries return one by one, so that they flood neither the receiver nor their queue.
+GAP_SECONDS = 0.05
+DELAY_SECONDS_MIN = 1.0
+SPREAD_SECONDS_MAX = 300
+
+# The clock of a test's cluster skips, and one test's receiver must not hold up the next test.
+is_paced: ContextVar[bool] = ContextVar("quorate.webhooks_are_paced", default=True)
+
+
+class Pace:
+    """What is known of one receiver. While it is in trouble, it gets one request at a time."""
+
+    def __init__(self) -> None:
+        self.open_requests = 0
+        self.reason = ""  # Of the last trouble.
+        self._rest_until = self._last_return = self._accepted_at = -math.inf
+        self._troubled_since: float | None = None
+        self._troubled_at = 0.0
+
+    def may_send(self, now: float) -> bool:
+        """Whether a request may start."""
+        return now >= self._rest_until and (self._troubled_since is None or not self.open_requests)
+
+    @property
+    def is_down(self) -> bool:
+        """Whether all requests have met trouble for `PATIENCE_SECONDS`."""
+        since = self._troubled_since
+        return since is not None and self._troubled_at - since >= PATIENCE_SECONDS
+
+    def has_accepted_lately(self, now: float) -> bool:
+        """Whether a request for a rest comes from a receiver that works, and limits its rate."""
+        return now - self._accepted_at < PATIENCE_SECONDS
+
+    def defer(self, now: float) -> float:
+        """Give a delivery its place among those that wait, and return its delay."""
+        first = max(self._rest_until, now + DELAY_SECONDS_MIN)
+        chance = random.random()  # noqa: S311 - Jitter.
+        if self._last_return > first + SPREAD_SECONDS_MAX:
+            return first - now + chance * SPREAD_SECONDS_MAX
+        self._last_return = max(self._last_return, first) + chance * 2 * GAP_SECONDS
+        return self._last_return - now
+
+    def accepted(self, now: float) -> None:
+        """Note a success. A rest goes on, because this request may have started before it."""
+        self._accepted_at, self._troubled_since = now, None
+
+    def failed_quickly(self) -> None:
+        """Note a failure that has held up nobody."""
+        self._troubled_since = None
+
+    def failed_slowly(self, now: float, took_seconds: float, reason: str) -> None:
+        """Note a failure that has held a slot. The first causes no rest: it may be the only one."""
+        since = now if self._troubled_since is None else self._troubled_since
+        self.rest(now, min(now - since, REST_FACTOR * took_seconds), reason)
+
+    def rest(self, now: float, seconds: float, reason: str) -> None:
+        """Send nothing for this long."""
+        if self._troubled_since is None:
+            self._troubled_since = now
+        self._troubled_at, self.reason = now, reason
+        self._rest_until = max(self._rest_until, now + seconds)
