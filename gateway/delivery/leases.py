@@ -29,7 +29,7 @@ def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
 # Copying this is much quicker than building so large a dict for each task.
 _EMPTY = cast("types.LeasedTask", dict.fromkeys(types.LeasedTask.__annotations__))
 del _EMPTY["data_bytes"], _EMPTY["batch"], _EMPTY["other_code_was_cut_off"], _EMPTY["origin_tenant"]
-del _EMPTY["holds_units"], _EMPTY["first_attempt"]
+del _EMPTY["holds_units"], _EMPTY["first_attempt"], _EMPTY["baggage"]
 
 
 def shown_lease(given: Lease) -> types.LeasedTask:
@@ -66,6 +66,8 @@ def shown_lease(given: Lease) -> types.LeasedTask:
         shown["origin_tenant"] = given.origin_tenant
     if given.traceparent:
         shown["traceparent"], shown["tracestate"] = trace_context.parts(given.traceparent)
+        if baggage := trace_context.baggage_of(given.traceparent):
+            shown["baggage"] = baggage
         shown["waited"] = number(given.waited_ms)
     if given.progress is not None:
         shown["progress"] = stored(given.progress, given.progress_content_type)

@@ -102,7 +102,8 @@ async def commit(service: Service, group: Sequence[Grouped], roles: Roles) -> di
 
 def _headers_of(extras: Mapping[str, Any]) -> Mapping[str, str]:
     """`headers_of` for a call that fits. Usually it has nothing to drop or shorten."""
-    is_usual = "tracestate" not in extras and type(extras.get("traceparent", "")) is str
+    has_lists = "tracestate" in extras or "baggage" in extras
+    is_usual = not has_lists and type(extras.get("traceparent", "")) is str
     return extras if is_usual else headers_of(extras)
 
 

@@ -21,7 +21,7 @@ from quorate.client import open_connections
 from quorate.client.client_socket import ClientSocket
 from quorate.client.credentials import Credentials
 from quorate.client.known_cluster import KnownCluster, OtherCluster
-from quorate.client.older_nodes import UPGRADE_PENDING, for_older_node
+from quorate.client.older_nodes import UPGRADE_PENDING, for_older_node, unknown_extras
 from quorate.client.send_once import AnswerNotReceived, SentOnce, is_unauthorized, why_not
 from quorate.client.urls import without_password
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
@@ -33,6 +33,7 @@ from quorate.protocol.wire.frames import (
     MESSAGE_BYTES_MAX,
     NEWEST_PROTOCOL,
     PROTOCOL,
+    PROTOCOL_1_4,
     PROTOCOLS,
     PROTOCOLS_WITH_STEPS,
     Misframed,
@@ -151,7 +152,8 @@ class Connection:
         # refuse some fields of calls.
         self.is_first_version = socket.protocol == PROTOCOL
         self.knows_steps = socket.protocol in PROTOCOLS_WITH_STEPS
-        self.is_newest = socket.protocol == NEWEST_PROTOCOL
+        self.knows_all_calls = socket.protocol in (NEWEST_PROTOCOL, PROTOCOL_1_4)
+        self._unknown_extras = unknown_extras(socket.protocol)
         # With `watches_leader`, the node's last report. None once the node stops or is gone.
         self.leadership: frames.Leadership | None = None
         self.on_change: Callable[[], None] = lambda: None  # Called when that is set.
@@ -297,13 +299,13 @@ class Connection:
             raise Unreachable(self.url, f"the connection has ended: {self.close_reason}")
         number = next(self._numbers)
         response: asyncio.Future[Answer] = self._loop.create_future()
-        if not self.is_newest and body is not None:
+        if not self.knows_all_calls and body is not None:
             body = for_older_node(name, body, self._socket.protocol)
             if body is None:
                 response.set_result(Answer(409, dict(UPGRADE_PENDING), 0))
                 return number, response
-        if self.is_first_version:
-            extras = {name: text for name, text in (extras or {}).items() if name != "tracestate"}
+        if extras and (unknown := self._unknown_extras):
+            extras = {name: text for name, text in extras.items() if name not in unknown}
         frame = frames.packed_call(self._packer, number, name, body or {}, extras or {})
         if len(frame) > bytes_max:
             self._packer = msgpack.Packer(default=simplified)  # Its buffer would never shrink.

@@ -9,7 +9,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from quorate.protocol.wire.frames import PROTOCOL, PROTOCOL_1_3, PROTOCOLS_WITH_STEPS
+from quorate.protocol.wire.frames import (
+    NEWEST_PROTOCOL,
+    PROTOCOL,
+    PROTOCOL_1_3,
+    PROTOCOLS_WITH_STEPS,
+)
 
 Body = Mapping[str, Any]
 _Members = Mapping[str, frozenset[str]]  # Fields, by the name of their call.
@@ -76,6 +81,13 @@ def for_older_node(name: str, body: Body, protocol: str | None) -> Body | None:
         options = {type_: _without(each, {"notify"}) for type_, each in body["options"].items()}
         return {**body, "options": options}
     return body
+
+
+def unknown_extras(protocol: str | None) -> tuple[str, ...]:
+    """The extras of a call for which a node with this *protocol* would close the connection."""
+    if protocol == NEWEST_PROTOCOL:
+        return ()
+    return ("baggage", "tracestate") if protocol == PROTOCOL else ("baggage",)
 
 
 def without_members(name: str, body: Body, by_call: _Members) -> Body:

@@ -124,7 +124,7 @@ def attached(carrier: Mapping[str, object]) -> AbstractContextManager[object]:
     spans = active() if "traceparent" in carrier else None
     if spans is None:
         return nullcontext()
-    found = {name: carrier.get(name) for name in ("traceparent", "tracestate")}
+    found = {name: carrier.get(name) for name in ("traceparent", "tracestate", "baggage")}
     return spans.attached({name: text for name, text in found.items() if isinstance(text, str)})
 
 

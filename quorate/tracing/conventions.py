@@ -43,6 +43,7 @@ class RunContext(Protocol):
     attempt: int
     traceparent: str | None
     tracestate: str | None
+    baggage: str | None
     waited_seconds: float | None
 
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
 from opentelemetry import context, trace
+from opentelemetry.baggage.propagation import W3CBaggagePropagator
 from opentelemetry.context import Context
 from opentelemetry.trace import (
     NonRecordingSpan,
@@ -23,8 +25,9 @@ from quorate.protocol.wire import trace_context
 from quorate.tracing import conventions
 from quorate.tracing.sampling import Sampling
 
-# Nodes store only the headers of the W3C standard, so `OTEL_PROPAGATORS` does not apply.
+# Nodes store only the headers of the W3C standards, so `OTEL_PROPAGATORS` cannot add others.
 _W3C = TraceContextTextMapPropagator()
+_BAGGAGE = W3CBaggagePropagator()
 _EMPTY = Context()
 _NANOSECONDS = 1_000_000_000
 
@@ -36,6 +39,7 @@ class Spans:
         self.provider = provider
         self._tracer = provider.get_tracer("quorate")
         self._sampling = Sampling(self._tracer)
+        self._sends_baggage = "baggage" in (os.environ.get("OTEL_PROPAGATORS") or "baggage")
 
     def make_global(self) -> None:
         """Let all code of this process use the provider."""
@@ -44,12 +48,16 @@ class Spans:
 
     def carried(self) -> dict[str, str]:
         """The current trace context as headers."""
-        return _headers(context.get_current())
+        current = context.get_current()
+        headers = _headers(current)
+        if self._sends_baggage:
+            _BAGGAGE.inject(headers, current)
+        return headers
 
     @contextmanager
     def attached(self, carrier: Mapping[str, str]) -> Iterator[None]:
         """Make the trace context in *carrier* the current one."""
-        with _current(_W3C.extract(carrier, Context())):
+        with _current(_W3C.extract(carrier, _BAGGAGE.extract(carrier, _EMPTY))):
             yield
 
     def submit(
@@ -63,6 +71,8 @@ class Spans:
         submission would inherit the span, and would keep it after it has ended.
         """
         current, drawn = context.get_current(), None
+        if current and self._sends_baggage:
+            _BAGGAGE.inject(headers, current)
         if current and (parent := _headers(current)):
             if self._sampling.drops_child_of(parent["traceparent"]):
                 headers.update(parent)
@@ -107,10 +117,11 @@ class Spans:
         as long as the current context variables live.
         """
         headers = {"traceparent": run.traceparent or "", "tracestate": run.tracestate or ""}
+        base = _BAGGAGE.extract({"baggage": run.baggage}, _EMPTY) if run.baggage else _EMPTY
         if run.traceparent and self._sampling.drops_child_of(run.traceparent):
-            context.attach(trace.set_span_in_context(_DroppedSpan(headers), _EMPTY))
+            context.attach(trace.set_span_in_context(_DroppedSpan(headers), base))
             return None
-        parent = _W3C.extract(headers, _EMPTY)
+        parent = _W3C.extract(headers, base)
         if _span_in(parent) is not trace.INVALID_SPAN:
             self._wait(run, parent)
         name = conventions.name_of("run", [run.type])

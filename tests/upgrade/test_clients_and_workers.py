@@ -153,7 +153,11 @@ async def test_a_released_node_stores_the_trace_of_a_new_client(
 ) -> None:
     monkeypatch.setattr(active, "_choice", active.Choice(Spans(TracerProvider())))
     trace = "0af7651916cd43dd8448eb211c80319c"
-    caller = {"traceparent": f"00-{trace}-b7ad6b7169203331-01", "tracestate": "vendor=1"}
+    caller = {
+        "traceparent": f"00-{trace}-b7ad6b7169203331-01",
+        "tracestate": "vendor=1",
+        "baggage": "plan=gold",
+    }
     cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
 
     async with Client(cluster.urls) as client:

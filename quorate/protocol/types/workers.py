@@ -102,6 +102,7 @@ class LeasedTask(TypedDict):
     meta: dict[str, str]
     traceparent: str | None
     tracestate: str | None
+    baggage: NotRequired[str]
     cancel_requested: bool
     progress: Any
     argument: str | None

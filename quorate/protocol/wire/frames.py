@@ -25,9 +25,10 @@ from quorate.protocol.wire.encoding import Format, Undecodable, decode, pack
 EXPIRING = "the connection's token is about to expire: connect again"  # A reason for leaving.
 PATH = "/connect"
 PROTOCOL = "quorate.1"  # The WebSocket's subprotocol.
-NEWEST_PROTOCOL = "quorate.1.4"
+NEWEST_PROTOCOL = "quorate.1.5"
+PROTOCOL_1_4 = "quorate.1.4"
 PROTOCOL_1_3 = "quorate.1.3"
-PROTOCOLS_WITH_STEPS = (NEWEST_PROTOCOL, PROTOCOL_1_3, "quorate.1.2")
+PROTOCOLS_WITH_STEPS = (NEWEST_PROTOCOL, PROTOCOL_1_4, PROTOCOL_1_3, "quorate.1.2")
 PROTOCOLS = (*PROTOCOLS_WITH_STEPS, "quorate.1.1", PROTOCOL)  # In order of preference.
 WATCH_LEADER = "Quorate-Watch-Leader"  # A handshake with this header asks for `leader` frames.
 # The content of the pongs that a node sends while a large message is still on its way, to the node
@@ -39,7 +40,7 @@ MESSAGE_FRAMES_MAX = 1_000
 FRAME_BYTES_MAX = MESSAGE_BYTES_MAX - 1_024  # Leaves space for the message's own header.
 NUMBER_MAX = (1 << 63) - 1
 # The call options (extras) that correspond to HTTP headers.
-HEADERS = frozenset({"traceparent", "tracestate", "prefer"})
+HEADERS = frozenset({"traceparent", "tracestate", "baggage", "prefer"})
 EXTRAS = HEADERS | {"consistency", "min_index"}
 
 _FRAME_LEVELS = 1  # The nesting levels that a frame adds around a body.

@@ -1,6 +1,6 @@
-"""The W3C trace context of a submission: the headers `traceparent` and `tracestate`.
+"""The W3C trace context of a submission: the headers `traceparent`, `tracestate` and `baggage`.
 
-Both are stored in one string, with a space between them.
+They are stored in one string. A space precedes the `tracestate`, and a line break the `baggage`.
 """
 
 from __future__ import annotations
@@ -13,9 +13,12 @@ from quorate.protocol.wire.headers import listed
 # The first state machine version in which all nodes can split a stored trace context into
 # `traceparent` and `tracestate`.
 TRACESTATE_FROM = 3
+BAGGAGE_FROM = 8  # The same for `baggage`.
 # The W3C standard says that at least 512 characters should be propagated (§3.3.1.5).
 _TRACESTATE_CHARACTERS_MAX = 512
-_MEMBERS_MAX = 32
+_TRACESTATE_MEMBERS_MAX = 32
+_BAGGAGE_CHARACTERS_MAX = 1_024  # The nodes keep it in memory for each waiting task.
+_BAGGAGE_MEMBERS_MAX = 64
 _LONG_MEMBER_CHARACTERS = 128  # Longer members are the first to be dropped.
 _MEMBER = re.compile(r"[!-<>-~]+=[ -~]+")
 _NO_TRACE, _NO_SPAN = "0" * 32, "0" * 16
@@ -36,10 +39,18 @@ def read(headers: Mapping[str, str], rules: int) -> str | None:
         return None
     if parent >= "ff" or _NO_TRACE in parent or parent[36:52] == _NO_SPAN:
         return None
-    if "tracestate" not in headers or rules < TRACESTATE_FROM:
-        return parent
-    state = _state(listed(headers, "tracestate"))
-    return f"{parent} {state}" if state else parent
+    stored = parent
+    if "tracestate" in headers and rules >= TRACESTATE_FROM:
+        state = _fitting(
+            listed(headers, "tracestate"), _TRACESTATE_MEMBERS_MAX, _TRACESTATE_CHARACTERS_MAX
+        )
+        stored += state and f" {state}"
+    if "baggage" in headers and rules >= BAGGAGE_FROM:
+        baggage = _fitting(
+            listed(headers, "baggage"), _BAGGAGE_MEMBERS_MAX, _BAGGAGE_CHARACTERS_MAX
+        )
+        stored += baggage and f"\n{baggage}"
+    return stored
 
 
 def carrier(stored: str) -> dict[str, str]:
@@ -50,15 +61,20 @@ def carrier(stored: str) -> dict[str, str]:
 
 def parts(stored: str) -> tuple[str, str | None]:
     """The `traceparent` and the `tracestate` of a stored trace context."""
-    parent, _, state = stored.partition(" ")
+    parent, _, state = stored.partition("\n")[0].partition(" ")
     return parent, state or None
 
 
-def _state(header: str) -> str:
-    """Return the valid members of a `tracestate`, as many as fit (§3.3.1.5)."""
+def baggage_of(stored: str) -> str:
+    """The `baggage` of a stored trace context. It may be empty."""
+    return stored.partition("\n")[2]
+
+
+def _fitting(header: str, members_max: int, characters_max: int) -> str:
+    """Return the valid members of a header, as many as fit (§3.3.1.5)."""
     stripped = (each.strip(" \t") for each in header.split(","))
-    members = [each for each in stripped if _MEMBER.fullmatch(each)][:_MEMBERS_MAX]
-    while len(state := ",".join(members)) > _TRACESTATE_CHARACTERS_MAX:
+    members = [each for each in stripped if _MEMBER.fullmatch(each)][:members_max]
+    while len(state := ",".join(members)) > characters_max:
         long = [n for n, each in enumerate(members) if len(each) > _LONG_MEMBER_CHARACTERS]
         del members[long[-1] if long else -1]
     return state

@@ -469,6 +469,7 @@ def _fields_of(context: Context) -> dict[str, Any]:
         "meta": dict(context.meta),
         "traceparent": context.traceparent,
         "tracestate": context.tracestate,
+        "baggage": context.baggage,
         "waited_seconds": context.waited_seconds,
         "scheduled_for": context.scheduled_for and context.scheduled_for.isoformat(),
         "last_checkpoint": context.last_checkpoint,

@@ -143,7 +143,13 @@ async def test_no_guard_reads_a_header_that_the_shortcut_ignores(url, guarded, h
         "traceparent": f"00-{'a' * 32}-{'b' * 16}-01",
     }
     token = bearer(guarded.issue("recorded", ["submit"]))
-    read_by_the_shortcut = {"content-length", "idempotency-key", "traceparent", "tracestate"}
+    read_by_the_shortcut = {
+        "content-length",
+        "idempotency-key",
+        "traceparent",
+        "tracestate",
+        "baggage",
+    }
 
     for node, headers in [(url, {}), (url, usual), (guarded.url, usual | token)]:
         async with connected(node, request(headers)):
