@@ -6,14 +6,21 @@ has no signal for the end of a task either. So each request gets a subclass that
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import lru_cache
 from typing import Any
 
 from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
 from celery import signals, states
 from celery.bootsteps import RUN
-from celery.exceptions import Ignore, Retry, TaskRevokedError, TimeLimitExceeded, WorkerLostError
+from celery.exceptions import (
+    Ignore,
+    Reject,
+    Retry,
+    TaskRevokedError,
+    TimeLimitExceeded,
+    WorkerLostError,
+)
 from celery.worker import state, strategy
 from celery.worker.consumer import Consumer, Gossip, Mingle
 from celery.worker.request import Request
@@ -109,11 +116,13 @@ class _Reporting(Request):
             raise
         has_failed, shown, _ = ended
         if not has_failed:
-            self._end(_completed(shown))
+            self._end(self._completed(shown))
 
     def on_failure(self, exc_info: Any, *args: Any, **options: Any) -> None:
         error = exc_info.exception
         error = error.exc if isinstance(error, ExceptionWithTraceback) else error
+        # Only the task's own exceptions come with `return_ok`. A lost process is never expected.
+        is_expected = bool(options.get("return_ok")) and self._expects(exc_info.type, error)
         try:
             super().on_failure(exc_info, *args, **options)
         except ClusterUnavailable:  # The next worker stores the failure.
@@ -121,7 +130,8 @@ class _Reporting(Request):
             raise
         finally:
             if self.acknowledged or not isinstance(error, TimeLimitExceeded):
-                self._end(self._despite_loss or _outcome_of(error, exc_info.traceback))
+                outcome = _outcome_of(error, exc_info.traceback, is_expected=is_expected)
+                self._end(self._despite_loss or outcome)
 
     def on_timeout(self, soft: bool, timeout: float) -> None:
         try:
@@ -161,7 +171,7 @@ class _Reporting(Request):
     def _success_was_stored(self) -> Any:
         """Celery 5.7 asks this when it has lost the task's process."""
         if stored := super()._success_was_stored():
-            self._despite_loss = _completed(self._finish_success(stored["result"]))
+            self._despite_loss = self._completed(self._finish_success(stored["result"]))
         return stored
 
     def __del__(self) -> None:
@@ -198,16 +208,27 @@ class _Reporting(Request):
             backend.mark_as_done(self.id, result, self._context, store_result=False)
         return repr(result)[: self.task.resultrepr_maxsize]
 
+    def _expects(self, kind: type, error: BaseException) -> bool:
+        """Whether `throws` names it. *kind* is right even if Celery could not pickle the error."""
+        throws = self.task.throws or ()
+        named = throws if isinstance(throws, Collection) else [throws]
+        bases = (*kind.__mro__, *type(error).__mro__)
+        return not isinstance(error, Reject | MemoryError) and any(each in bases for each in named)
 
-def _completed(shown: object) -> Outcome:
-    result = encodable(shown)[:RESULT_CHARACTERS_MAX]
-    return Completed(result, 4 * len(result))
+    def _completed(self, shown: object) -> Outcome:
+        if self.ignore_result or self.task.ignore_result:
+            return Completed(None)
+        result = encodable(shown)[:RESULT_CHARACTERS_MAX]
+        return Completed(result, 4 * len(result))
 
 
-def _outcome_of(error: BaseException, traceback: str | None = None) -> Outcome:
+def _outcome_of(
+    error: BaseException, traceback: str | None = None, *, is_expected: bool = False
+) -> Outcome:
     name = type(error).__name__
     text = encodable(scrubbed(f"{name}: {error}".removesuffix(": ")))[:TEXT_CHARACTERS_MAX]
-    if isinstance(error, Retry | Ignore):  # A retry or a replacement is another task.
+    # A retry or a replacement is another task. And nobody should retry an expected error.
+    if is_expected or isinstance(error, Retry | Ignore):
         return Completed(text, 4 * len(text))
     shown = encodable(scrubbed(traceback or text))
     exception = {"type": name, "traceback": shown[-TEXT_CHARACTERS_MAX:]}

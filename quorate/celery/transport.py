@@ -9,6 +9,7 @@ from importlib.metadata import version
 from typing import Any, Self
 
 from amqp.protocol import queue_declare_ok_t
+from kombu.exceptions import OperationalError
 from kombu.transport import base
 
 from quorate.celery.address import address_of, without_token
@@ -27,6 +28,18 @@ from quorate.protocol.wire.ids import new_id
 
 PURGE_POLL_SECONDS = 0.05
 EXCHANGE_TYPES = frozenset({"direct", "topic", "fanout"})
+
+
+class _Unreadable(queue_declare_ok_t):
+    """A queue that the token may declare, but not read. Most callers never ask for its counts."""
+
+    @property
+    def message_count(self) -> int:
+        raise OperationalError(
+            f"the counts of the queue {self.queue} are unknown: the token needs the role read"
+        )
+
+    consumer_count = message_count
 
 
 class Channel(base.StdChannel):
@@ -73,7 +86,7 @@ class Channel(base.StdChannel):
             self._temporary.add(queue)
         if queue.endswith(CONTROL):  # It stores nothing, and works without a quorum.
             return queue_declare_ok_t(queue, 0, 0)
-        return queue_declare_ok_t(queue, *self._link.run(self._counts, queue, is_needed=passive))
+        return self._link.run(self._counts, queue, is_needed=passive)
 
     def queue_bind(self, queue: str, exchange: str, routing_key: str = "", **_: object) -> None:
         binding = self._binding(queue, exchange, routing_key)
@@ -115,15 +128,15 @@ class Channel(base.StdChannel):
         if not options.get("if_empty"):  # A message may have arrived meanwhile.
             self.queue_purge(queue)
 
-    async def _counts(self, queue: str, *, is_needed: bool) -> tuple[int | None, int | None]:
-        """A queue's messages and consumers. A token may declare a queue that it may not read."""
+    async def _counts(self, queue: str, *, is_needed: bool) -> Any:
+        """A queue's messages and consumers."""
         try:
             found = await self._link.client.queue(self._link.address.queue(queue))
         except RequestRefused as error:
             if is_needed or error.code != "forbidden":
                 raise
-            return None, None
-        return found["depth"]["pending"], found.get("workers")
+            return _Unreadable(queue, None, None)
+        return queue_declare_ok_t(queue, found["depth"]["pending"], found.get("workers"))
 
     def _needs_listener(self, binding: Binding) -> bool:
         """Whether its messages go through a topic, as they go through a channel of Redis."""

@@ -138,3 +138,9 @@ def die(self, times):
 @app.task(on_success=lambda *_: os.kill(os.getpid(), signal.SIGKILL))
 def die_after_success():
     return 7
+
+
+@app.task(bind=True)
+def grow_the_chord(self):
+    self.add_to_chord(add.s(10, 20))
+    return 1

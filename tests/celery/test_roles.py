@@ -36,3 +36,18 @@ def test_the_roles_that_the_manual_names_are_enough(tmp_path):
 def test_a_missing_role_is_named(tmp_path, missing):
     with pytest.raises(OperationalError, match=f"role {missing}"):
         send_one(tmp_path, sorted({"topics", "store", "work", "submit"} - {missing}))
+
+
+@pytest.mark.parametrize("count", ["message_count", "consumer_count"])
+def test_the_length_of_a_queue_names_the_role_that_it_needs(tmp_path, count):
+    token, tokens_file = new_token(), tmp_path / "tokens.toml"
+    tokens_file.write_text(described(token_of("web", digest_of(token), ["submit"], ["shop.*"])))
+    with (
+        MemoryCluster(tokens_file=tokens_file) as cluster,
+        Connection(cluster.url.replace("http://", f"quorate://:{token}@") + "/shop") as connection,
+    ):
+        declared = connection.default_channel.queue_declare(queue="celery", durable=True)
+
+    assert declared.queue == "celery"
+    with pytest.raises(OperationalError, match="role read"):
+        getattr(declared, count)

@@ -3,6 +3,7 @@
 import shutil
 import socket
 import subprocess
+from contextlib import contextmanager
 
 import pytest
 
@@ -11,8 +12,8 @@ from tests.ports import next_base
 from tests.waiting import until
 
 
-@pytest.fixture
-def redis_url(tmp_path):
+@contextmanager
+def redis_in(tmp_path):
     """An empty Redis."""
     if shutil.which("redis-server") is None:
         pytest.skip("needs redis-server")
@@ -29,6 +30,12 @@ def redis_url(tmp_path):
         yield f"redis://127.0.0.1:{port}/0"
     finally:
         kill(server)
+
+
+@pytest.fixture
+def redis_url(tmp_path):
+    with redis_in(tmp_path) as url:
+        yield url
 
 
 def unsubscribe(consumer):
