@@ -5,6 +5,17 @@
 groups:
   - name: quorate-cluster
     rules:
+      - alert: QuorateClusterDown
+        # A pod that has left the discovery has no `up`. So take the cluster of each node's last answer.
+        expr: >-
+          group by (quorate_cluster) (topk by (job, instance) (1,
+          timestamp(quorate_node_info) or max_over_time(timestamp(quorate_node_info)[1d:15s])))
+          unless on (quorate_cluster) quorate_has_quorum == 1
+          or absent(last_over_time(quorate_node_info[1d]))
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}No node answers that has a quorum: the cluster neither accepts nor starts tasks"
       - alert: QuorateNoQuorum
         expr: quorate_has_quorum == 0
         for: 30s
@@ -165,6 +176,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Idempotency keys are close to filling the cluster"
+      - alert: QuorateClusterFull
+        expr: >-
+          sum by (quorate_cluster) (increase(quorate_problems_total{code=~"cluster_full|idempotency_full"}[5m])) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}The cluster is full, and refuses new tasks"
       - alert: QuorateRequestsRefused
         expr: rate(quorate_problems_total{code=~"overloaded|connections_full|queue_full|cluster_full|idempotency_full"}[5m]) > 0
         for: 1m
@@ -205,10 +223,20 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Tasks could start, but no worker is connected"
+      - alert: QuorateQueueWithoutWorkers
+        expr: >-
+          max by (quorate_cluster, queue) (quorate_queue_worker_slots) == 0
+          and max by (quorate_cluster, queue) (quorate_queue_missing_slots) > 0
+          and on (quorate_cluster) quorate_workers_active > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Tasks could start in the queue {{ $labels.queue }}, but its workers are gone or blocked"
       - alert: QuorateTasksWaitLong
         expr: >-
           max by (quorate_cluster, queue) (quorate_queue_oldest_seconds) > 300
           unless max by (quorate_cluster, queue) (quorate_queue_paused) == 1
+          unless max by (quorate_cluster, queue) (quorate_queue_missing_slots) == 0
         for: 1m
         labels: {severity: warning}
         annotations:

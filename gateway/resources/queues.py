@@ -20,11 +20,15 @@ from quorate.cluster.state_machine.rule_versions import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue, ResumeQueue
 from quorate.cluster.state_machine.scheduling.queries import (
     CountWorkers,
+    CountWorkerSlots,
     GetQueue,
     ListQueues,
     QueueView,
 )
-from quorate.cluster.state_machine.scheduling.wanted_slots import CountWantedSlots
+from quorate.cluster.state_machine.scheduling.wanted_slots import (
+    CountMissingSlots,
+    CountWantedSlots,
+)
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway import time_slices
 from quorate.gateway.access.roles import MONITOR, OPERATE
@@ -277,6 +281,26 @@ def _metrics(service: Service) -> list[Metric]:
             "Maximum number of waiting tasks in the queue.",
             "queue",
             {queue.name: queue.settings.max_length for queue in queues},
+        ),
+    ]
+
+
+@resource.metrics
+def _slot_metrics(service: Service) -> list[Metric]:
+    machine = service.replica.machine
+    names = tuple(queue.name for queue in machine.answer(ListQueues(limit=MEASURED_MAX)).queues)
+    return [
+        metrics.gauges(
+            "queue_missing_slots",
+            "Tasks that wait only for a worker, and not for a limit or a key. A batch counts once.",
+            "queue",
+            machine.answer(CountMissingSlots(names)),
+        ),
+        metrics.gauges(
+            "queue_worker_slots",
+            "Slots of the active workers that serve the queue, without blocked slots.",
+            "queue",
+            machine.answer(CountWorkerSlots(names)),
         ),
     ]
 

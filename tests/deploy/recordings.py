@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import json
 import re
+from collections import ChainMap
+from functools import cache
 from pathlib import Path
 
 import aiohttp
@@ -114,6 +116,27 @@ def check_firing(folder: Path, phases: list[tuple[str, int, dict[str, str]]]) ->
     _run(folder, {"interval": "1m", "input_series": series, "promql_expr_test": checks})
 
 
+def check_critical(folder: Path, shown: list[dict[str, str]], clusters: list[str]) -> None:
+    """Assert that these *clusters* have a critical alert at the end, and that no other ever had.
+
+    *shown* has, for every 15 seconds, the metrics of each instance that Prometheus has discovered.
+    """
+    parsed = cache(_parsed)
+    scrapes = [dict(ChainMap(*map(parsed, texts.values(), texts))) for texts in shown]
+    firing, end = 'ALERTS{alertstate="firing", severity="critical"}', f"{len(scrapes) * 15 - 15}s"
+    labels = [f'{{quorate_cluster="{each}"}}' if each else "{}" for each in clusters]
+    checks = [
+        {
+            "expr": f"max by (quorate_cluster) ({alerts})",
+            "eval_time": end,
+            "exp_samples": [{"labels": each, "value": 1} for each in labels],
+        }
+        for alerts in (firing, f"max_over_time({firing}[{end}])")
+    ]
+    series = [_written(key, [each.get(key) for each in scrapes]) for key in set().union(*scrapes)]
+    _run(folder, {"interval": "15s", "input_series": series, "promql_expr_test": checks})
+
+
 def _parsed(text: str, instance: str) -> Scrape:
     target = f'job="quorate", instance="{instance}"'
     scrape: Scrape = {("up", target): bool(text)}
@@ -134,6 +157,8 @@ def _written(key: tuple[str, str], values: list[float | None]) -> dict[str, str]
 def _run(folder: Path, test: dict[str, object]) -> None:
     file = folder / "alerts-test.yml"  # JSON is also YAML.
     rules = [str(ROOT / "deploy" / "alerts.yml")]
-    file.write_text(json.dumps({"rule_files": rules, "tests": [test]}))
+    file.write_text(
+        json.dumps({"rule_files": rules, "evaluation_interval": test["interval"], "tests": [test]})
+    )
     done = promtool("test", "rules", str(file))
     assert done.returncode == 0, done.stdout + done.stderr

@@ -23,6 +23,7 @@ from quorate.cluster.errors import QuorateError
 from quorate.cluster.replication.upgrade import Upgrade
 from quorate.cluster.state_machine.archive.records import Archive, ArchiveSettings
 from quorate.cluster.state_machine.commands import Tick
+from quorate.cluster.state_machine.scheduling.wanted_slots import CountMissingSlots
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
@@ -130,6 +131,7 @@ async def ordinary_work_and_a_restart(nodes):
     await nodes.recording.caught_up()
 
 
+@case("ClusterDown", size=3)
 @case("NoQuorum", size=3, doctor="quorum")
 async def two_of_three_nodes_are_down(nodes):
     await nodes.stop(nodes.follower)
@@ -259,6 +261,7 @@ async def finished_tasks_fill_the_memory(nodes):
         await until(lambda: nodes.replicas["node1"].usage().unfinished_bytes < 20_000)
 
 
+@case("ClusterFull", disk_bytes_max=16 * MIB)
 @case("DiskNearlyFull", doctor="space", disk_bytes_max=16 * MIB)
 async def waiting_tasks_fill_the_disk_quota(nodes):
     await nodes.fill(1, "x" * 400_000)
@@ -422,6 +425,7 @@ async def the_last_worker_leaves(nodes):
         await replica.read(GetCounts())  # Every node must have applied it before the scrape.
 
 
+@case("QueueWithoutWorkers")
 @case("TasksWaitLong", size=3)
 async def no_worker_serves_a_queue(nodes):
     await nodes.submit(queue="forgotten")
@@ -432,6 +436,37 @@ async def tasks_wait_for_their_time_or_in_a_paused_queue(nodes):
     await nodes.call("POST", "/queues/held/pause")
     await nodes.submit(queue="held")
     await nodes.submit(queue="later", delay=3_600)
+
+
+@case(".*", count=0)
+async def tasks_wait_for_a_rate_that_two_queues_share(nodes):
+    await nodes.call("PUT", "/limits/slow", rate={"count": 1, "seconds": 3_600})
+    await nodes.run("complete", {"result": 1}, limits={"slow": 1})
+    for queue in ("served", "other"):
+        await nodes.submit(5, queue=queue, limits={"slow": 1})
+
+
+@case(".*", count=0)
+async def tasks_wait_for_a_key_and_a_concurrency_limit(nodes):
+    await nodes.call("PUT", "/limits/single", concurrency=1)
+    await nodes.submit(5, queue="served", limits={"single": 1})
+    await nodes.submit(5, queue="served", key="k")
+    await nodes.call("POST", f"{nodes.worker}/lease", wait=10, max=4)
+
+
+@case("TasksWaitLong")
+async def a_rate_has_room_again_but_no_worker_asks(nodes):
+    await nodes.call("PUT", "/limits/fast", rate={"count": 2, "seconds": 1})
+    await nodes.submit(5, queue="served", limits={"fast": 1})
+    await nodes.run("complete", {"result": 1}, limits={"fast": 1})
+    machine = nodes.replicas["node1"].machine
+    await until(lambda: machine.answer(CountMissingSlots(("served",)))["served"])
+
+
+@case("QueueWithoutWorkers")
+async def all_slots_of_a_queue_are_blocked(nodes):
+    await nodes.submit(queue="served")
+    await nodes.call("POST", f"{nodes.worker}/heartbeat", blocked_slots=4)
 
 
 @case("TasksFail", size=3)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import islice
@@ -293,3 +294,23 @@ class GetTypeOptions(Query[tuple[TypeOptions, ...]]):
 def _type_options(state: State, query: GetTypeOptions) -> tuple[TypeOptions, ...]:
     found = (state.of(OptionsByType).get(type_) for type_ in query.types)
     return tuple(each for each in found if each is not None)
+
+
+@dataclass(frozen=True, slots=True)
+class CountWorkerSlots(Query[dict[str, int]]):
+    """How many slots of active workers serve each of these queues, without the blocked ones."""
+
+    queues: tuple[str, ...]
+
+
+@answers(CountWorkerSlots, scope=all_queues, hides=Hides.NOTHING)
+def _count_worker_slots(state: State, query: CountWorkerSlots) -> dict[str, int]:
+    by_queues: Counter[tuple[str, ...]] = Counter()  # Most workers have the same queues.
+    for worker in state.sessions.values():
+        if worker.status is WorkerStatus.ACTIVE:
+            by_queues[worker.queues] += max(0, worker.slots - worker.blocked_slots)
+    slots = dict.fromkeys(query.queues, 0)
+    for queues, count in by_queues.items():
+        for name in filter(slots.__contains__, queues):
+            slots[name] += count
+    return slots

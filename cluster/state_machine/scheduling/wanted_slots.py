@@ -6,7 +6,7 @@ all free units of its limits. An autoscaler stops the last worker at 0, so a dou
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import chain
 from typing import TypeVar
@@ -49,16 +49,37 @@ class CountWantedSlots(Query[dict[str, int]]):
 
 @answers(CountWantedSlots, scope=all_queues, hides=Hides.NOTHING)
 def _count_wanted_slots(state: State, query: CountWantedSlots) -> dict[str, int]:
+    return _in_each(state, query, _Count.wanted_slots)
+
+
+@dataclass(frozen=True, slots=True)
+class CountMissingSlots(Query[dict[str, int]]):
+    """For how many more slots each of these queues had tasks after the last log entry.
+
+    At a later time, a rate could always start a task, although a worker is free.
+    """
+
+    queues: tuple[str, ...]
+
+
+@answers(CountMissingSlots, scope=all_queues, hides=Hides.NOTHING)
+def _count_missing_slots(state: State, query: CountMissingSlots) -> dict[str, int]:
+    return _in_each(state, CountWantedSlots(query.queues), _Count.missing_slots)
+
+
+def _in_each(
+    state: State, query: CountWantedSlots, read: Callable[[_Count], int]
+) -> dict[str, int]:
     by_name = state.tables.queues.by_name
     queues = [by_name[name] for name in query.queues if name in by_name]
     # Short queues come first, and leave the rest of their share of the looks to the long ones.
     queues.sort(key=lambda queue: queue.by_status[PENDING])
-    wanted, looks = dict.fromkeys(query.queues, 0), LOOKS_MAX
+    slots, looks = dict.fromkeys(query.queues, 0), LOOKS_MAX
     for done, queue in enumerate(queues):
         count = _Count(state, queue, query, looks_max=looks // (len(queues) - done))
-        wanted[queue.name] = count.wanted_slots()
+        slots[queue.name] = read(count)
         looks -= count.looks
-    return wanted
+    return slots
 
 
 class _Count:
@@ -75,12 +96,18 @@ class _Count:
         self._room: dict[GroupKey, int] = {}  # How many more items fit into each last batch.
 
     def wanted_slots(self) -> int:
-        slots = self._queue.by_status[PROCESSING] - self._queue.riders
-        is_stopped = self._queue.is_paused or self._state.of(Maintenance).mode is not None
-        if is_stopped or not self._queue.by_status[PENDING]:
+        slots = self._queue.by_status[PROCESSING] - self._queue.riders + self.missing_slots()
+        if slots or not self._may_start():
             return slots
-        slots += sum(map(self._starts_in, self._look_at(self._partitions)))
-        return slots or int(self._waits_for_other_queues() or self._is_cut_short)
+        return int(self._waits_for_other_queues() or self._is_cut_short)
+
+    def missing_slots(self) -> int:
+        partitions = self._partitions if self._may_start() else []
+        return sum(map(self._starts_in, self._look_at(partitions)))
+
+    def _may_start(self) -> bool:
+        is_stopped = self._queue.is_paused or self._state.of(Maintenance).mode is not None
+        return not is_stopped and self._queue.by_status[PENDING] > 0
 
     def _look_at(self, items: Iterable[T]) -> Iterator[T]:
         for item in items:
