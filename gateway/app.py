@@ -117,7 +117,7 @@ def open_app(
     backups: BackupAge | None = None,
     tls: ServerTls | None = None,
     shared: SharedSettings = DEFAULT_SHARED,
-) -> None:
+) -> Service:
     """Serve *replica*.
 
     Start the replica before this call, and stop it after the application has ended. *backups*
@@ -149,6 +149,7 @@ def open_app(
     )
     for task in state.running:
         task.add_done_callback(_log_failure)
+    return service
 
 
 def _log_failure(task: asyncio.Task[None]) -> None:

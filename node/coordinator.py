@@ -38,7 +38,7 @@ from quorate.gateway.app import create_app, open_app
 from quorate.gateway.proxy.proxy import create_proxy
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
-from quorate.node import disk, memory
+from quorate.node import disk, memory, unit_status
 from quorate.node.backups import BackupSettings, RegularBackups
 from quorate.node.capacity import connection_limit
 from quorate.node.config import Address
@@ -214,9 +214,10 @@ async def _node(settings: NodeSettings) -> AsyncIterator[Replica]:
         raise
     try:
         backups = RegularBackups(replica, settings.backups) if settings.backups else None
-        open_app(app, replica, backups=backups, tls=settings.tls, shared=settings.shared)
+        service = open_app(app, replica, backups=backups, tls=settings.tls, shared=settings.shared)
         async with (
             Reserve(replica).kept(),
+            unit_status.reported(service.readiness),
             backups.running() if backups else contextlib.nullcontext(),
         ):
             yield replica

@@ -20,6 +20,7 @@ ANSWER_SECONDS = 30.0
 # A node is ready only if it knows that it has applied all entries committed more than this long
 # ago.
 BEHIND_SECONDS = 10.0
+CATCHING_UP = "this node is catching up"
 
 
 class Readiness:
@@ -56,7 +57,7 @@ class Readiness:
         if status.is_disk_too_slow:
             return "this node's disk is too slow"
         if asyncio.get_running_loop().time() - self._complete_until > BEHIND_SECONDS:
-            return "this node is catching up"
+            return CATCHING_UP
         return None
 
     async def _check(self) -> None:

@@ -31,6 +31,7 @@ from quorate.node.commands.options import (
     url_option_without_login,
 )
 from quorate.protocol.validation import field_types
+from quorate.runtime import systemd
 from quorate.runtime.event_loop import collect_less_often, run
 from quorate.runtime.signals import leave_terminal, stop_signal, stop_signals
 from quorate.tracing.active import WORKER, finish
@@ -58,7 +59,12 @@ from quorate.worker.processes.process_exit import (
     kill_abandoned_multiprocessing,
     limit_wait_for_threads,
 )
-from quorate.worker.processes.supervisor import announce_drained, supervise, worker_number
+from quorate.worker.processes.supervisor import (
+    CLOSE_SECONDS,
+    announce_drained,
+    supervise,
+    worker_number,
+)
 from quorate.worker.processes.watched_process import (
     create_liveness_file,
     end_at_next_signal,
@@ -319,7 +325,7 @@ async def _work(task_worker: Worker, settings: WorkerSettings, declarations: Dec
     # A signal to all processes reaches a supervised worker twice, so its supervisor counts them.
     asked = stop_signals()[0] if is_supervised else stop_signal(end_at_next_signal)
     beside = [
-        asyncio.create_task(_stop_when(asked, task_worker)),
+        asyncio.create_task(_stop_when(asked, task_worker, settings.drain_seconds)),
         asyncio.create_task(keep_ticking()),
         asyncio.create_task(_check_applied(task_worker, settings, declarations)),
     ]
@@ -338,10 +344,12 @@ async def _work(task_worker: Worker, settings: WorkerSettings, declarations: Dec
         await asyncio.wait(beside)
 
 
-async def _stop_when(asked: asyncio.Event, task_worker: Worker) -> None:
+async def _stop_when(asked: asyncio.Event, task_worker: Worker, drain_seconds: float) -> None:
     await asked.wait()
     if worker_number():  # Only the supervisor gets the SIGHUP of a terminal.
         leave_terminal()
+    else:
+        systemd.ask_for_time(drain_seconds + CLOSE_SECONDS)
     task_worker.stop()
 
 

@@ -15,6 +15,7 @@ from functools import cache
 
 from quorate.cluster.system.descendants import kill, suspend_descendants
 from quorate.cluster.system.process_status import children_by_parent
+from quorate.runtime import systemd
 from quorate.runtime.child_process import Child, announce, hold_on_to_parent
 from quorate.runtime.event_loop import unless_set
 from quorate.runtime.signals import stop_signals
@@ -106,6 +107,8 @@ class _Supervisor:
                 os.waitpid(pid, os.WNOHANG)
 
     async def _stop(self, child: Child) -> None:
+        if self._stopping.is_set():
+            systemd.ask_for_time(self._stop_seconds)
         if not await unless_set(self._asked_again, child.stop(timeout_seconds=self._stop_seconds)):
             await child.kill()
         status = await _wait(child)

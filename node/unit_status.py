@@ -1,0 +1,41 @@
+"""Tells systemd when a node has started, and what `/readyz` says of it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+
+from quorate.gateway.server.readiness import CATCHING_UP, Readiness
+from quorate.runtime import systemd
+
+# The first node of a new or stopped cluster is not ready before the operator starts the next.
+ALONE_SECONDS = 15.0
+_LOOK_SECONDS = 0.5
+
+
+@contextlib.asynccontextmanager
+async def reported(readiness: Readiness) -> AsyncIterator[None]:
+    """Report the node's state while the `with` block runs."""
+    reporting = asyncio.create_task(_report(readiness))
+    try:
+        yield
+    finally:
+        reporting.cancel()
+        await asyncio.wait([reporting])
+
+
+async def _report(readiness: Readiness) -> None:
+    clock = asyncio.get_running_loop().time
+    waits_until, has_started, sent = clock() + ALONE_SECONDS, False, None
+    while systemd.is_listening():
+        reason = readiness.why_not()
+        if reason == CATCHING_UP:
+            waits_until = clock() + ALONE_SECONDS
+        has_started |= reason is None or clock() >= waits_until
+        status = {"STATUS": "ready" if reason is None else f"not ready: {reason}"}
+        message = status | {"READY": "1"} if has_started else status
+        if message != sent:
+            systemd.notify(**message)
+            sent = message
+        await asyncio.sleep(_LOOK_SECONDS)

@@ -1,0 +1,30 @@
+"""Messages to systemd, as sd_notify(3) describes them. Without systemd, nothing is sent."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+
+
+def is_listening() -> bool:
+    """Whether the unit of this process takes messages."""
+    return os.environ.get("NOTIFY_SOCKET", "").startswith(("/", "@"))
+
+
+def notify(**fields: object) -> None:
+    """Send one message, such as `READY=1`. A failure must not stop the service."""
+    if not is_listening():
+        return
+    address = os.environ["NOTIFY_SOCKET"]
+    lines = (f"{name}={' '.join(str(value).split())}" for name, value in fields.items())
+    with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
+        sender.settimeout(1)
+        sender.sendto(
+            "\n".join(lines).encode(), address if address[0] == "/" else f"\0{address[1:]}"
+        )
+
+
+def ask_for_time(seconds: float) -> None:
+    """Let this process take so long to stop, even if `TimeoutStopSec` is shorter."""
+    notify(EXTEND_TIMEOUT_USEC=int(seconds * 1_000_000))
