@@ -18,6 +18,7 @@ PATHS = {
     # The first part with Docker builds the image for the others, so it has only one test.
     "image": ["tests/runbooks/test_docker.py"],
     "kubelet": ["tests/runbooks/test_kubelet.py"],
+    "chart-workers": ["tests/runbooks/test_chart_workers.py"],
     "experiments": ["tests/docker/test_experiments.py"],
     "pods": ["tests/docker/test_kubernetes_pods.py"],
     "docker": ["tests/docker"],
@@ -26,6 +27,7 @@ PATHS = {
     "fixtures": ["tests/fixtures"],
     "runbooks": ["tests/runbooks"],
     "deploy": ["tests/deploy"],
+    "systemd": ["tests/deploy/test_systemd.py"],
     "systems": ["tests/systems"],
     "installations": ["tests/systems/test_installations.py"],
     "windows": ["tests/systems/test_windows.py"],
@@ -33,6 +35,7 @@ PATHS = {
     "browser": ["tests/browser"],
     "benchmarks": ["tests/benchmarks"],
     "celery": ["tests/celery"],
+    "celery-options": ["tests/celery/control/test_options.py"],
     "django": ["tests/django"],
     "libraries": ["tests/pydantic_ai", "tests/sqlalchemy"],
     "server": ["tests/gateway", "tests/node"],
@@ -75,7 +78,16 @@ SHARDS = {
 }
 # These share the engine's images and fixed ports, so only one of them runs at a time. And
 # Chromium drops its requests whenever the engine adds or removes a network.
-WITH_DOCKER = {"image", "kubelet", "experiments", "pods", "docker", "newest-chaos", "browser"}
+WITH_DOCKER = {
+    "image",
+    "kubelet",
+    "chart-workers",
+    "experiments",
+    "pods",
+    "docker",
+    "newest-chaos",
+    "browser",
+}
 # No other part runs beside these. The experiments judge how fast up to five nodes react, and
 # `cover` keeps two cores busy.
 ALONE = {"experiments", "cover"}

@@ -33,9 +33,12 @@ spec:
             matchLabels: {quorate-client: "true"}
           podSelector:
             matchLabels: {quorate-client: "true"}
-        # KEDA, which scales the workers.
+        # KEDA, which scales the workers. The add-on of AKS is in kube-system.
         - namespaceSelector:
-            matchLabels: {kubernetes.io/metadata.name: keda}
+            matchExpressions:
+              - key: kubernetes.io/metadata.name
+                operator: In
+                values: ["keda","kube-system"]
           podSelector:
             matchLabels: {app: keda-operator}
       ports:

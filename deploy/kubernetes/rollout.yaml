@@ -67,7 +67,7 @@ spec:
       annotations:
         # Each change of the nodes starts a new pod here, which is ready when they are up to date.
         # So `kubectl rollout status` and `helm upgrade --wait` wait for the nodes.
-        checksum/nodes: 5f56b753575a2e0415a102f64d0ac81748f6745a1908a6fe5124290d9de56e80
+        checksum/nodes: d3908177c1bc19aac5bf1a3b623f5704e286f91edefb97f5839430d4272cf419
     spec:
       serviceAccountName: quorate-rollout
       # Otherwise Kubernetes sets variables such as QUORATE_PORT, which Quorate reads as settings.

@@ -32,7 +32,7 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      # QUORATE_DRAIN_SECONDS (20) plus at least 10 s, in which the worker returns unfinished tasks.
+      # QUORATE_DRAIN_SECONDS (20) plus 15 s, in which the worker returns unfinished tasks.
       terminationGracePeriodSeconds: 35
       containers:
         - name: worker
@@ -43,6 +43,8 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           env:
+            - name: "QUORATE_LIVENESS_FILE"
+              value: "/tmp/quorate-liveness"
             - name: "QUORATE_SLOTS"
               value: "4"
             - name: "QUORATE_URL"
@@ -53,6 +55,18 @@ spec:
             requests:
               cpu: 250m
               memory: 256Mi
+          # The file is locked only while the worker is frozen. Such a worker ignores SIGTERM.
+          livenessProbe:
+            exec:
+              command:
+                - python3
+                - -ISc
+                - import fcntl, sys; fcntl.flock(open(sys.argv[1], "a"), fcntl.LOCK_EX | fcntl.LOCK_NB)
+                - "/tmp/quorate-liveness"
+            periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 3
+            terminationGracePeriodSeconds: 5
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
       volumes:

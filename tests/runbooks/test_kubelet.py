@@ -24,6 +24,7 @@ from tests.runbooks import pages
 from tests.runbooks.installation import SECONDS, Installation, Node
 from tests.runbooks.site import DISK_KIBIBYTES
 from tests.runbooks.test_bugs import seen
+from tests.upgrade.released import unpack
 
 pytestmark = [
     pytest.mark.integration,
@@ -35,11 +36,13 @@ ROLLOUT_SECONDS = 600
 CLIENTS = 8
 NODES = ("quorate-0", "quorate-1", "quorate-2")
 HALTING_IMAGE = "registry.example.com/quorate:halting"
+RELEASED_IMAGE = "registry.example.com/my-tasks:released"
 # What each image adds to that of the Dockerfile.
 IMAGES = {
     "registry.example.com/quorate:1": "LABEL version=1",
     "registry.example.com/quorate:2": "LABEL version=2",
     HALTING_IMAGE: 'ENTRYPOINT ["python", "-m", "quorate.chaos.lab.bug_injection", "timer-raises"]',
+    RELEASED_IMAGE: "COPY . /released\nENV PYTHONPATH=/released",
     PAUSE_IMAGE: 'ENTRYPOINT ["python", "-c", "import signal; signal.pause()"]',
 }
 # All pods must fit on one small host. Each node has a disk of its own.
@@ -120,10 +123,13 @@ def images(tmp_path_factory):
     if reason := why_not():
         skip_out_loud(reason)
     built, file = Engine.connect().image_of(ROOT), tmp_path_factory.mktemp("images") / "all.tar"
+    released = unpack("0.6.0", file.with_name("released"))
     try:
         for tag, line in IMAGES.items():
             dockerfile = f"FROM {built}\n{line}\n".encode()
-            subprocess.run(["docker", "build", "--tag", tag, "-"], input=dockerfile, check=True)
+            subprocess.run(
+                ["docker", "build", "-t", tag, "-f-", released], input=dockerfile, check=True
+            )
         subprocess.run(["docker", "save", "--output", file, *IMAGES], check=True)
     finally:
         subprocess.run(["docker", "rmi", *IMAGES], check=False)
@@ -303,7 +309,7 @@ async def test_all_nodes_halt_and_go_on_from_the_entry_before(site, tasks, runbo
     said = await site.run(f"{book.blocks[0].strip()} || true")
     index, culprit = re.search(r"Log entry (\d+).*?on the task (\S+)", said, re.DOTALL).groups()
 
-    await book.run("workers.replicas=0")
+    await book.run("workers.stopped=true")
     await stop_all(runbook)
     await site.wait_for("Running", *NODES)
     await site.run(book.script("--until").replace("4711", index))

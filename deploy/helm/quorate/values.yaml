@@ -2,6 +2,8 @@
 
 # There is no published image: build one with the Dockerfile and push it to your registry.
 image: quorate:local
+# The Secrets with the logins for private registries, such as [{name: registry}]. All pods get them.
+imagePullSecrets: []
 
 # The cluster's name, such as production. The dashboard, prompts, metrics and alerts show it.
 clusterName: ""
@@ -11,8 +13,8 @@ clusterName: ""
 secret: quorate
 
 # Access tokens (docs/operating/access.md): the name of a Secret with three keys. `tokens.toml` has the tokens
-# file, `worker` the token of the workers, and `autoscaler` the token of the autoscaler. Without
-# this Secret, every pod that the network policy admits may read and change everything.
+# file, `worker` the token of the workers, and `autoscaler` the token of KEDA and Prometheus.
+# Without this Secret, every pod that the network policy admits may read and change everything.
 tokensSecret: ""
 # Further keys of that Secret which the tokens file names, such as an issuer's `client_secret_file`.
 tokensFiles: []
@@ -53,6 +55,20 @@ nodes:
   # New pods mount their volumes, but start no node, so that you can make or restore a backup in them
   # (docs/operating/kubernetes.md#stop-all-nodes, docs/operating/disaster-recovery.md#restore-on-kubernetes).
   stopped: false
+  # These mean the same as in any pod. The chart adds its own labels, volumes and anti-affinity.
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  priorityClassName: ""
+  podAnnotations: {}
+  podLabels: {}
+  volumes: []
+  volumeMounts: []
+
+# The pod that updates the nodes. It may run on the same hosts as they.
+rollout:
+  podAnnotations: {}
+  podLabels: {}
 
 workers:
   # With an audience, the workers need no stored token. They use that of their ServiceAccount, which you create,
@@ -63,7 +79,11 @@ workers:
   # An image with Quorate and your handlers. If this is empty, workers use the image of the nodes,
   # which has only the built-in task types.
   image: ""
-  # QUORATE_MODULES names your modules. All settings are in docs/reference/configuration.md.
+  # Another program than `quorate worker`, such as [python, manage.py, quorate_worker].
+  command: []
+  args: []
+  # QUORATE_MODULES names your modules. QUORATE_DRAIN_SECONDS says how long tasks may go on when a
+  # pod stops. All settings are in docs/reference/configuration.md.
   env:
     QUORATE_SLOTS: "4"
   # The name of a Secret whose keys become environment variables of the workers, such as
@@ -72,6 +92,26 @@ workers:
   resources:
     requests: {cpu: 250m, memory: 256Mi}
     limits: {memory: 1Gi}
+  # It is at least 35, and at least 15 more than QUORATE_DRAIN_SECONDS in `env`. If you set only
+  # this value, the chart sets QUORATE_DRAIN_SECONDS to fit.
+  terminationGracePeriodSeconds: 0
+  # Restarts a frozen worker, and needs `python3` in the image. Set false, or a probe of your own.
+  livenessProbe: true
+  # Stops the workers of all kinds, and their autoscaling.
+  stopped: false
+  # These mean the same as in any pod.
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  priorityClassName: ""
+  podAnnotations: {}
+  podLabels: {}
+  volumes: []
+  volumeMounts: []
+
+# Further kinds of workers, each with its own Deployment (docs/operating/kubernetes.md#several-kinds-of-workers).
+# A kind takes the values of `workers` and the key `autoscaling`, and inherits those that it leaves out.
+extraWorkers: {}
 
 # Scales the workers with KEDA, which must be installed (docs/operating/autoscaling.md).
 autoscaling:
@@ -85,3 +125,17 @@ autoscaling:
   # KEDA starts one worker for this many tasks that run or could start. Use the number of slots of
   # a worker.
   tasksPerWorker: 4
+
+# Lets the Prometheus Operator scrape the nodes (docs/operating/kubernetes.md#monitoring).
+podMonitor:
+  enabled: false
+  # The labels by which your Prometheus selects its monitors, such as {release: kube-prometheus-stack}.
+  labels: {}
+  # The network policy admits Prometheus from this namespace.
+  prometheusNamespace: monitoring
+
+# Who may use HTTP, besides the pods with the label quorate-client: "true".
+networkPolicy:
+  kedaNamespaces: [keda, kube-system]
+  # Further peers of a NetworkPolicy, such as the namespace of your ingress controller.
+  from: []

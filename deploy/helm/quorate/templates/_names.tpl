@@ -42,8 +42,16 @@ A value as the user wrote it. Helm reads every number in a values file as a floa
 {{- range $i, $_ := index . 1 }}{{ if $i }} + {{ end }}{{ index $ 0 }}_{{ $i }}{{ end }}
 {{- end }}
 
-{{/* What all pods have in common: no root, no privileges. */}}
+{{/* A map of labels or annotations. Kubernetes takes only strings there. */}}
+{{- define "quorate.strings" -}}
+{{- $strings := dict }}
+{{- range $key, $value := . }}{{ $_ := set $strings $key (include "quorate.text" $value) }}{{ end }}
+{{- toYaml $strings }}
+{{- end }}
+
+{{/* What all pods have: no privileges, and the user's choice of hosts. Call with (list $ .Values.nodes). */}}
 {{- define "quorate.pod" -}}
+{{- $own := index . 1 -}}
 # Otherwise Kubernetes sets variables such as QUORATE_PORT, which Quorate reads as settings.
 enableServiceLinks: false
 securityContext:
@@ -53,6 +61,37 @@ securityContext:
   fsGroup: 10001
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
+{{- with (index . 0).Values.imagePullSecrets }}
+imagePullSecrets:
+  {{- range ternary . (list .) (kindIs "slice" .) }}
+  - name: {{ if kindIs "map" . }}{{ quote .name }}{{ else }}{{ quote . }}{{ end }}
+  {{- end }}
+{{- end }}
+{{- with $own.nodeSelector }}
+nodeSelector: {{- include "quorate.strings" . | nindent 2 }}
+{{- end }}
+{{- range $field := list "tolerations" "affinity" "priorityClassName" }}
+{{- with get $own $field }}
+{{ toYaml (dict $field .) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The pods that update the nodes may run wherever the nodes may. */}}
+{{- define "quorate.rolloutPod" -}}
+{{- $own := pick .Values.nodes "nodeSelector" "tolerations" "priorityClassName" }}
+{{- $_ := set $own "affinity" (pick (.Values.nodes.affinity | default dict) "nodeAffinity") }}
+{{- include "quorate.pod" (list . $own) }}
+{{- end }}
+
+{{/* The user's labels and annotations of a pod: call with .Values.nodes, after the chart's labels. */}}
+{{- define "quorate.podMetadata" -}}
+{{- with omit (.podLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component" "quorate-client" }}
+        {{- include "quorate.strings" . | nindent 8 }}
+{{- end }}
+{{- with .podAnnotations }}
+      annotations: {{- include "quorate.strings" . | nindent 8 }}
+{{- end }}
 {{- end }}
 
 {{- define "quorate.container" -}}

@@ -1,23 +1,28 @@
-{{- if .Values.autoscaling.enabled -}}
 {{- $name := .Release.Name -}}
 {{- $url := printf "%s://%s.%s:5000" (include "quorate.scheme" .) $name .Release.Namespace -}}
-{{- $queues := include "quorate.text" .Values.autoscaling.queue | nospace | splitList "," | uniq -}}
+{{- $isScaled := false }}
+{{- range $component, $own := include "quorate.workers" . | fromJson }}
+{{- $scaling := $own.autoscaling }}
+{{- if and $scaling.enabled (not $.Values.workers.stopped) }}
+{{- $isScaled = true }}
+{{- $queues := include "quorate.text" $scaling.queue | nospace | splitList "," | uniq -}}
 {{- $fields := list "wanted_slots" -}}
-{{- $reachesZero := not (int .Values.autoscaling.min) -}}
+{{- $reachesZero := not (int $scaling.min) }}
+---
 # Scales the workers by the slots that a queue wants. Needs KEDA 2.12 or newer (https://keda.sh).
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
-  name: {{ $name }}-worker
-  labels: {{- include "quorate.labels" (list . "worker") | nindent 4 }}
+  name: {{ $name }}-{{ $component }}
+  labels: {{- include "quorate.labels" (list $ $component) | nindent 4 }}
 spec:
   scaleTargetRef:
-    name: {{ $name }}-worker
-  minReplicaCount: {{ .Values.autoscaling.min }}
-  maxReplicaCount: {{ .Values.autoscaling.max }}
+    name: {{ $name }}-{{ $component }}
+  minReplicaCount: {{ $scaling.min }}
+  maxReplicaCount: {{ $scaling.max }}
   {{- if $reachesZero }}
   pollingInterval: 5
-  cooldownPeriod: {{ dig "idleSeconds" 300 .Values.autoscaling | int }}
+  cooldownPeriod: {{ dig "idleSeconds" 300 $scaling | int }}
   {{- end }}
   advanced:
     scalingModifiers:
@@ -31,7 +36,7 @@ spec:
       {{- else }}
       formula: float({{ $wanted }})
       {{- end }}
-      target: {{ .Values.autoscaling.tasksPerWorker | quote }}
+      target: {{ $scaling.tasksPerWorker | quote }}
   triggers:
     {{- range $i, $queue := $queues }}
     {{- range $field := $fields }}
@@ -40,14 +45,16 @@ spec:
       metadata:
         url: {{ $url }}/queues/{{ required "autoscaling.queue must name a queue" $queue }}
         valueLocation: {{ $field }}
-        targetValue: {{ $.Values.autoscaling.tasksPerWorker | quote }}
+        targetValue: {{ $scaling.tasksPerWorker | quote }}
         {{- if $.Values.tokensSecret }}
         authMode: bearer
       authenticationRef: {name: {{ $name }}-autoscaler}
         {{- end }}
     {{- end }}
     {{- end }}
-{{- with .Values.tokensSecret }}
+{{- end }}
+{{- end }}
+{{- with and $isScaled .Values.tokensSecret }}
 ---
 apiVersion: keda.sh/v1alpha1
 kind: TriggerAuthentication
@@ -56,5 +63,4 @@ metadata:
 spec:
   secretTargetRef:
     - {parameter: token, name: {{ . }}, key: autoscaler}
-{{- end }}
 {{- end }}

@@ -24,10 +24,21 @@ spec:
             matchLabels: {quorate-client: "true"}
           podSelector:
             matchLabels: {quorate-client: "true"}
-        # KEDA, which scales the workers.
+        # KEDA, which scales the workers. The add-on of AKS is in kube-system.
         - namespaceSelector:
-            matchLabels: {kubernetes.io/metadata.name: keda}
+            matchExpressions:
+              - key: kubernetes.io/metadata.name
+                operator: In
+                values: {{ (.Values.networkPolicy).kedaNamespaces | default (list "keda" "kube-system") | toJson }}
           podSelector:
             matchLabels: {app: keda-operator}
+        {{- if (.Values.podMonitor).enabled }}
+        - namespaceSelector:
+            matchLabels: {kubernetes.io/metadata.name: {{ .Values.podMonitor.prometheusNamespace | default "monitoring" | quote }}}
+          podSelector:
+            matchExpressions:
+              - {key: app.kubernetes.io/name, operator: In, values: [prometheus, prometheus-agent]}
+        {{- end }}
+        {{- with (.Values.networkPolicy).from }}{{ toYaml . | nindent 8 }}{{ end }}
       ports:
         - port: http

@@ -22,23 +22,27 @@ spec:
   template:
     metadata:
       labels: {{- include "quorate.labels" (list . "node") | nindent 8 }}
+      {{- include "quorate.podMetadata" .Values.nodes }}
     spec:
       # The API server gives the keys for the workers' tokens only to those who have an account.
       automountServiceAccountToken: {{ not (empty .Values.workers.tokenAudience) }}
       {{- with .Values.nodes.serviceAccount }}
       serviceAccountName: {{ . | quote }}
       {{- end }}
-      {{- include "quorate.pod" . | nindent 6 }}
+      {{- include "quorate.pod" (list . (omit .Values.nodes "affinity")) | nindent 6 }}
       # A node needs up to 25 s to stop: 5 s in preStop, 10 s for requests in progress, and 10 s for
       # the replica.
       terminationGracePeriodSeconds: 40
+      {{- $affinity := deepCopy (.Values.nodes.affinity | default dict) }}
       {{- if not .Values.nodes.shareHosts }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- include "quorate.labels" (list . "node") | nindent 18 }}
+      {{- $labels := include "quorate.labels" (list . "node") | fromYaml }}
+      {{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $labels) }}
+      {{- $anti := $affinity.podAntiAffinity | default dict }}
+      {{- $required := "requiredDuringSchedulingIgnoredDuringExecution" }}
+      {{- $_ := set $affinity "podAntiAffinity" (set $anti $required (append (get $anti $required | default list) $apart)) }}
+      {{- end }}
+      {{- with $affinity }}
+      affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
@@ -127,6 +131,7 @@ spec:
             {{- if .Values.httpsSecret }}
             - {name: https, mountPath: /https, readOnly: true}
             {{- end }}
+            {{- with .Values.nodes.volumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: secret
           secret: {secretName: {{ .Values.secret }}, defaultMode: 0440}
@@ -147,6 +152,7 @@ spec:
         - name: https
           secret: {secretName: {{ . }}, defaultMode: 0440}
         {{- end }}
+        {{- with .Values.nodes.volumes }}{{ toYaml . | nindent 8 }}{{ end }}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -14,13 +14,15 @@ spec:
   template:
     metadata:
       labels: {{- include "quorate.labels" (list . "rollout") | nindent 8 }}
+      {{- include "quorate.podMetadata" (dict "podLabels" (.Values.rollout).podLabels) }}
       annotations:
+        {{- with (.Values.rollout).podAnnotations }}{{ include "quorate.strings" . | nindent 8 }}{{ end }}
         # Each change of the nodes starts a new pod here, which is ready when they are up to date.
         # So `kubectl rollout status` and `helm upgrade --wait` wait for the nodes.
         checksum/nodes: {{ include (print .Template.BasePath "/nodes.yaml") . | sha256sum }}
     spec:
       serviceAccountName: {{ $name }}
-      {{- include "quorate.pod" . | nindent 6 }}
+      {{- include "quorate.rolloutPod" . | nindent 6 }}
       containers:
         - {{ include "quorate.rollout" (list . "run") | indent 10 | trim }}
           env:

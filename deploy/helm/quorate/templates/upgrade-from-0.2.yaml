@@ -42,7 +42,7 @@ spec:
     spec:
       serviceAccountName: {{ $name }}
       restartPolicy: Never
-      {{- include "quorate.pod" . | nindent 6 }}
+      {{- include "quorate.rolloutPod" . | nindent 6 }}
       containers:
         - {{ include "quorate.rollout" (list . "prepare") | indent 10 | trim }}
 {{- end }}

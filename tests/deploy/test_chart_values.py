@@ -1,0 +1,148 @@
+"""What the chart makes of users' values, including those of the released charts.
+
+`tests/runbooks/test_chart_workers.py` runs such values on a kubelet.
+"""
+
+import json
+import re
+import shutil
+import subprocess
+
+import pytest
+import yaml
+
+from tests.test_kubernetes_files import CHART, ROOT, helm
+from tests.upgrade.released import NotInHistory, since, unpack
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def render(tmp_path):
+    """The objects for these values, by kind and name."""
+
+    def run(*values, chart=CHART):
+        files = [tmp_path / f"{number}.json" for number in range(len(values))]
+        for file, each in zip(files, values, strict=True):
+            file.write_text(json.dumps(each))
+        text = helm("template", "q", str(chart), *(f"--values={each}" for each in files))
+        return {f"{e['kind']} {e['metadata']['name']}": e for e in yaml.safe_load_all(text) if e}
+
+    return run
+
+
+def pods(objects):
+    specs = {
+        name.split()[1]: e["spec"] for name, e in objects.items() if "template" in e.get("spec", ())
+    }
+    return {name: each["template"]["spec"] for name, each in specs.items()}
+
+
+def variables(pod):
+    return {each["name"]: each.get("value") for each in pod["containers"][0]["env"]}
+
+
+@pytest.mark.parametrize(
+    ("workers", "drain", "grace"),
+    [
+        ({}, None, 35),
+        ({"env": {"QUORATE_DRAIN_SECONDS": "600"}}, "600", 615),
+        ({"env": {"QUORATE_DRAIN_SECONDS": 2_000_000.5}}, "2000000.5", 2_000_016),
+        ({"env": {"QUORATE_DRAIN_SECONDS": 0}, "terminationGracePeriodSeconds": 60}, "0", 60),
+        ({"env": {"QUORATE_DRAIN_SECONDS": 60}, "terminationGracePeriodSeconds": 60}, "60", 75),
+        ({"terminationGracePeriodSeconds": 600}, "585", 600),
+        ({"args": ["worker", "--drain-seconds", 90]}, None, 105),
+        ({"command": ["sh", "-c", "exec quorate worker --drain-seconds=90 a"]}, None, 105),
+    ],
+)
+def test_kubernetes_waits_longer_than_the_worker(render, workers, drain, grace):
+    pod = pods(render({"workers": workers}))["q-worker"]
+
+    assert variables(pod).get("QUORATE_DRAIN_SECONDS") == drain
+    assert pod["terminationGracePeriodSeconds"] == grace
+
+
+@pytest.mark.parametrize("secrets", [[{"name": "login"}], ["login"], "login"])
+def test_every_pod_can_pull_from_a_private_registry(render, secrets):
+    found = pods(render({"imagePullSecrets": secrets, "extraWorkers": {"mail": {}}}))
+
+    assert [each["imagePullSecrets"] for each in found.values()] == [[{"name": "login"}]] * 4
+
+
+def test_each_kind_is_scaled_by_its_own_queues_and_slots(render):
+    mail = {"env": {"QUORATE_QUEUES": ["a", "b"], "QUORATE_SLOTS": "50"}, "autoscaling": {"min": 0}}
+    values = {
+        "autoscaling": {"enabled": True},
+        "extraWorkers": {"mail": mail, "gpu": {"replicas": 0}},
+    }
+
+    objects, stopped = render(values), render(values, {"workers": {"stopped": True}})
+
+    scaled = {
+        each["spec"]["scaleTargetRef"]["name"]: (
+            {trigger["metadata"]["url"].split("/")[-1] for trigger in each["spec"]["triggers"]},
+            each["spec"]["advanced"]["scalingModifiers"]["target"],
+            each["spec"]["minReplicaCount"],
+        )
+        for each in objects.values()
+        if each["kind"] == "ScaledObject"
+    }
+    assert scaled == {"q-worker": ({"default"}, "4", 1), "q-worker-mail": ({"a", "b"}, "50", 0)}
+    assert objects["Deployment q-worker-gpu"]["spec"]["replicas"] == 0
+    assert [e["spec"].get("replicas") for n, e in stopped.items() if "worker" in n] == [0, 0, 0]
+
+
+@pytest.mark.parametrize(
+    ("kinds", "message"),
+    [
+        ({"mail": {"queue": "mail"}}, "extraWorkers.mail.queue is unknown"),
+        ({"high_priority": {}}, 'not "high_priority"'),
+        ([{"name": "mail"}], "extraWorkers must be a map"),
+        ({"mail": {"autoscaling": {"enabled": True}}}, "mail needs env.QUORATE_QUEUES"),
+    ],
+)
+def test_a_wrong_kind_is_named(render, kinds, message):
+    with pytest.raises(subprocess.CalledProcessError) as caught:
+        render({"extraWorkers": kinds})
+
+    assert message in caught.value.stderr
+
+
+def test_an_affinity_of_ones_own_keeps_the_nodes_apart(render):
+    required = "requiredDuringSchedulingIgnoredDuringExecution"
+    own = {"podAntiAffinity": {required: [{"topologyKey": "rack"}]}}
+
+    terms = pods(render({"nodes": {"affinity": own}}))["q"]["affinity"]["podAntiAffinity"][required]
+
+    assert [each["topologyKey"] for each in terms] == ["rack", "kubernetes.io/hostname"]
+
+
+@pytest.mark.parametrize("version", since("0.2.0"))
+def test_the_values_of_a_release_give_the_same_objects(render, tmp_path, version):
+    """With `--reuse-values`, the old defaults take the place of the new ones."""
+    try:
+        unpack(version, tmp_path, ("deploy/helm",))
+    except NotInHistory as error:
+        pytest.skip(str(error))
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    shutil.copy(tmp_path / "deploy/helm/quorate/values.yaml", chart)
+    values = {"tokensSecret": "t", "httpsSecret": "h", "autoscaling": {"enabled": True}}
+
+    assert render(values, chart=chart) == render(values)
+
+
+@pytest.mark.integration
+def test_the_values_of_the_manual_match_the_schemas_of_kubernetes(render):
+    schemas = pytest.importorskip("kubernetes_validate")
+    pages = (ROOT / f"docs/operating/{name}.md" for name in ("kubernetes", "autoscaling"))
+    blocks = re.findall(r"```yaml\n(.*?)```", "".join(e.read_text() for e in pages), re.DOTALL)
+    marks = {"podLabels": {"team": 7}, "podAnnotations": {"scrape": True}}
+
+    objects = render(
+        *map(yaml.safe_load, blocks), dict.fromkeys(("nodes", "workers", "rollout"), marks)
+    )
+
+    assert {"PodMonitor q", "ScaledObject q-worker-mail"} <= objects.keys()
+    for each in objects.values():
+        if each["kind"] not in {"PodMonitor", "ScaledObject"}:
+            assert schemas.validate(each, "1.30", strict=True) == "1.30"
