@@ -1,7 +1,7 @@
 """The progress bars of a fan-out move, in the manual's page and in the dashboard."""
 
 import os
-from threading import Event
+from threading import Semaphore
 
 import pytest
 from playwright.sync_api import expect
@@ -19,12 +19,11 @@ QUARTER_MS = 120_000
 
 
 @pytest.fixture
-def quarters():
-    """A row is imported once the event of its quarter is set."""
-    events = [Event() for _ in range(4)]
-    yield events
-    for each in events:
-        each.set()
+def permits(rows):
+    """Each row needs one. Rows may start out of order, if a worker returns prefetched ones."""
+    semaphore = Semaphore(0)
+    yield semaphore
+    semaphore.release(rows)
 
 
 def open_recipe(opened, client, task_id):
@@ -40,10 +39,10 @@ def open_recipe(opened, client, task_id):
 
 @pytest.mark.parametrize("rows", [8, pytest.param(10_000, marks=pytest.mark.integration)])
 @pytest.mark.timeout(600)
-def test_the_bars_move_while_the_parent_waits(visit, quorate_cluster, client, quarters, rows):
+def test_the_bars_move_while_the_parent_waits(visit, quorate_cluster, client, permits, rows):
     @task("rows.import")
-    def import_row(row: int):
-        quarters[4 * row // rows].wait()
+    def import_row(_row: int):
+        permits.acquire()
 
     @task("files.import")
     async def import_file(context):
@@ -54,8 +53,8 @@ def test_the_bars_move_while_the_parent_waits(visit, quorate_cluster, client, qu
     recipe = open_recipe(visit(quorate_cluster.url), client, handle.id)
     dashboard = visit(quorate_cluster.url).open(f"tasks/{handle.id}")
 
-    for number, quarter in enumerate(quarters, start=1):
-        quarter.set()
+    for number in range(1, 5):
+        permits.release(rows // 4)
         bar = recipe.locator("#bar")
         expect(bar).to_have_js_property("position", number / 4, timeout=QUARTER_MS)
         if number == 2:
