@@ -222,8 +222,9 @@ class Route:
             for name, key in last_to_first:
                 arguments = (key.read(call.path[name]), *arguments)
             if body is not None:
-                if body.uses_rules and not call.service.knows_rules:
-                    await call.service.learn_rules()
+                service = call.service
+                if body.uses_rules and (not service.knows_rules or service.first_writes.waiting):
+                    await service.wait_for_rules()
                 parsed = await call.parse(body)
                 if passes_body:
                     arguments += (parsed,)

@@ -46,6 +46,7 @@ from quorate.gateway.schema.positions import prefix_of
 from quorate.gateway.schema.problems import Problem, of_refusal, upgrade_pending
 from quorate.gateway.schema.queries import FRESH, Reading
 from quorate.gateway.server import clear_values, recorded_reads
+from quorate.gateway.server.arrival_order import ArrivalOrder
 from quorate.gateway.server.auditing import audited, current_actions
 from quorate.gateway.server.costly_answers import CostlyAnswers
 from quorate.gateway.server.event_readers import Readers
@@ -131,6 +132,7 @@ class Service:
     start_id: str = field(default_factory=lambda: f"{random_bits(32):08x}")  # For topics.
     is_stopping: bool = False  # If true, new requests are refused.
     knows_rules: bool = False  # Whether `learn_rules` has succeeded.
+    first_writes: ArrivalOrder = field(default_factory=ArrivalOrder)
     # Held while a large page is built.
     large_pages: asyncio.Lock = field(default_factory=asyncio.Lock)
     searching: asyncio.Lock = field(default_factory=asyncio.Lock)  # Held during a step of a search.
@@ -206,6 +208,10 @@ class Service:
             while self.rules == FIRST_VERSION and self.now() < until:  # noqa: ASYNC110 - No event.
                 await asyncio.sleep(NEW_CLUSTER_PAUSE_SECONDS)
         self.knows_rules = True
+
+    async def wait_for_rules(self) -> None:
+        """Learn the rules once, without reordering submissions, which may have the same key."""
+        await self.first_writes.wait(None if self.knows_rules else self.learn_rules())
 
     async def deletable_queues(self) -> tuple[str, ...] | None:
         """The value of `descendants_in` for a deletion by the current caller."""

@@ -81,8 +81,8 @@ async def commit(service: Service, group: Sequence[Grouped], roles: Roles) -> di
     try:
         if (caller := current_caller()) is not None:
             caller.check_roles(roles)
-        if not service.knows_rules:
-            await service.learn_rules()
+        if not service.knows_rules or service.first_writes.waiting:
+            await service.wait_for_rules()
         if service.rules >= SUBMIT_EACH_FROM:
             headers = await _propose(service, *_read(service, group, recorded))
     except Problem:

@@ -31,9 +31,9 @@ pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.slow]
 
 
 class Node:
-    def __init__(self, replica, relay, limit):
-        self.replica, self.relay, self.limit = replica, relay, limit
-        self.id, self.url = replica.node_id, f"http://{relay.address}"
+    def __init__(self, service, relay, limit):
+        self.service, self.replica, self.relay, self.limit = service, service.replica, relay, limit
+        self.id, self.url = service.node_id, f"http://{relay.address}"
 
     async def lead(self):
         await self.replica.committed_index(timeout_seconds=30)
@@ -53,10 +53,10 @@ async def cluster(tmp_path_factory):
             app, limit = create_app(defaults=SubmitDefaults()), ConnectionLimit()
             runner = await serve(app, "127.0.0.1", 0, limit=limit)
             stack.push_async_callback(runner.cleanup)
-            open_app(app, replica)
+            service = open_app(app, replica)
             relay = await Relay.start(f"127.0.0.1:{runner.addresses[0][1]}")
             stack.push_async_callback(relay.stop)
-            nodes.append(Node(replica, relay, limit))
+            nodes.append(Node(service, relay, limit))
         yield nodes
 
 
@@ -100,6 +100,7 @@ async def test_submissions_follow_the_leader_and_reads_stay(client, nodes):
 
 async def test_submissions_keep_their_order_during_the_move(client, nodes, queue):
     home, leader, _ = nodes
+    home.service.knows_rules = leader.service.knows_rules = False  # As after a start.
     await client.health()
     home.relay.delay(0.05)
     sent = []
