@@ -9,24 +9,45 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import sys
 import threading
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import nullcontext
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Self, TypeVar, Unpack, cast, overload
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Generic,
+    Literal,
+    ParamSpec,
+    Self,
+    TypeVar,
+    Unpack,
+    cast,
+    overload,
+)
 
 from quorate.client.blocking_methods import blocking, iterating
 from quorate.client.client import Client, many_tasks, one_message, one_task
 from quorate.client.following import OnGap, OnRestart, OnRewind
 from quorate.client.handles import Handle, refuse_attribute
+from quorate.client.items import Items
+from quorate.client.map_window import Window
+from quorate.client.maps import Results, counting
 from quorate.client.middleware import entered
 from quorate.client.portal import Portal
 from quorate.client.schedules import BlockingSchedules
 from quorate.client.signals import Signal
 from quorate.client.store import BlockingBucket
-from quorate.client.submissions import Submission, SubmitOptions, Submittable, submission_of
+from quorate.client.submissions import (
+    MapOptions,
+    Submission,
+    SubmitOptions,
+    Submittable,
+    submission_of,
+)
 from quorate.client.topics import Message
 from quorate.protocol import types
 from quorate.protocol.wire.timestamps import Duration
@@ -221,6 +242,41 @@ class BlockingClient(BlockingSchedules):
         return [self._wrap(handle) for handle in handles]
 
     @overload
+    def map(
+        self,
+        task: Submittable[..., R] | str,
+        /,
+        *iterables: Iterable[Any],
+        return_exceptions: Literal[False] = False,
+        **options: Unpack[MapOptions],
+    ) -> Results[R]: ...
+    @overload
+    def map(
+        self,
+        task: Submittable[..., R] | str,
+        /,
+        *iterables: Iterable[Any],
+        return_exceptions: bool,
+        **options: Unpack[MapOptions],
+    ) -> Results[R | Exception]: ...
+    def map(
+        self, task: Submittable[..., R] | str, /, *iterables: Iterable[Any], **options: Any
+    ) -> Results[Any]:
+        """Run a task for each item, and yield the results, as `Client.map` does."""
+        return Results(self, Items(task, iterables), Window.of(self._original, options))
+
+    def submit_each(
+        self, task: Submittable[..., R] | str, /, *iterables: Iterable[Any]
+    ) -> list[BlockingHandle[R]]:
+        """Submit a task for each of any number of items, as `Client.submit_each` does."""
+        items = Items(task, iterables)
+        handles: list[BlockingHandle[R]] = []
+        with counting(handles):
+            while not items.has_ended:
+                handles += self.submit_many(items.take())
+        return handles
+
+    @overload
     def send(
         self, task: Submission[R], name: str, data: Sendable = None, *, id: str | None = None
     ) -> BlockingHandle[R]: ...
@@ -395,7 +451,11 @@ class _WarningPortal(Portal):
     is_exiting = False
 
     def run(self, work: Coroutine[Any, Any, R]) -> R:
-        if not self._has_warned and asyncio._get_running_loop() is not None:
+        if (
+            not self._has_warned
+            and asyncio._get_running_loop() is not None
+            and not _is_in_notebook()
+        ):
             self._has_warned = True
             try:
                 warn(_BLOCKS_LOOP, RuntimeWarning)
@@ -408,6 +468,14 @@ class _WarningPortal(Portal):
             if self.is_exiting and threading.current_thread().daemon:
                 raise SystemExit from None  # This ends a thread without a traceback.
             raise
+
+
+def _is_in_notebook() -> bool:
+    """Jupyter runs every cell inside an event loop, and expects cells to block it."""
+    return (
+        "ipykernel.kernelapp" in sys.modules
+        and threading.current_thread() is threading.main_thread()
+    )
 
 
 def _close(client: Client, portal: Portal) -> None:

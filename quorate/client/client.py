@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager
 from copy import copy
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Literal, ParamSpec, Self, TypeVar, Unpack, overload
 
 from quorate.client.audit import Audit
 from quorate.client.blocking_submissions import DirectCall
@@ -18,7 +18,10 @@ from quorate.client.copies import Copies
 from quorate.client.defaults import ClientOptions, ClientSettings
 from quorate.client.flow_control import FlowControl
 from quorate.client.handles import Handle
+from quorate.client.items import AnyIterable, Items
 from quorate.client.maintenance import Maintenance
+from quorate.client.map_window import Window
+from quorate.client.maps import AsyncResults, counting
 from quorate.client.middleware import Outgoing, entered
 from quorate.client.nodes import Nodes
 from quorate.client.queues import Queues
@@ -27,6 +30,7 @@ from quorate.client.signals import Signal, as_sent
 from quorate.client.statistics import Statistics
 from quorate.client.store import Buckets
 from quorate.client.submissions import (
+    MapOptions,
     Submission,
     SubmitOptions,
     Submittable,
@@ -207,6 +211,52 @@ class Client(
             return []
         with self._middleware(outgoing):
             return await self._send_many(outgoing)
+
+    @overload
+    def map(
+        self,
+        task: Submittable[..., R] | str,
+        /,
+        *iterables: AnyIterable,
+        return_exceptions: Literal[False] = False,
+        **options: Unpack[MapOptions],
+    ) -> AsyncResults[R]: ...
+    @overload
+    def map(
+        self,
+        task: Submittable[..., R] | str,
+        /,
+        *iterables: AnyIterable,
+        return_exceptions: bool,
+        **options: Unpack[MapOptions],
+    ) -> AsyncResults[R | Exception]: ...
+    def map(
+        self, task: Submittable[..., R] | str, /, *iterables: AnyIterable, **options: Any
+    ) -> AsyncResults[Any]:
+        """Run a task for each item on this cluster, and yield the results, as `Handler.amap` does.
+
+        Args:
+            task: a handler, or the name of a task type.
+            *iterables: one for each parameter. After a name, one with the data of the tasks.
+            **options: those of `Handler.map`.
+        """
+        return AsyncResults(Items(task, iterables), Window.of(self, options))
+
+    async def submit_each(
+        self, task: Submittable[..., R] | str, /, *iterables: AnyIterable
+    ) -> list[Handle[R]]:
+        """Submit a task for each of any number of items, as `Handler.asubmit_each` does.
+
+        Args:
+            task: a handler, or the name of a task type.
+            *iterables: one for each parameter. After a name, one with the data of the tasks.
+        """
+        items = Items(task, iterables)
+        handles: list[Handle[R]] = []
+        with counting(handles):
+            while not items.has_ended:
+                handles += await self.submit_many(await items.atake())
+        return handles
 
     @overload
     async def send(

@@ -144,7 +144,9 @@ class Handle(Generic[R]):
                 print(failure.error)
             ```
         """
-        task = await self._wait(timeout)
+        return await self._result_of(await self._wait(timeout))
+
+    async def _result_of(self, task: types.Task) -> R:
         if error := NO_RESULTS.get(task["status"]):
             raise error(task)
         is_left_out = "result_bytes" in task or "content_hidden" in task
@@ -197,7 +199,7 @@ class Handle(Generic[R]):
         if timeout is None:
             is_warned = False
             while (task := await self._look(WAIT_SECONDS))["status"] not in FINAL:
-                is_warned = is_warned or _warn_if_stuck(task)
+                is_warned = is_warned or warn_if_stuck(task)
             return task
         status, why = "has an unknown status", ""
         try:
@@ -425,7 +427,7 @@ def _why_waiting(task: types.Task) -> str:
     return f": {why}" if why else ""
 
 
-def _warn_if_stuck(task: types.Task) -> bool:
+def warn_if_stuck(task: types.Task) -> bool:
     """If the task could wait forever, log why it waits and return True."""
     if task.get("waiting_for") not in _STUCK:
         return False

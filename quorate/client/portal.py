@@ -85,6 +85,15 @@ class Portal:
         assert self._loop is not None
         return begin_on(self._loop, work)
 
+    def clean_up(self, work: Coroutine[Any, Any, None]) -> None:
+        """Like `run`, also from the garbage collector on any thread, and after `close`."""
+        if self._is_closed:
+            work.close()
+        elif self._is_on_loop():
+            self.begin(work)
+        else:
+            self.run(work)
+
     def iterate(self, items: AsyncGenerator[T, None]) -> Iterator[T]:
         """Iterate over *items*; the loop produces each one when the caller requests it."""
         try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from numbers import Integral
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -91,22 +92,30 @@ class TaskOptions(TypedDict, total=False):
     notify: Notify | HasType | str | None  # A task of this type is submitted when the task ends.
 
 
+class MapOptions(TypedDict, total=False):
+    """The options of `Handler.map`."""
+
+    ordered: bool
+    timeout: Duration | None
+    in_flight: int
+
+
 class SubmitOptions(TaskOptions, total=False):
     """All options of a submission: those of its type, and those for a single task."""
 
     id: str | None  # Submitting the same id again does not create a second task.
-    idempotency_key: str | None
+    idempotency_key: str | int | None
     delay: Duration | None
     run_at: PointInTime | None
-    key: str | None  # Tasks with the same key in one queue run one at a time, in order.
+    key: str | int | None  # Tasks with the same key in one queue run one at a time, in order.
     # Whether later tasks with this key may run after this task has failed.
     key_on_failure: Literal["continue", "hold"] | None
-    tenant: str | None  # Who the task belongs to. A queue starts its tenants' tasks in rotation.
+    tenant: str | int | None  # Who the task belongs to. A queue's tenants take turns.
     # Skip the submission if an equal task exists. The value says which tasks count: waiting ones,
     # unfinished ones, or those submitted within the given duration.
     unique: Literal["waiting", "unfinished"] | Duration | None
     # For `unique` and `debounce`, tasks with the same `unique_key` are equal.
-    unique_key: str | None
+    unique_key: str | int | None
     # Run once, this long after the last equal submission, with the last data.
     debounce: Duration | None
     debounce_max: Duration | None  # The longest wait after the first submission.
@@ -139,12 +148,16 @@ def without_none(options: Options) -> Options:
 
 
 _SENT_AS_GIVEN = frozenset({"id", "idempotency_key", "key", "meta", "priority", "queue", "tenant"})
+_NAMES = ("idempotency_key", "key", "tenant", "unique_key")
 
 
 def requested(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return *options* as fields of a request, with seconds and with names of declarations."""
     if None in options.values():
         options = without_none(options)
+    for name in _NAMES:  # A database's id is a natural name.
+        if name in options and type(value := options[name]) not in (str, bool):
+            options = {**options, name: str(int(value)) if isinstance(value, Integral) else value}
     if _SENT_AS_GIVEN.issuperset(options) and type(options.get("queue")) is not Queue:
         return {**options}
     plain = {name: in_seconds(value) for name, value in options.items()}

@@ -53,12 +53,12 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
     requires: Sequence[str] | None = field(default=None, hash=False)
     meta: Mapping[str, str] | None = field(default=None, hash=False)
     limits: LimitUnits | None = field(default=None, hash=False)
-    idempotency_key: str | None = None
-    key: str | None = None
+    idempotency_key: str | int | None = None
+    key: str | int | None = None
     key_on_failure: Literal["continue", "hold"] | None = None
-    tenant: str | None = None
+    tenant: str | int | None = None
     unique: Literal["waiting", "unfinished"] | Duration | None = None
-    unique_key: str | None = None
+    unique_key: str | int | None = None
     debounce: Duration | None = None
     debounce_max: Duration | None = None
     debounce_version: int | None = None

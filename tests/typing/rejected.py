@@ -46,7 +46,7 @@ async def controlling_the_flow(client: Client) -> None:
     await client.submit("any", unique="always")  # E: call-overload
     await client.submit("any", key_on_failure="stop")  # E: call-overload
     await client.submit("any", limits=[1])  # E: list-item
-    add.using(tenant=5)  # E: arg-type
+    add.using(tenant=0.5)  # E: arg-type
     await client.set_queue("q", concurrency=5)  # E: call-arg
     await client.set_queue("q", rate={"count": 1})  # E: arg-type
     await client.set_limit("openai", per="queue")  # E: arg-type

@@ -1,0 +1,158 @@
+"""The tasks of one `map` whose results the caller has not got yet.
+
+Run its coroutines on the client's event loop, one at a time. It never touches the iterables.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from itertools import takewhile
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from quorate.client.errors import NO_RESULTS, RequestRefused
+from quorate.client.following import FINAL
+from quorate.client.handles import WAIT_SECONDS, Handle, waits, warn_if_stuck
+from quorate.client.middleware import Outgoing
+from quorate.client.submissions import MapOptions
+from quorate.cluster.errors import QuorateError
+from quorate.protocol.wire.timestamps import Duration, seconds_to_wait
+
+if TYPE_CHECKING:
+    from quorate.client.client import Client
+
+IN_FLIGHT = 400  # Each is a long poll, and the client's other callers need some too.
+CANCEL_SECONDS = 10.0
+
+log = logging.getLogger(__name__)
+
+
+class Ended(NamedTuple):
+    """What to give the caller for one item."""
+
+    value: Any
+    is_raised: bool = False
+
+
+class Window:
+    """Takes the options of `Handler.map`."""
+
+    def __init__(
+        self,
+        client: Client,
+        *,
+        ordered: bool = True,
+        timeout: Duration | None = None,
+        in_flight: int = IN_FLIGHT,
+        return_exceptions: bool = False,
+    ) -> None:
+        if type(in_flight) is not int or in_flight < 1:
+            raise ValueError(f"in_flight must be an integer from 1 up, not {in_flight!r}")
+        self.client = client
+        self._is_ordered, self._size = ordered, in_flight
+        self._seconds = None if timeout is None else seconds_to_wait("timeout", timeout)
+        self._until: float | None = None
+        self._returned = tuple(NO_RESULTS.values()) if return_exceptions else ()
+        self.open: dict[Handle[Any], asyncio.Task[None]] = {}  # In the order of the items.
+        self._ended: dict[Handle[Any], Ended] = {}  # Those of `open`, in the order of their ends.
+        self._sending: asyncio.Task[None] | None = None
+        self._changed = asyncio.Event()
+        self._has_failed = self._has_warned = False
+
+    @classmethod
+    def of(cls, client: Client, options: dict[str, Any]) -> Window:
+        """Like the constructor, and explains an unknown option."""
+        known = [*MapOptions.__annotations__, "return_exceptions"]
+        if unknown := options.keys() - known:
+            raise TypeError(
+                f"map has no option {min(unknown)!r}, but only {', '.join(known)}. Set the tasks'"
+                " options with `using`, and pass a fixed argument as itertools.repeat(value)"
+            )
+        return cls(client, **options)
+
+    @property
+    def room(self) -> int:
+        """How many tasks to submit now. A few free places are not worth a request."""
+        free = self._size - len(self.open)
+        return 0 if self._has_failed or free < self._size // 8 else free
+
+    async def send(self, outgoing: Outgoing) -> None:
+        """Submit a batch. If the caller leaves, that goes on, so that `cancel` knows its tasks."""
+        async with self._time_limit():
+            self._sending = asyncio.create_task(self._send(outgoing))
+            await asyncio.shield(self._sending)
+
+    async def take(self, *, may_wait: bool) -> list[Ended]:
+        """Remove and return the outcomes whose turn has come."""
+        while not (due := self._due()) and may_wait:
+            self._changed.clear()
+            with waits.get()(next(iter(self.open)).id):
+                async with self._time_limit():
+                    await self._changed.wait()
+        for handle in due:
+            del self.open[handle]
+        return list(map(self._ended.pop, due))
+
+    async def cancel(self) -> None:
+        """Cancel the tasks that wait. Those that run may finish."""
+        try:
+            async with asyncio.timeout(CANCEL_SECONDS):
+                if self._sending is not None:
+                    await asyncio.gather(self._sending, return_exceptions=True)
+                await self._stop_following()
+                await asyncio.gather(*map(_cancel_if_waiting, self.open))
+        except (QuorateError, TimeoutError) as error:
+            log.warning("some tasks of a map could not be cancelled, and may run: %r", error)
+        finally:
+            await self._stop_following()
+            self.open.clear()
+
+    @asynccontextmanager
+    async def _time_limit(self) -> AsyncIterator[None]:
+        now = asyncio.get_running_loop().time()
+        if self._seconds is not None and self._until is None:
+            self._until = now + self._seconds
+        if self._until is None or now < self._until:
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(self._until):
+                    yield
+                return
+        raise TimeoutError(f"the map has not ended after {self._seconds} seconds")
+
+    def _due(self) -> list[Handle[Any]]:
+        return list(
+            takewhile(self._ended.__contains__, self.open) if self._is_ordered else self._ended
+        )
+
+    async def _send(self, outgoing: Outgoing) -> None:
+        for handle in await self.client._send_many(outgoing):
+            self.open[handle] = asyncio.create_task(self._follow(handle))
+
+    async def _follow(self, handle: Handle[Any]) -> None:
+        try:
+            while (task := await handle._look(WAIT_SECONDS))["status"] not in FINAL:
+                self._has_warned = self._has_warned or warn_if_stuck(task)
+            self._ended[handle] = Ended(await handle._result_of(task))
+        except Exception as error:  # noqa: BLE001 - The caller gets it in its turn.
+            ended = self._ended[handle] = Ended(error, not isinstance(error, self._returned))
+            self._has_failed |= ended.is_raised
+        self._changed.set()
+
+    async def _stop_following(self) -> None:
+        for each in self.open.values():
+            each.cancel()
+        await asyncio.gather(*self.open.values(), return_exceptions=True)
+
+
+async def _cancel_if_waiting(handle: Handle[Any]) -> None:
+    if handle.is_duplicate:  # Somebody else has submitted it.
+        return
+    try:
+        task = await handle.task()
+        if task["status"] not in {*FINAL, "processing"} and not task.get("step_counts"):
+            await handle.cancel()
+    except RequestRefused as error:
+        if error.code not in {"not_cancellable", "task_unknown"}:
+            raise

@@ -1,0 +1,161 @@
+"""The iterators that `map` returns. They feed a `Window` from `Items` as the caller iterates."""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import AsyncGenerator, Callable, Generator, Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
+
+from quorate.client.current_run import current_run
+from quorate.client.items import Items
+from quorate.client.map_window import Ended, Window
+from quorate.client.middleware import Outgoing
+from quorate.runtime.mistakes import warn
+
+if TYPE_CHECKING:
+    from quorate.client.blocking import BlockingClient
+    from quorate.client.submissions import Submission
+
+R_co = TypeVar("R_co", covariant=True)
+
+
+class _Map:
+    """What both kinds of iterators know. It must not refer to them, or none would be dropped."""
+
+    def __init__(self, items: Items, window: Window) -> None:
+        if getattr(current_run.get(), "_workflow", None) is not None:
+            raise RuntimeError(
+                f"each replay of this workflow would submit the tasks of {items.name} again: write"
+                ' context.all(context.step("item", handler, each) for each in items) instead of map'
+            )
+        self.items, self.window = items, window
+        self.given = 0
+        self.is_over = False  # Whether the caller knows that no more will come.
+
+    @property
+    def room(self) -> int:
+        return 0 if self.items.has_ended else self.window.room
+
+    @contextmanager
+    def sending(self, batch: list[Submission[Any]]) -> Iterator[Outgoing]:
+        outgoing = Outgoing(batch, [each.body() for each in batch], {})
+        with self.window.client._middleware(outgoing):
+            yield outgoing
+
+    def give(self, ended: Ended) -> Any:
+        if ended.is_raised:
+            raise ended.value
+        self.given += 1
+        return ended.value
+
+    def dropped(self, close: Callable[[], None] = lambda: None) -> None:
+        items = self.items
+        # `zip` does not ask for the end of its second iterable.
+        is_whole = self.given == (items.taken if items.has_ended else items.total())
+        is_silent = self.is_over or is_whole
+        close()
+        if not is_silent:
+            what = f"after {self.given:,} results" if items.taken else "before it submitted a task"
+            warn(
+                f"the map of {items.name} was dropped {what}: iterate to its end, or close it. If"
+                " you want no results, use submit_each",
+                RuntimeWarning,
+            )
+
+
+class _Sized:
+    _map: _Map
+
+    def __len__(self) -> int:
+        """`tqdm` and `list` take the error for an unknown length."""
+        if (total := self._map.items.total()) is None:
+            raise TypeError("the length of this map is unknown")
+        return total
+
+    def __bool__(self) -> bool:
+        return True
+
+    def __repr__(self) -> str:
+        return f"<map of {self._map.items.name}, which runs only as you iterate, as with list(…)>"
+
+
+class Results(_Sized, Generic[R_co]):
+    """The results of `Handler.map`. It has a length if the iterables have one."""
+
+    def __init__(self, client: BlockingClient, items: Items, window: Window) -> None:
+        self._map = _Map(items, window)
+        self._results = _results(self._map, client)
+        weakref.finalize(self, self._map.dropped, self._results.close)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> R_co:
+        return next(self._results)  # type: ignore[no-any-return]
+
+    def close(self) -> None:
+        """Submit no more items, and cancel the tasks that wait."""
+        self._map.is_over = True
+        self._results.close()
+
+
+class AsyncResults(_Sized, Generic[R_co]):
+    """The results of `Handler.amap`, for `async for`."""
+
+    def __init__(self, items: Items, window: Window) -> None:
+        self._map = _Map(items, window)
+        self._results = _async_results(self._map)  # If it is dropped, the event loop closes it.
+        weakref.finalize(self, self._map.dropped)
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> R_co:
+        return await anext(self._results)  # type: ignore[no-any-return]
+
+    async def aclose(self) -> None:
+        """Submit no more items, and cancel the tasks that wait."""
+        self._map.is_over = True
+        await self._results.aclose()
+
+
+def _results(own: _Map, client: BlockingClient) -> Generator[Any, None, None]:
+    window, portal = own.window, client._portal
+    try:
+        while True:
+            if (room := own.room) and (batch := own.items.take(room)):
+                with own.sending(batch) as outgoing:
+                    portal.run(window.send(outgoing))
+            if not window.open:
+                return
+            yield from map(own.give, portal.run(window.take(may_wait=not own.room)))
+    finally:
+        own.is_over = True
+        portal.clean_up(window.cancel())
+
+
+async def _async_results(own: _Map) -> AsyncGenerator[Any, None]:
+    window = own.window
+    try:
+        while True:
+            if (room := own.room) and (batch := await own.items.atake(room)):
+                with own.sending(batch) as outgoing:
+                    await window.send(outgoing)
+            if not window.open:
+                return
+            for ended in await window.take(may_wait=not own.room):
+                yield own.give(ended)
+    finally:
+        own.is_over = True
+        await window.cancel()
+
+
+@contextmanager
+def counting(handles: list[Any]) -> Iterator[None]:
+    """Let an error of `submit_each` say how far it has come."""
+    try:
+        yield
+    except BaseException as error:
+        error.add_note(f"The first {len(handles):,} items were submitted before this.")
+        raise

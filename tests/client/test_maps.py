@@ -1,0 +1,187 @@
+"""`map` and `submit_each`, with a real node and worker."""
+
+import asyncio
+import io
+import itertools
+import threading
+from collections import Counter
+
+import pytest
+from tqdm import tqdm
+
+from quorate import BlockingClient, Client, Context, TaskFailed, task
+from tests.waiting import until
+
+pytestmark = pytest.mark.filterwarnings("error")
+
+go_on = threading.Event()
+
+
+@task("divide", max_attempts=1)
+async def divide(a: int, b: int = 1) -> int:
+    return a // b
+
+
+@task("hold", max_attempts=1)
+def hold(what: str) -> str:
+    assert what != "fail"
+    assert what != "wait" or go_on.wait(60)
+    return what
+
+
+@task("size")
+async def size(data: list) -> int:
+    return len("".join(data))
+
+
+@pytest.fixture
+def cluster(quorate_cluster):
+    go_on.clear()
+    quorate_cluster.serve(divide, hold, size, slots=2)
+    yield quorate_cluster
+    go_on.set()
+
+
+def statuses():
+    with BlockingClient() as client:
+        return Counter(each["status"] for each in client.tasks())
+
+
+@pytest.mark.usefixtures("cluster")
+class TestWithWorker:
+    def test_results_come_in_order_and_tqdm_knows_their_number(self):
+        bar = tqdm(divide.map(range(50), itertools.repeat(2), in_flight=8), file=io.StringIO())
+
+        assert (bar.total, list(bar)) == (50, [number // 2 for number in range(50)])
+        assert list(tqdm(divide.map(iter(())), disable=True)) == []
+
+    def test_results_can_come_as_they_end(self):
+        results = hold.map(["wait", "a", "b"], ordered=False)
+
+        assert [next(results), next(results), go_on.set(), *results] == ["a", "b", None, "wait"]
+
+    def test_an_endless_iterable_is_read_only_as_needed(self):
+        numbers = itertools.count()
+        results = divide.map(numbers, in_flight=10)
+
+        assert list(itertools.islice(results, 25)) == list(range(25))
+        results.close()
+        assert next(numbers) <= 35
+
+    def test_a_failure_cancels_what_waits_and_lets_the_rest_finish(self):
+        results = hold.using(timeout=600).map(["a", "fail", *["wait"] * 100], in_flight=16)
+
+        assert next(results) == "a"
+        until(lambda: statuses()["failed"] and statuses()["processing"] == 2)
+        with pytest.raises(TaskFailed):
+            next(results)
+
+        go_on.set()
+        until(lambda: not statuses()["processing"])
+        assert statuses() == {"completed": 3, "failed": 1, "cancelled": 12}
+
+    def test_failures_can_be_results(self):
+        results = divide.map([4, 4, 4], [2, 0, 1], return_exceptions=True, in_flight=1)
+
+        assert list(map(type, results)) == [int, TaskFailed, int]
+
+    def test_zip_causes_no_warning(self):
+        assert dict(zip("ab", divide.map([1, 2], in_flight=2), strict=False)) == {"a": 1, "b": 2}
+
+    def test_a_map_that_is_dropped_warns_and_cancels(self):
+        with pytest.warns(RuntimeWarning, match="after 1 results"):
+            next(hold.using(key="one").map(["a", "wait", "b", "c"]))
+
+        assert statuses()["cancelled"] >= 2
+
+    @pytest.mark.slow
+    def test_items_may_be_large_and_may_be_one_changing_object(self):
+        def growing():
+            parts = []
+            for _ in range(40):
+                parts.append("x" * 30_000)
+                yield parts
+
+        assert list(size.map(growing())) == list(range(30_000, 1_200_001, 30_000))
+
+    async def test_async_code_maps_over_an_async_iterable(self):
+        async def numbers():
+            for number in range(30):
+                yield number * 2
+
+        results = divide.amap(numbers(), itertools.repeat(2), in_flight=8)
+
+        assert [each async for each in results] == list(range(30))
+        assert [await each for each in await divide.asubmit_each([1, 2])] == [1, 2]
+
+
+@pytest.mark.usefixtures("quorate_cluster")
+class TestWithoutWorker:
+    def test_a_timeout_cancels_the_tasks(self):
+        with pytest.raises(TimeoutError, match="the map has not ended"):
+            list(divide.map(range(100), timeout=0.001, in_flight=5))
+
+        assert statuses() == {"cancelled": 5}
+
+    async def test_cancelling_the_caller_cancels_the_tasks(self):
+        async with Client() as client:
+            waiting = asyncio.ensure_future(anext(client.map("divide", range(5))))
+            await asyncio.to_thread(until, statuses)
+            waiting.cancel()
+            await asyncio.wait([waiting])
+
+        assert await asyncio.to_thread(statuses) == {"cancelled": 5}
+
+    def test_the_task_of_somebody_else_is_not_cancelled(self):
+        unique = divide.using(unique="unfinished")
+        unique.submit(1)
+
+        with pytest.raises(TimeoutError):
+            list(unique.map([1, 2], timeout=0.001))
+
+        assert statuses() == {"pending": 1, "cancelled": 1}
+
+    @pytest.mark.slow
+    def test_any_number_of_items_is_submitted_at_once(self):
+        handles = divide.submit_each(range(2_500))
+
+        assert (handles[-1].task()["data"], statuses()) == ({"a": 2_499}, {"pending": 2_500})
+
+    @pytest.mark.slow
+    def test_an_error_says_how_many_were_submitted(self):
+        with pytest.raises(TypeError, match="cannot be sent") as caught:
+            size.submit_each([*[["a"]] * 1_001, [object()]])
+
+        assert f"The first {statuses().total():,} items" in caught.value.__notes__[-1]
+
+
+def test_a_map_that_nobody_iterates_warns():
+    with pytest.warns(RuntimeWarning, match="before it submitted a task.*submit_each"):
+        divide.map([1])
+
+
+def test_a_workflow_is_pointed_to_its_own_way(quorate_cluster):
+    @task("flow", max_attempts=1)
+    def flow(context: Context):
+        return list(divide.map(context.step("load", lambda: [1]).result()))
+
+    quorate_cluster.serve(flow)
+
+    with pytest.raises(TaskFailed, match=r"context\.all"):
+        flow.submit().result(30)
+
+
+@pytest.mark.parametrize(
+    ("call", "message"),
+    [
+        (divide.map, "one iterable for each parameter"),
+        (lambda: divide.map([1], 2), "not 2. To give every task"),
+        (lambda: hold.submit_each("abc"), "not 'abc'"),
+        (lambda: divide.map([1], b=2), "no option 'b'"),
+        (lambda: divide.map([1], in_flight=0), "from 1 up, not 0"),
+        (lambda: divide.using(idempotency_key="a").map([1]), "cannot share the option"),
+    ],
+)
+def test_a_mistake_is_explained_at_once(call, message):
+    with pytest.raises((TypeError, ValueError), match=message):
+        call()
