@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from quorate.client.submissions import ALL_ARGUMENTS, Submission
@@ -39,14 +39,14 @@ def whole_tasks(file: Iterable[bytes]) -> Iterator[PlacedTask]:
 
 
 def tasks_of_type(
-    type_: str, file: Iterable[bytes], options: Mapping[str, Any]
+    type_: str, file: Iterable[bytes], options: Mapping[str, Any], skipped: Collection[str] = ()
 ) -> Iterator[PlacedTask]:
     """Yield a task of type *type_* for each record. The record is the task's data.
 
     Raises:
         Unreadable: the file is neither JSON nor CSV.
     """
-    for place, value, _ in rows_or_json_records(file):
+    for place, value, _ in rows_or_json_records(file, skipped):
         yield place, task_of(type_, value, options)
 
 

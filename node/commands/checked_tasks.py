@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
 from quorate.client.submissions import comparable
 from quorate.cluster.errors import EncryptionError
 from quorate.node.commands.batches import PlacedTask, task_of
 from quorate.node.commands.cells import Notation
-from quorate.node.commands.records import Record, Unreadable
+from quorate.node.commands.records import Unreadable, rows_or_json_records
 from quorate.node.commands.rows import Rows
 from quorate.worker.context import NotStarted
 from quorate.worker.handler import Handler
@@ -73,7 +73,12 @@ class Application:
         return tasks
 
     def tasks_of_type(
-        self, type_: str, records: Iterable[Record], options: Mapping[str, Any], notation: Notation
+        self,
+        type_: str,
+        file: Iterable[bytes],
+        options: Mapping[str, Any],
+        notation: Notation,
+        skipped: Collection[str] = (),
     ) -> list[PlacedTask]:
         """Return a task for each record if all of them fit. Cells get the handler's types.
 
@@ -84,7 +89,7 @@ class Application:
         rows, options = Rows(handler, notation), {**handler.options, **options}
         tasks: list[PlacedTask] = []
         mistakes: dict[str, str] = {}
-        for place, value, is_row in records:
+        for place, value, is_row in rows_or_json_records(file, skipped, rows.is_column):
             try:
                 task = task_of(type_, rows.data_of(value) if is_row else value, options)
                 self.prepare(task, options)

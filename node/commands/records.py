@@ -10,14 +10,15 @@ import csv
 import json
 import re
 from codecs import BOM_UTF8
-from collections.abc import Iterable, Iterator
-from itertools import chain
+from collections.abc import Callable, Collection, Iterable, Iterator
+from itertools import chain, islice
 from typing import Any, NamedTuple
 
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.protocol.wire.encoding import Format, Undecodable, decode
 
 SEPARATORS = ",;\t|"  # Spreadsheets use semicolons in locales with a decimal comma.
+TITLE_LINES_MAX = 20
 _MARKED_BYTES = 4  # The encoding is detected from this many bytes at the start.
 # A line such as `sep=;` before the header tells Excel the separator.
 _STATED_SEPARATOR = re.compile(r'"?sep=([,;\t|])"?\s*$')
@@ -55,8 +56,14 @@ def json_records(file: Iterable[bytes]) -> Iterator[Record]:
     return _json_records(chain([first], lines))
 
 
-def rows_or_json_records(file: Iterable[bytes]) -> Iterator[Record]:
+def rows_or_json_records(
+    file: Iterable[bytes],
+    skipped: Collection[str] = (),
+    is_column: Callable[[str], bool] | None = None,
+) -> Iterator[Record]:
     """Yield JSON records if the file begins with an object or array, else the rows of CSV.
+
+    The rows lack the *skipped* columns. If *is_column* knows the names, a title may precede them.
 
     Raises:
         Unreadable: the file is neither JSON nor CSV.
@@ -65,7 +72,13 @@ def rows_or_json_records(file: Iterable[bytes]) -> Iterator[Record]:
     first = next(lines, None)
     if first is None:
         return iter(())
-    return (_json_records if _begins_json(first) else _rows)(chain([first], lines))
+    if not _begins_json(first):
+        return _rows(
+            chain([first], lines), {each.strip().casefold() for each in skipped}, is_column
+        )
+    if skipped:
+        raise Unreadable("--skip-column needs a CSV file, and this is JSON")
+    return _json_records(chain([first], lines))
 
 
 def _begins_json(line: Line) -> bool:
@@ -127,12 +140,19 @@ def _value(line: bytes, number: int) -> object:
         raise Unreadable(f"line {number}: {error}{hint}") from None
 
 
-def _rows(lines: Iterator[Line]) -> Iterator[Record]:
+def _rows(
+    lines: Iterator[Line], skipped: set[str], is_column: Callable[[str], bool] | None
+) -> Iterator[Record]:
     """Yield each CSV row as a mapping from column name to cell text. Skip empty rows."""
     first = next(lines)
     stated = _STATED_SEPARATOR.match(_text(*first))
     if stated:
         first = next(lines, first)
+    if is_column is not None:
+        lines = _from_header(
+            chain([first], lines), lambda name: is_column(name) or name.casefold() in skipped
+        )
+        first = next(lines)
     header = _text(*first)
     separator = stated[1] if stated else _separator(header, first[0])
     texts = chain([header], (_text(*line) for line in lines))
@@ -141,13 +161,29 @@ def _rows(lines: Iterator[Line]) -> Iterator[Record]:
     reader = csv.reader(texts, delimiter=separator, skipinitialspace=True, strict=True)
     try:
         names = _names(next(reader), first[0])
+        if missing := skipped.difference(map(str.casefold, names)):
+            raise Unreadable(
+                f"line {first[0]}: --skip-column {min(missing)!r} is not among {names}"
+            )
         start = before + reader.line_num + 1
         for cells in reader:
-            if any(map(str.strip, cells)):
-                yield Record(f"line {start}", _row(names, cells, start), is_row=True)
+            row = _row(names, cells, start) if any(map(str.strip, cells)) else {}
+            row = {name: cell for name, cell in row.items() if name.casefold() not in skipped}
+            if any(map(str.strip, row.values())):
+                yield Record(f"line {start}", row, is_row=True)
             start = before + reader.line_num + 1
     except csv.Error as error:
         raise Unreadable(f"line {before + reader.line_num}: not CSV: {error}") from None
+
+
+def _from_header(lines: Iterator[Line], is_column: Callable[[str], bool]) -> Iterator[Line]:
+    """Skip to the first of the top lines that names the most columns."""
+    top = list(islice(lines, TITLE_LINES_MAX + 1))
+    words = (
+        {each.strip('" \r\n') for each in re.split(f"[{SEPARATORS}]", _text(*line))} for line in top
+    )
+    counts = [sum(map(is_column, each)) for each in words]
+    return chain(top[counts.index(max(counts)) :], lines)
 
 
 def _text(number: int, line: bytes) -> str:

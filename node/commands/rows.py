@@ -45,6 +45,10 @@ class Rows:
         self._open = self._widest.parameters[:1] if handler.open_parameter else []
         self._has_others = bool(handler.parameters)
 
+    def is_column(self, header: str) -> bool:
+        """Whether this name shows that a line is the header."""
+        return self._usual.knows(header) or self._widest.knows(header)
+
     def data_of(self, row: Mapping[str, str]) -> dict[str, Any]:
         """Return the task's data.
 
@@ -92,6 +96,11 @@ class _Columns:
             elif text.strip():
                 data[key] = self._cell(header, text.strip(), column.options)
         return dict.fromkeys(each.key for each in columns if each.needs_none) | data
+
+    def knows(self, header: str) -> bool:
+        if self._takes_any or self._has_var_keyword:  # Then any first line may be the header.
+            return False
+        return any(_found(header, each) for each in (self.parameters, self._fields or []))
 
     def _names_parameter(self, row: Mapping[str, str]) -> bool:
         if len(self.parameters) == 1:

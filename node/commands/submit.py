@@ -21,7 +21,7 @@ from quorate.node.commands.calls import with_client
 from quorate.node.commands.cells import DATE_ORDERS, Notation
 from quorate.node.commands.options import client_options, json_value
 from quorate.node.commands.output import as_json
-from quorate.node.commands.records import Unreadable, rows_or_json_records
+from quorate.node.commands.records import Unreadable
 from quorate.node.commands.task_flags import chosen_options, task_flags
 from quorate.node.commands.waiting import finished, wait_options
 from quorate.protocol import types
@@ -50,8 +50,8 @@ strings, which the worker converts if they are written as in JSON.
 
 With --app, all tasks are checked before any is sent, and each mistake is listed with its line and
 column. With a TYPE too, the tasks get the handler's options. Column names may then differ from the
-parameters in letter case, spaces, - and _, and an unknown column is a mistake. Each cell is read as
-its parameter's type:
+parameters in letter case, spaces, - and _, and an unknown column is a mistake, unless you name it
+in --skip-column. A title above the header is skipped. Each cell is read as its parameter's type:
 
 \b
 bool                  true, No, 1, WAHR, FAUX and the like
@@ -95,6 +95,13 @@ str                   the cell as it is
     type=click.Choice(DATE_ORDERS, case_sensitive=False),
     help="With --app: whether dates such as 01/02/2030 begin with the day or the month.",
 )
+@click.option(
+    "--skip-column",
+    "skipped",
+    metavar="NAME",
+    multiple=True,
+    help="Leave out this column of a CSV file. You can repeat the option.",
+)
 @task_flags
 @wait_options(
     help="Wait for the task to end and print its result; exit with 1 if it did not succeed."
@@ -108,6 +115,7 @@ def submit(
     modules: tuple[str, ...],
     decimal_mark: str | None,
     date_order: str | None,
+    skipped: tuple[str, ...],
     waits: bool,
     wait_timeout: float | None,
     url: str,
@@ -129,12 +137,14 @@ def submit(
     notation = Notation(decimal_mark, date_order)
     if any(notation) and not (modules and batch and type_):
         raise click.UsageError("--decimal-mark and --date-order need a TYPE, --batch and --app")
+    if skipped and not (batch and type_):
+        raise click.UsageError("--skip-column needs a TYPE and --batch")
     if batch is not None:
         if data is not None or waits or chosen.keys() & {"id", "idempotency_key"}:
             raise click.UsageError(
                 "--batch cannot be combined with JSON, --id, --idempotency-key or --wait"
             )
-        tasks = _tasks_in(batch, type_, chosen, modules, notation)
+        tasks = _tasks_in(batch, type_, chosen, modules, notation, skipped)
         return _submit_all(batches(tasks), url, patience, wants_json=wants_json)
     if type_ is None:
         raise click.UsageError("give a task TYPE or --batch FILE")
@@ -184,7 +194,12 @@ def _submit_one(
 
 
 def _tasks_in(
-    file: IO[bytes], type_: str | None, chosen: Object, modules: tuple[str, ...], notation: Notation
+    file: IO[bytes],
+    type_: str | None,
+    chosen: Object,
+    modules: tuple[str, ...],
+    notation: Notation,
+    skipped: tuple[str, ...],
 ) -> Iterable[PlacedTask]:
     if type_ is None and chosen:
         raise click.UsageError(
@@ -192,11 +207,11 @@ def _tasks_in(
             " put them into each task of the file"
         )
     if not modules:
-        return whole_tasks(file) if type_ is None else tasks_of_type(type_, file, chosen)
+        return whole_tasks(file) if type_ is None else tasks_of_type(type_, file, chosen, skipped)
     with _application(modules) as application:
         if type_ is None:
             return application.whole_tasks(whole_tasks(file))
-        return application.tasks_of_type(type_, rows_or_json_records(file), chosen, notation)
+        return application.tasks_of_type(type_, file, chosen, notation, skipped)
 
 
 @contextmanager

@@ -13,7 +13,7 @@ from pydantic import AwareDatetime
 from quorate import BlockingClient, Context, task
 from quorate.node.commands.cells import Notation
 from quorate.node.commands.checked_tasks import Application
-from quorate.node.commands.records import Unreadable, rows_or_json_records
+from quorate.node.commands.records import Unreadable
 from quorate.node.commands.rows import Rows
 from quorate.testing.cluster import MemoryCluster
 from tests.conversion.generated_types import Colour, Level
@@ -35,9 +35,9 @@ def cell(hint, text, **notation):
     return handler.read(handler.bind(data, "*"))["it"]
 
 
-def data_in(type_, text):
-    records = rows_or_json_records(io.BytesIO(text.encode()))
-    tasks = Application([invoicing.__name__]).tasks_of_type(type_, records, {}, Notation())
+def data_in(type_, text, *skipped):
+    file = io.BytesIO(text.encode())
+    tasks = Application([invoicing.__name__]).tasks_of_type(type_, file, {}, Notation(), skipped)
     return [each["data"] for _, each in tasks]
 
 
@@ -196,3 +196,21 @@ def test_the_command_does_not_warn_of_a_clear_value_that_it_encrypts(command_lin
         done = command_line.run("submit", "shop.pay", '"DE02"', "--app", "shop", **variables)
 
     assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.parametrize("title", ["", "Invoices, January\n\n", "Total;;;\nAs of;31.01.;;\n;;;\n"])
+def test_a_title_and_a_column_of_remarks_are_left_out(title):
+    text = f'{title}"Zip code";Total;Due;Remarks\n01067;9,90;2030-01-31;due\n;;;the end\n'
+
+    (data,) = data_in("invoice", text, "remarks")
+
+    assert data == {"zip_code": "01067", "total": "9.90", "due": "2030-01-31"}
+
+
+def test_no_row_is_taken_for_the_header_if_any_column_is_allowed():
+    assert data_in("open", "seat\nrow\naisle\n") == [{"seat": "row"}, {"seat": "aisle"}]
+
+
+def test_a_misspelt_column_is_not_skipped_in_silence():
+    with pytest.raises(Unreadable, match="--skip-column 'pasword' is not among"):
+        data_in("open", "name,password\na,b\n", "pasword")
