@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Union, get_args, get_origin
 
 import msgpack
 
+from quorate.conversion import non_finite
 from quorate.conversion.dropped_fields import undeclared_keys
 from quorate.conversion.encryption.envelopes import decrypt, encrypt, is_envelope
 from quorate.conversion.encryption.places import (
@@ -99,6 +100,7 @@ class Annotation:
         self._allows_misfits = is_result or is_enforced  # If true, they cause no warning.
         self._is_of_json = _is_of_json(hint)
         self._scalars = _scalars_in(hint)
+        self._restores_floats = is_result and self._is_of_json and non_finite.has_floats(hint)
         self._refuses_text = bool in self._scalars or self._scalars == {int}
         exact = frozenset(SCALARS) if hint in _ANYTHING else self._scalars
         self.exact_types = frozenset() if self.is_encrypted else exact  # They need no check.
@@ -147,6 +149,8 @@ class Annotation:
 
     def read_clear(self, value: Any) -> Any:
         """Like `read`, for a value that is not encrypted."""
+        if self._restores_floats:
+            value = non_finite.restored(value, self.hint)
         if self._fits(value) or (conversion := self._conversion) is None:
             return value
         is_flag = type(value) is str and bool in self._scalars
@@ -189,6 +193,18 @@ class Annotation:
         except UNSENDABLE:  # Storing it fails in the same way.
             pass
         return value
+
+    def finite_form(self, form: Any, owner: str | None) -> Any:
+        """A result's *form* with text for NaN and the infinities. It warns if one stays text."""
+        numbers = plain(form)
+        written = non_finite.as_text(numbers)
+        back: set[object] = set()
+        with suppress(*UNSENDABLE):
+            back.update(non_finite.places(plain(self.read_clear(written))))
+        for path in set(non_finite.places(numbers)) - back:
+            place = f"in {place_of(path)}, " if path and not self.is_encrypted else ""
+            self._warn(f"{place}NaN or infinity arrives as str. Annotate it with float", owner)
+        return written
 
     def _spot_check(self, conversion: Conversion, value: Any, owner: str | None) -> None:
         """Warn if one of the first results of its kind changes. To check all is too slow."""

@@ -27,6 +27,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import lru_cache, partial
 from operator import attrgetter
+from pathlib import PureWindowsPath
 from types import NoneType
 from typing import Any, NoReturn
 from uuid import UUID
@@ -44,6 +45,8 @@ from quorate.conversion.shapes.members import has_members
 # What msgpack itself supports.
 _PLAIN = (NoneType, int, float, str, bytes, bytearray, memoryview, list, tuple, dict)
 _STEPS_MAX = 32
+# The `to_dict` of pandas keeps NaN and NaT, and that of polars keeps its Series.
+_FOR_TABLES = "send the bytes of a Parquet file, as docs/reference/types.md#data-frames shows"
 _BYTES_TAG = re.compile(r"\$+bytes")
 
 # Whether the caller encrypts the fields that are annotated so. Otherwise they have no plain form.
@@ -122,6 +125,8 @@ def _simplifier(kind: type) -> Callable[[Any], Any] | None:
         return str
     if issubclass(kind, Enum):
         return attrgetter("value")
+    if issubclass(kind, PureWindowsPath):
+        return _portable
     if issubclass(kind, Set):
         return _sorted
     if issubclass(kind, deque | ValuesView | range):
@@ -169,6 +174,11 @@ def unless_encrypted(simplify: Callable[[object], Any], value: object) -> Any:
 def _sorted(items: Set[Any]) -> list[Any]:
     """Sort the items, so that equal sets are always encoded the same way."""
     return sorted(items, key=partial(msgpack.packb, default=simplified))
+
+
+def _portable(path: PureWindowsPath) -> str:
+    """Every system understands slashes. A path with a drive means nothing on the others."""
+    return str(path) if path.drive else path.as_posix()
 
 
 def _listed(items: Any) -> list[Any]:
@@ -222,7 +232,7 @@ def advice_for(value: object) -> str:
         "send its get_secret_value() as an Encrypted[str]": hasattr(kind, "get_secret_value"),
         "give its fields types that pydantic supports, without cycles": has_members(kind),
         "send its tolist()": hasattr(kind, "tolist"),
-        'send its to_dict("records")': hasattr(kind, "to_records"),  # A DataFrame of pandas.
+        _FOR_TABLES: kind.__name__ == "DataFrame",
         "send its to_dict()": hasattr(kind, "to_dict"),
         "derive its class from pydantic.BaseModel, not from pydantic.v1, or send its dict()": any(
             base.__module__ == "pydantic.v1.main" for base in kind.__mro__

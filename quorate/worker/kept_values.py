@@ -61,10 +61,14 @@ def kept_result(
 
     If it cannot, a warning names the *owner*. An encrypted result has got its form before.
     """
-    if result is None or type(result) in returns.exact_types or returns.is_encrypted:
-        return kept_with_size(result, bytes_max)
-    if (owner, type(result)) in returns.checked:
-        return kept_with_size(result, bytes_max)
-    copy = kept_with_size(returns.result_form(result, owner), bytes_max)
-    returns.warn_of_losses(result, owner)
+    kind = type(result)
+    is_checked = result is None or kind in returns.exact_types or returns.is_encrypted
+    is_checked = is_checked or (owner, kind) in returns.checked
+    form = result if is_checked else returns.result_form(result, owner)
+    try:
+        copy = kept_with_size(form, bytes_max)
+    except Undecodable:  # Work that is done must not fail for a NaN.
+        copy = kept_with_size(returns.finite_form(form, owner), bytes_max)
+    if not is_checked:
+        returns.warn_of_losses(result, owner)
     return copy

@@ -149,7 +149,7 @@ def test_the_advice_for_pandas_gives_no_numbers_as_keys():
 
     table = pd.DataFrame({"a": [1]})
 
-    assert advice_for(table) == 'send its to_dict("records")'
+    assert "types.md#data-frames" in advice_for(table)
     assert advice_for(table["a"]) == "send its tolist()"
 
 

@@ -6,7 +6,6 @@ import asyncio
 import gc
 import json
 import logging
-import math
 import sys
 import threading
 from contextlib import contextmanager
@@ -397,7 +396,6 @@ UNSPEAKABLE = {
     "an iterator": iter([1]),
     "a list as a key": {(1, 2): "a"},
     "keys with the same text": {1: "a", "1": "b"},
-    "no number": math.nan,
     "a number beyond 64 bits": 1 << 70,
     "too deep": json.loads("[" * 64 + "]" * 64),  # The limit is 64 levels, and the report adds one.
     "half a character": "\ud800",

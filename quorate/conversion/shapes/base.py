@@ -10,6 +10,7 @@ from re import Pattern
 from types import NoneType
 from typing import Any, Protocol, get_args, get_origin
 
+from quorate.conversion.non_finite import as_text
 from quorate.conversion.values import plain
 
 SCALARS = (NoneType, bool, int, float, str, bytes)
@@ -247,7 +248,7 @@ def is_equal(sent: Any, arrived: Any) -> bool:
         return True  # The class does not say when two instances are equal.
     # NaN is not equal to itself. Nor is a time that a change of the clocks makes ambiguous.
     try:
-        return bool(plain(sent) == plain(arrived))
+        return bool(as_text(plain(sent)) == as_text(plain(arrived)))
     except (TypeError, ValueError, OverflowError):
         return False
 

@@ -30,7 +30,7 @@ from quorate.conversion.shapes.making import classes_in, shape_of
 from quorate.conversion.shapes.one_pass_writers import Writer, equality_suffices, writer_of
 from quorate.conversion.shapes.records import Record
 from quorate.conversion.union_members import doubts, has_rivals
-from quorate.conversion.values import Ambiguous, are_equal, plain, unless_encrypted
+from quorate.conversion.values import Ambiguous, plain, unless_encrypted
 
 # Text that pydantic reads as another value than its writer probably meant. As a time, these numbers
 # would count seconds or milliseconds since 1970.
@@ -145,7 +145,11 @@ class Conversion:
             arrived = self.read(data)
         except ValueError:
             return False
-        return are_equal(value, arrived) and self.change(value, arrived) is None
+        try:
+            is_same = bool(value == arrived)
+        except Exception:  # noqa: BLE001 - Data frames cannot be compared, so trust the serializer.
+            is_same = type(value) is type(arrived)
+        return is_same and self.change(value, arrived) is None
 
     def is_written_form(self, data: Any, arrived: Any) -> bool:
         """Whether the sender has done the serializer's work, as with base64 for `Base64Bytes`."""

@@ -136,7 +136,8 @@ def completed(result: Any, context: Context, bytes_max: int = LARGE_BYTES_MAX) -
         return result
     try:
         returns = context._returns
-        if result is None or returns is None or type(result) in returns.exact_types:
+        kind = type(result)
+        if result is None or returns is None or (kind in returns.exact_types and kind is not float):
             return Completed(*kept_with_size(result, bytes_max))
         return Completed(*kept_result(result, returns, bytes_max))
     except Exception as error:  # noqa: BLE001 - The user's class may raise any error.

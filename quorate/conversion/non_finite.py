@@ -1,0 +1,49 @@
+"""NaN and the infinities in results. JSON has none, so they are text, as with pydantic."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from types import UnionType
+from typing import Any, Union, get_args, get_origin
+
+_TEXTS = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
+
+
+def as_text(value: Any) -> Any:
+    """A copy of a plain value, with text in the place of such numbers."""
+    if type(value) is dict:
+        return {key: as_text(each) for key, each in value.items()}
+    if type(value) is list:
+        return list(map(as_text, value))
+    return _TEXTS[str(value)] if type(value) is float and not math.isfinite(value) else value
+
+
+def places(value: Any, path: tuple[object, ...] = ()) -> Iterator[tuple[object, ...]]:
+    """The keys and indexes that lead to each such number in a plain value."""
+    if type(value) in (dict, list):
+        for key, each in value.items() if type(value) is dict else enumerate(value):
+            yield from places(each, (*path, key))
+    elif type(value) is float and not math.isfinite(value):
+        yield path
+
+
+def has_floats(hint: Any) -> bool:
+    """Whether an annotation that has only JSON's types names `float`."""
+    return hint is float or any(map(has_floats, get_args(hint)))
+
+
+def restored(value: Any, hint: Any) -> Any:
+    """Undo `as_text` where *hint*, which has only JSON's types, asks for a float and no string."""
+    options = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
+    if type(value) is str:
+        is_number = value in _TEXTS.values() and float in options and str not in options
+        return float(value) if is_number else value
+    inner = [get_args(each)[-1:] for each in options if get_origin(each) is type(value)]
+    if len(inner) != 1 or not inner[0]:
+        return value
+    if {str, list, dict}.isdisjoint(map(type, value.values() if type(value) is dict else value)):
+        return value  # This is quick, even for a long vector.
+    if type(value) is dict:
+        return {key: restored(each, *inner[0]) for key, each in value.items()}
+    return [restored(each, *inner[0]) for each in value]

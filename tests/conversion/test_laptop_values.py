@@ -1,0 +1,63 @@
+"""Values from notebooks and from Windows: data frames, paths, and numbers as names."""
+
+from dataclasses import dataclass
+from datetime import date
+from pathlib import PureWindowsPath
+
+import pytest
+from pydantic import BaseModel
+
+from quorate import BlockingClient, task
+from quorate.conversion.values import plain
+from tests.manual.pages import block
+
+
+@dataclass
+class Job:
+    file: PureWindowsPath
+
+
+class Model(BaseModel):
+    file: PureWindowsPath
+
+
+def echoing(hint):
+    def echo(value):
+        return value
+
+    echo.__annotations__ = {"value": hint, "return": hint}
+    return task("echo")(echo)
+
+
+@pytest.mark.parametrize(("path", "sent"), [(r"in\a.csv", "in/a.csv"), (r"C:\in", r"C:\in")])
+def test_a_relative_path_of_windows_is_sent_with_slashes(path, sent):
+    file = PureWindowsPath(path)
+
+    written = [plain(echoing(type(e)).encode(e)) for e in (file, Job(file), Model(file=file))]
+
+    assert written == [sent, {"file": sent}, {"file": sent}]
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("error:the parameter")
+@pytest.mark.parametrize("library", ["pd", "pl"])
+def test_the_recipes_for_data_frames_work(quorate_cluster, caplog, library):
+    names = {}
+    for start in ("import pandas", "import polars"):
+        exec(block("docs/reference/types.md", start), names)  # noqa: S102 - The code is our own.
+    columns = {"price": [1.5, float("nan")], "day": [date(2030, 1, 31), None], "name": ["é", None]}
+    frame = names[library].DataFrame(columns)
+    quorate_cluster.serve(echo := echoing(names["Frame" if library == "pd" else "PolarsFrame"]))
+
+    assert echo.submit(frame).result(60).equals(frame)
+    assert caplog.messages == []
+
+
+@pytest.mark.usefixtures("quorate_cluster")
+def test_a_number_can_name_a_tenant_or_a_key():
+    options = {"tenant": 7, "key": 8, "idempotency_key": 9, "unique": "waiting", "unique_key": 10}
+
+    echoing(int).using(**options).submit(1)
+
+    with BlockingClient() as client:
+        assert [(e["tenant"], e["key"]) for e in client.tasks(tenant=7, key=8)] == [("7", "8")]
