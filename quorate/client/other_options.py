@@ -9,7 +9,7 @@ _ADVICE = {
     for names, advice in {
         "max_retries retries retry max_tries": "write max_attempts, which counts the first run too",
         "autoretry_for dont_autoretry_for retry_on_error retry_when throws": (
-            "write nothing: every exception but GiveUp causes a retry"
+            "write retry_on in @task. Without it, every exception but GiveUp causes a retry"
         ),
         "default_retry_delay retry_delay retry_backoff retry_backoff_max retry_jitter min_backoff"
         " max_backoff": 'write backoff={"initial": …, "max": …}, in seconds',
@@ -18,7 +18,7 @@ _ADVICE = {
         "time_limit soft_time_limit job_timeout": "write timeout, in seconds",
         "expires _expires max_age": "write ttl, in seconds",
         "result_ttl result_expires keep_result": "write retention",
-        "ignore_result store_results": "write nothing: a result is kept for the task's retention",
+        "ignore_result store_results": "write ignore_result in @task, or return None",
         "acks_late reject_on_worker_lost": "write nothing: a lost worker's tasks always run again",
         "queue_name _queue_name routing_key": "write queue",
         "task_id job_id _job_id": "write id, when you submit",

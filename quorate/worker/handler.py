@@ -1,6 +1,6 @@
 """`Handler`: a function with the name and options of its task type.
 
-A handler is a function, and calling it only runs that function. Only `submit` and `asubmit` do I/O.
+A handler is a function, and calling it only runs that function. Only methods that submit do I/O.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextvars import ContextVar
 from copy import copy
 from functools import cached_property, partial, update_wrapper
-from types import CoroutineType
+from types import CoroutineType, NoneType
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -42,13 +42,15 @@ from quorate.conversion.encryption.envelopes import (
 )
 from quorate.conversion.encryption.keys import first_key
 from quorate.conversion.reports import UNDECLARED, Report, ReportTypes
-from quorate.conversion.results import ResultType, of_function
+from quorate.conversion.results import ANYTHING, ResultType, of_function
 from quorate.conversion.scrubbing import remember
 from quorate.conversion.sorted_sets import with_sorted_sets
 from quorate.runtime.mistakes import suggestion
 from quorate.worker.context import Context, GiveUp, NotStarted, as_current
 from quorate.worker.inbox import Inbox
+from quorate.worker.many_items import ManyItems
 from quorate.worker.other_verbs import explain_missing
+from quorate.worker.outcome_options import OutcomeOptions, RetryOn
 from quorate.worker.readings import Mismatch, Reading, TwoReadings
 from quorate.worker.renames import checked_steps, checked_types
 from quorate.worker.signatures import (
@@ -74,10 +76,11 @@ MatchSteps = Literal["inputs", "number"]
 new_handlers: ContextVar[list[Handler[..., Any]]] = ContextVar("new_handlers")
 
 
-class Handler(Generic[P, R]):
+class Handler(ManyItems[R], Generic[P, R]):
     """A function that runs tasks of one type. Calling the handler only calls the function."""
 
     batching: dict[str, Any] | None = None  # For a batch handler: `size`, `wait` and `per_tenant`.
+    _outcome_options: OutcomeOptions | None = None
 
     def __init__(
         self,
@@ -94,6 +97,8 @@ class Handler(Generic[P, R]):
         renamed_steps: Mapping[str, str] | None = None,
         report_hints: Mapping[Report, Any] | None = None,
         require_encryption: bool = False,
+        retry_on: RetryOn | None = None,
+        ignore_result: bool = False,
     ) -> None:
         if match_steps not in (None, *get_args(MatchSteps)):
             raise ValueError(
@@ -104,6 +109,9 @@ class Handler(Generic[P, R]):
         self.renamed_steps = checked_steps(name, renamed_steps)  # From former names to today's.
         self._report_hints = report_hints
         self.require_encryption = require_encryption
+        self._ignores_result = ignore_result
+        if retry_on is not None or ignore_result:
+            self._outcome_options = OutcomeOptions(name, retry_on, ignores_result=ignore_result)
         self.name = name
         self.function = function
         self.options: Any = without_none(options)  # Defaults for submissions of this type.
@@ -289,7 +297,7 @@ class Handler(Generic[P, R]):
     @property
     def result_type(self) -> ResultType:
         """The type of the result, as a workflow reads it."""
-        return of_function(self.function)
+        return ANYTHING if self._ignores_result else of_function(self.function)
 
     @cached_property
     def annotations(self) -> dict[str, Annotation]:
@@ -299,7 +307,10 @@ class Handler(Generic[P, R]):
         imported when `@task` runs.
         """
         if not self._evaluated:
-            self._evaluated.update(annotations_for(self.name, self.function, self.widest.declared))
+            found = annotations_for(self.name, self.function, self.widest.declared)
+            if self._ignores_result:
+                found["return"] = Annotation(NoneType, owner="an ignored result", is_result=True)
+            self._evaluated.update(found)
         return self._evaluated
 
     @cached_property
@@ -391,6 +402,8 @@ class Handler(Generic[P, R]):
         converted = self.read(arguments)
         context._returns = returns = self.annotations["return"]
         function = self._encrypting if returns.is_encrypted else self.function
+        if self._outcome_options is not None:
+            function = partial(self._outcome_options.call, function, context)
         if self._report_hints or context.last_checkpoint is not None:
             self._prepare_reports(context)
         reading = self.widest if self.open_parameter in arguments else self.reading

@@ -5,6 +5,8 @@ Their options and handles differ from ours, so an alias would only move the erro
 
 from __future__ import annotations
 
+from quorate.worker.context import Context
+
 _ADVICE = {
     verb: advice
     for verbs, advice in {
@@ -16,7 +18,7 @@ _ADVICE = {
         "s si signature subtask message message_with_options": (
             "{0}.submit(…), or {0}.submission(…) for a task that is submitted later"
         ),
-        "map starmap chunks": "client.submit_many({0}.submission(each) for each in …)",
+        "starmap chunks imap imap_unordered": "{0}.map(…), with an iterable for each parameter",
         "delay_on_commit apply_async_on_commit": (
             "{0}.submit(…) after the commit, or add {0}.submission(…) to an outbox"
         ),
@@ -24,6 +26,26 @@ _ADVICE = {
     }.items()
     for verb in verbs.split()
 }
+_OF_CELERYS_TASK = {
+    "request": "read `context.task_id` and `context.attempt`",
+    "retry": "raise `Retry`",
+    "update_state": "call `context.progress(…)`",
+    "max_retries": "read `context.max_attempts`",
+}
+
+
+def advice_for_attribute(error: BaseException) -> str:
+    """What to append if a handler has used its context like the `self` of a Celery task.
+
+    A `__getattr__` of `Context` would make all its attributes slower.
+    """
+    if (
+        isinstance(error, AttributeError)
+        and isinstance(error.obj, Context)
+        and error.name in _OF_CELERYS_TASK
+    ):
+        return f". The first parameter gets a Context: {_OF_CELERYS_TASK[error.name]}"
+    return ""
 
 
 def explain_missing(handler: object, name: str) -> object:

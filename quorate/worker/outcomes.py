@@ -20,6 +20,8 @@ from quorate.worker.exceptions import (
     message_of,
     repr_of,
 )
+from quorate.worker.other_verbs import advice_for_attribute
+from quorate.worker.outcome_options import is_unlisted
 from quorate.worker.retry import Retry
 from quorate.worker.steps.errors import REJECTED, advice_for, is_saved
 
@@ -149,11 +151,14 @@ def failure(error: BaseException, *, advises: bool = False) -> Failed:
     is_own = isinstance(error, ProcessFailedError) and not isinstance(
         error.__cause__, RaisedInProcess
     )
+    is_interrupted = _is_interruption(error)
     is_final = isinstance(error, GiveUp) or is_saved(error)
+    is_final |= is_unlisted(error) and not is_interrupted
+    text += advice_for_attribute(error)
     return Failed(
         _bounded(text + advice_for(error) if advises and is_final else text),
         retry=not is_final,
-        interrupted=_is_interruption(error),
+        interrupted=is_interrupted,
         exception=None if is_own else describe(error),
     )
 

@@ -35,6 +35,7 @@ from quorate.worker.handler import PlainHandler as PlainHandler
 from quorate.worker.handler import PlainHandlerWithoutContext as PlainHandlerWithoutContext
 from quorate.worker.kept_values import kept as kept
 from quorate.worker.kept_values import kept_with_size as kept_with_size
+from quorate.worker.outcome_options import RetryOn
 from quorate.worker.readings import may_be_object as may_be_object
 from quorate.worker.signatures import (
     First,
@@ -60,7 +61,7 @@ MYPY = False
 
 _OWN = (
     "context", "process", "new_thread", "match_steps", "former_names", "renamed_steps", "output",
-    "progress", "checkpoint", "require_encryption",
+    "progress", "checkpoint", "require_encryption", "retry_on", "ignore_result",
 )  # fmt: skip
 
 
@@ -130,6 +131,15 @@ class DecoratorWithoutContext(Protocol):
     ) -> AsyncHandlerWithoutContext[P, Result]: ...
 
 
+class DecoratorWithoutResult(Protocol):
+    """The type of the decorator that `task(ignore_result=True)` returns."""
+
+    @overload
+    def __call__(self, function: TakesContext[All, P, object], /) -> Handler[P, None]: ...
+    @overload
+    def __call__(self, function: Callable[P, object], /) -> Handler[P, None]: ...
+
+
 if not MYPY:
 
     @overload
@@ -156,6 +166,24 @@ def task(
 def task(  # type: ignore[overload-overlap]  # The first match counts.
     name: str | None = None,
     *,
+    context: bool | None = None,
+    process: bool = False,
+    new_thread: bool = False,
+    match_steps: MatchSteps | None = None,
+    former_names: Sequence[str] = (),
+    renamed_steps: Mapping[str, str] | None = None,
+    output: object = None,
+    progress: object = None,
+    checkpoint: object = None,
+    require_encryption: bool = False,
+    retry_on: RetryOn | None = None,
+    ignore_result: Literal[True],
+    **options: Unpack[TaskOptions],
+) -> DecoratorWithoutResult: ...
+@overload
+def task(  # type: ignore[overload-overlap]  # The first match counts.
+    name: str | None = None,
+    *,
     context: Literal[False],
     process: bool = False,
     new_thread: bool = False,
@@ -166,6 +194,8 @@ def task(  # type: ignore[overload-overlap]  # The first match counts.
     progress: object = None,
     checkpoint: object = None,
     require_encryption: bool = False,
+    retry_on: RetryOn | None = None,
+    ignore_result: bool = False,
     **options: Unpack[TaskOptions],
 ) -> DecoratorWithoutContext: ...
 @overload
@@ -182,6 +212,8 @@ def task(
     progress: object = None,
     checkpoint: object = None,
     require_encryption: bool = False,
+    retry_on: RetryOn | None = None,
+    ignore_result: bool = False,
     **options: Unpack[TaskOptions],
 ) -> Decorator: ...
 def task(
@@ -197,6 +229,8 @@ def task(
     progress: object = None,
     checkpoint: object = None,
     require_encryption: bool = False,
+    retry_on: RetryOn | None = None,
+    ignore_result: bool = False,
     **options: Unpack[TaskOptions],
 ) -> Any:
     """Make a function the handler for tasks of one type.
@@ -222,6 +256,9 @@ def task(
         checkpoint: the same for `Context.checkpoint`, `restart` and `last_checkpoint`.
         require_encryption: after `quorate apply`, nodes reject a task of this type if an
             `Encrypted` parameter has a value in plaintext.
+        retry_on: the exception class, or several, after which the task is retried. Any other
+            exception of the function fails the task at once. By default, all are retried.
+        ignore_result: store None, whatever the function returns.
         **options: defaults for submissions (`TaskOptions`), such as `queue` and `max_attempts`.
 
     Raises:
@@ -266,6 +303,8 @@ def task(
             renamed_steps=renamed_steps,
             report_hints=hints,
             require_encryption=require_encryption,
+            retry_on=retry_on,
+            ignore_result=ignore_result,
         )
 
     return decorate if given is None else decorate(given)

@@ -1,0 +1,74 @@
+"""The options `retry_on` and `ignore_result`, which the worker applies to a handler's function.
+
+They see only what that function raises, and so no error of a step, of middleware or of the worker.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Coroutine
+from types import CoroutineType
+from typing import Any
+
+from quorate.cluster.errors import ResourceFailed
+from quorate.conversion.annotations import shown
+from quorate.worker.context import Context
+
+RetryOn = type[Exception] | Collection[type[Exception]]
+
+# An exception is marked and not wrapped, so that middleware and the task's error keep its class.
+_IS_UNLISTED = "_quorate_is_unlisted"
+
+
+class OutcomeOptions:
+    """Those of the task type *name*."""
+
+    def __init__(self, name: str, retry_on: RetryOn | None, *, ignores_result: bool) -> None:
+        given: Any = Exception if retry_on is None else retry_on
+        kinds = tuple(given) if isinstance(given, Collection) else (given,)
+        if not all(isinstance(each, type) and issubclass(each, BaseException) for each in kinds):
+            raise TypeError(
+                f"retry_on of {name!r} must be an exception class or a list of them, not"
+                f" {shown(retry_on)}"
+            )
+        self._retried = (*kinds, ResourceFailed)
+        self._ignores_result = ignores_result
+
+    def call(
+        self, function: Callable[..., Any], context: Context, /, *args: Any, **kwargs: Any
+    ) -> Any:
+        """Call *function*. If it is async, so is the result."""
+        try:
+            result = function(*args, **kwargs)
+        except Exception as error:
+            self._mark(error, context)
+            raise
+        return self._kept(result, context)
+
+    async def _awaited(self, work: Coroutine[Any, Any, Any], context: Context) -> Any:
+        try:
+            result: Any = work
+            while isinstance(result, CoroutineType):
+                result = await result
+        except Exception as error:
+            self._mark(error, context)
+            raise
+        return self._kept(result, context)
+
+    def _kept(self, result: Any, context: Context) -> Any:
+        if isinstance(result, CoroutineType):
+            return self._awaited(result, context)
+        return None if self._ignores_result else result
+
+    def _mark(self, error: Exception, context: Context) -> None:
+        """A run that is being stopped may raise anything while it cleans up."""
+        vars(error)[_IS_UNLISTED] = context.cancelled.reason is None and not self._lists(error)
+
+    def _lists(self, error: BaseException) -> bool:
+        if isinstance(error, self._retried):
+            return True
+        return isinstance(error, BaseExceptionGroup) and all(map(self._lists, error.exceptions))
+
+
+def is_unlisted(error: BaseException) -> bool:
+    """Whether a handler has raised *error*, and its `retry_on` does not list it."""
+    return vars(error).get(_IS_UNLISTED) is True
