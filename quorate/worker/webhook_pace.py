@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import math
 import random
+from collections.abc import Iterator
+from contextlib import contextmanager
 from contextvars import ContextVar
 
 # Deliveries that wait use no attempt until the receiver has been in trouble for this long.
@@ -18,6 +20,7 @@ REST_FACTOR = 4
 GAP_SECONDS = 0.05
 DELAY_SECONDS_MIN = 1.0
 SPREAD_SECONDS_MAX = 300
+SUSPECTS_MAX = 1_000
 
 # The clock of a test's cluster skips, and one test's receiver must not hold up the next test.
 is_paced: ContextVar[bool] = ContextVar("quorate.webhooks_are_paced", default=True)
@@ -27,15 +30,32 @@ class Pace:
     """What is known of one receiver. While it is in trouble, it gets one request at a time."""
 
     def __init__(self) -> None:
-        self.open_requests = 0
         self.reason = ""  # Of the last trouble.
+        self._open: list[str] = []  # The ids of the messages that are being sent.
         self._rest_until = self._last_return = self._accepted_at = -math.inf
         self._troubled_since: float | None = None
         self._troubled_at = 0.0
+        # Messages that have failed slowly may be the cause themselves. They take turns, and their
+        # further failures hold up only each other.
+        self._suspects: dict[str, None] = {}
+        self._suspects_rest_until = -math.inf
 
-    def may_send(self, now: float) -> bool:
+    def may_send(self, now: float, message_id: str) -> bool:
         """Whether a request may start."""
-        return now >= self._rest_until and (self._troubled_since is None or not self.open_requests)
+        if message_id in self._suspects and (
+            now < self._suspects_rest_until or not self._suspects.keys().isdisjoint(self._open)
+        ):
+            return False
+        return now >= self._rest_until and (self._troubled_since is None or not self._open)
+
+    @contextmanager
+    def sending(self, message_id: str) -> Iterator[None]:
+        """Count a request as open."""
+        self._open.append(message_id)
+        try:
+            yield
+        finally:
+            self._open.remove(message_id)
 
     @property
     def is_down(self) -> bool:
@@ -47,10 +67,13 @@ class Pace:
         """Whether a request for a rest comes from a receiver that works, and limits its rate."""
         return now - self._accepted_at < PATIENCE_SECONDS
 
-    def defer(self, now: float) -> float:
+    def defer(self, now: float, message_id: str) -> float:
         """Give a delivery its place among those that wait, and return its delay."""
         first = max(self._rest_until, now + DELAY_SECONDS_MIN)
         chance = random.random()  # noqa: S311 - Jitter.
+        if message_id in self._suspects:  # Let the others show first whether the receiver works.
+            spread = min(len(self._suspects), SPREAD_SECONDS_MAX)
+            return max(first, self._suspects_rest_until) - now + chance * spread
         if self._last_return > first + SPREAD_SECONDS_MAX:
             return first - now + chance * SPREAD_SECONDS_MAX
         self._last_return = max(self._last_return, first) + chance * 2 * GAP_SECONDS
@@ -64,8 +87,14 @@ class Pace:
         """Note a failure that has held up nobody."""
         self._troubled_since = None
 
-    def failed_slowly(self, now: float, took_seconds: float, reason: str) -> None:
+    def failed_slowly(self, now: float, message_id: str, took_seconds: float, reason: str) -> None:
         """Note a failure that has held a slot. The first causes no rest: it may be the only one."""
+        if message_id in self._suspects:
+            self._suspects_rest_until = now + REST_FACTOR * took_seconds
+            return
+        self._suspects[message_id] = None
+        if len(self._suspects) > SUSPECTS_MAX:
+            del self._suspects[next(iter(self._suspects))]
         since = now if self._troubled_since is None else self._troubled_since
         self.rest(now, min(now - since, REST_FACTOR * took_seconds), reason)
 

@@ -125,7 +125,7 @@ def _session() -> aiohttp.ClientSession:
 def _retry_after_seconds(headers: Mapping[str, str]) -> float | None:
     """What `Retry-After` asks for (RFC 9110, §10.2.3). A date counts by the receiver's clock."""
     text = headers.get("retry-after", "").strip()
-    if text.isdecimal():
+    if text.replace(".", "", 1).isdecimal():  # Some servers send fractions.
         return min(float(text), RETRY_AFTER_SECONDS_MAX)
     if (until := _unix_seconds(text)) is None:
         return None

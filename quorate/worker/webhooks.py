@@ -35,6 +35,7 @@ ANSWER_SECONDS = 15  # Without the option `timeout`.
 SLOW_SECONDS = 2  # An unreachable host, or a gateway's 504, holds a slot as silence does.
 # After this many runs, each refusal uses an attempt. A receiver may refuse one message forever.
 FREE_RUNS_MAX = 100
+REST_SECONDS = 1  # After a 429 without `Retry-After`.
 # The standard's limits for a secret, after decoding.
 SECRET_BYTES_MIN = 24
 SECRET_BYTES_MAX = 64
@@ -43,7 +44,6 @@ _DEFAULTS: dict[str, Any] = {
     "max_attempts": 12,
     "backoff": {"initial": 5, "multiplier": 4, "max": 43_200, "jitter": 0.1},
 }
-_BUSY = (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
 
 _paces: WeakValueDictionary[str, Pace] = WeakValueDictionary()  # By address.
 # The messages so far. Each run, and each attempt of a step, has a `Cancellation` of its own.
@@ -111,7 +111,7 @@ class _Receiver:
         # To defer a call from another handler would repeat all that this handler has done.
         is_own_task = context.type == self._name and context._source is not None
         pace = self._pace if is_own_task and is_paced.get() else Pace()
-        if not pace.may_send(time.monotonic()):
+        if not pace.may_send(time.monotonic(), context.task_id):
             raise self._deferral(context, pace)
         task_id = context.task_id or new_id()  # A test's context has no id.
         body = encode(
@@ -127,25 +127,25 @@ class _Receiver:
     async def _post(self, pace: Pace, message_id: str, body: bytes, seconds: float) -> Answer:
         """Send the request, and tell *pace* how it ended, even if the task's timeout stops it."""
         began, answer = time.monotonic(), Answer(0, "the receiver did not answer in time")
-        pace.open_requests += 1
         try:
-            answer = await self._endpoint.post(body, self._headers(message_id, body), seconds)
+            with pace.sending(message_id):
+                answer = await self._endpoint.post(body, self._headers(message_id, body), seconds)
         finally:
-            pace.open_requests -= 1
             now = time.monotonic()
             if answer.status // 100 == 2:
                 pace.accepted(now)
-            elif answer.status in _BUSY and answer.retry_after_seconds is not None:
-                pace.rest(now, answer.retry_after_seconds, answer.reason)
+            elif (rest := _rest_seconds(answer)) is not None:
+                pace.rest(now, rest, answer.reason)
             elif now - began >= min(SLOW_SECONDS, seconds / 2):
-                pace.failed_slowly(now, now - began, answer.reason)
+                pace.failed_slowly(now, message_id, now - began, answer.reason)
             else:
                 pace.failed_quickly()
         return answer
 
     def _deferral(self, context: Context, pace: Pace) -> Retry:
         """If waiting never used attempts, a steady stream to a dead receiver would never fail."""
-        reason, delay = f"not sent yet, because {pace.reason}", pace.defer(time.monotonic())
+        reason = f"not sent yet, because {pace.reason}"
+        delay = pace.defer(time.monotonic(), context.task_id)
         if pace.is_down and not context.is_last_attempt:
             return self._next_attempt(context, reason, delay)
         return Retry(reason, after=delay, counts=False)
@@ -156,12 +156,10 @@ class _Receiver:
             return GiveUp(f"{reason}: it wants no more webhooks")
         if answer.status // 100 == 3:
             return DeliveryFailed(f"{reason}; redirects are not followed")
-        if answer.retry_after_seconds is None:
-            return DeliveryFailed(reason)
-        is_throttled = answer.status in _BUSY and pace.has_accepted_lately(now)
+        is_throttled = _rest_seconds(answer) is not None and pace.has_accepted_lately(now)
         if is_throttled and context.deliveries <= FREE_RUNS_MAX:
-            return Retry(reason, after=pace.defer(now), counts=False)
-        if context.is_last_attempt:
+            return Retry(reason, after=pace.defer(now, context.task_id), counts=False)
+        if answer.retry_after_seconds is None or context.is_last_attempt:
             return DeliveryFailed(reason)
         return self._next_attempt(context, reason, answer.retry_after_seconds)
 
@@ -185,6 +183,14 @@ class _Receiver:
             "webhook-timestamp": str(seconds),
             "webhook-signature": " ".join(f"v1,{digest.decode()}" for digest in digests),
         }
+
+
+def _rest_seconds(answer: Answer) -> float | None:
+    """For how long a busy receiver wants no requests at all."""
+    asked = answer.retry_after_seconds
+    if answer.status == HTTPStatus.TOO_MANY_REQUESTS:
+        return REST_SECONDS if asked is None else asked
+    return asked if answer.status == HTTPStatus.SERVICE_UNAVAILABLE else None
 
 
 def _id_of_call(context: Context, task_id: str, body: bytes) -> str:

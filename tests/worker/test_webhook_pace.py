@@ -123,10 +123,12 @@ async def test_nothing_is_sent_during_the_rest_that_a_receiver_asks_for(scene):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("status", "requests"), [(429, 4), (503, 4), (500, 1)])
-async def test_a_limited_rate_uses_no_attempt_for_a_while(scene, monkeypatch, status, requests):
+@pytest.mark.parametrize(
+    ("answer", "requests"), [((429, None), 4), ((503, "0.1"), 4), ((503, None), 1), ((500, "0"), 1)]
+)
+async def test_a_limited_rate_uses_no_attempt_for_a_while(scene, monkeypatch, answer, requests):
     monkeypatch.setattr(webhooks, "FREE_RUNS_MAX", 3)
-    scene.answers, scene.usual = [ACCEPTED], (status, "0")
+    scene.answers, scene.usual = [ACCEPTED], answer
     await scene.serve(hook := scene.hook(max_attempts=1))
 
     for data in ("accepted", "refused"):
@@ -157,18 +159,34 @@ def test_a_late_success_does_not_end_a_rest():
     pace.rest(0, 60, "busy")
     pace.accepted(1)
 
-    assert [pace.may_send(59), pace.may_send(60)] == [False, True]
+    assert [pace.may_send(59, "a"), pace.may_send(60, "a")] == [False, True]
 
 
 def test_a_dead_receiver_takes_a_fifth_of_a_slot():
     pace, now, requests = Pace(), 0, 0
 
     while (now := now + 1) < 36_000:
-        if pace.may_send(now):
+        if pace.may_send(now, str(now)):
             now, requests = now + 15, requests + 1
-            pace.failed_slowly(now, 15, "silent")
+            pace.failed_slowly(now, str(now), 15, "silent")
 
     assert (round(requests * 15 / now, 1), pace.is_down) == (0.2, True)
+
+
+def test_messages_that_always_hang_hold_up_only_each_other():
+    pace = Pace()
+    for name in ("bad", "worse"):
+        pace.failed_slowly(15, name, 15, "silent")
+    pace.accepted(16)
+
+    for now in range(100, 2_000, 100):
+        assert pace.may_send(now, "bad")
+        with pace.sending("bad"):
+            assert [pace.may_send(now, "good"), pace.may_send(now, "worse")] == [True, False]
+        pace.failed_slowly(now, "bad", 15, "silent")
+
+        assert [pace.may_send(now, "good"), pace.may_send(now, "worse")] == [True, False]
+    assert not pace.is_down
 
 
 def test_a_large_backlog_returns_within_five_minutes_of_the_rest(monkeypatch):
@@ -176,6 +194,6 @@ def test_a_large_backlog_returns_within_five_minutes_of_the_rest(monkeypatch):
     pace = Pace()
     pace.rest(0, 60, "busy")
 
-    by_minute = Counter((pace.defer(0) - 0.1) // 60 for _ in range(10_000))
+    by_minute = Counter((pace.defer(0, "a") - 0.1) // 60 for _ in range(10_000))
 
     assert (max(by_minute), round(max(by_minute.values()), -3)) == (5, 2_000)
