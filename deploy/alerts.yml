@@ -32,6 +32,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}{{ $labels.instance }} does not answer"
+      - alert: QuorateMemberUnreachable
+        expr: min by (quorate_cluster, member) (quorate_member_reachable) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Another node cannot reach the member {{ $labels.member }}"
       - alert: QuorateNodeHalted
         expr: quorate_halted > 0
         labels: {severity: critical}

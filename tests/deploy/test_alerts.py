@@ -79,6 +79,10 @@ def has_its_quotas(replica):
     return not (lacks_disk or lacks_memory)
 
 
+def are_connected(nodes):
+    return all(e.is_reachable for node in nodes.replicas.values() for e in node.status().members)
+
+
 class Scene(ServedNodes):
     """A cluster with a worker, and its recording."""
 
@@ -90,6 +94,7 @@ class Scene(ServedNodes):
     async def begin(self):
         await self.start_all()
         await until(lambda: all(map(has_its_quotas, self.replicas.values())))
+        await until(lambda: are_connected(self))
         await self.register()
         await self.recording.caught_up()
         await self.recording.scrape()
@@ -129,6 +134,7 @@ async def ordinary_work_and_a_restart(nodes):
     await nodes.call("GET", "/tasks/unknown")
     await nodes.restart(nodes.follower)
     await nodes.recording.caught_up()
+    await until(lambda: are_connected(nodes))
 
 
 @case("ClusterDown", size=3)
@@ -139,9 +145,11 @@ async def two_of_three_nodes_are_down(nodes):
     await until(lambda: not any(each.status().has_quorum for each in nodes.replicas.values()))
 
 
+@case("MemberUnreachable", size=3)
 @case("NodeDown", size=3, doctor="nodes")
 async def one_node_is_down(nodes):
     await nodes.stop(nodes.follower)
+    await until(lambda: not are_connected(nodes))
 
 
 @case("ManyElections", size=3)

@@ -96,6 +96,8 @@ def test_each_kind_is_scaled_by_its_own_queues_and_slots(render):
     ("kinds", "message"),
     [
         ({"mail": {"queue": "mail"}}, "extraWorkers.mail.queue is unknown"),
+        ({"mail": {"autoscaling": {"maxReplicas": 2}}}, "mail.autoscaling.maxReplicas is unknown"),
+        ({"mail": {"env": {"QUORATE_SLOTS": 9}}}, "mail inherits --slots"),
         ({"high_priority": {}}, 'not "high_priority"'),
         ([{"name": "mail"}], "extraWorkers must be a map"),
         ({"mail": {"autoscaling": {"enabled": True}}}, "mail needs env.QUORATE_QUEUES"),
@@ -103,9 +105,33 @@ def test_each_kind_is_scaled_by_its_own_queues_and_slots(render):
 )
 def test_a_wrong_kind_is_named(render, kinds, message):
     with pytest.raises(subprocess.CalledProcessError) as caught:
-        render({"extraWorkers": kinds})
+        render({"workers": {"args": ["worker", "--slots=2"]}, "extraWorkers": kinds})
 
     assert message in caught.value.stderr
+
+
+def test_what_a_kind_inherits_agrees_with_its_scaling_and_its_grace_period(render):
+    source = {"secretKeyRef": {"name": "db", "key": "url"}}
+    env = {"QUORATE_QUEUES": "a,b", "QUORATE_SLOTS": 1, "QUORATE_DRAIN_SECONDS": 60}
+    workers = {"env": env | {"DB": {"valueFrom": source}}, "autoscaling": {"enabled": True}}
+    video = {
+        "args": ["worker", "--queues", "c", "--workers=3"],
+        "terminationGracePeriodSeconds": 900,
+    }
+
+    objects = render({"workers": workers, "extraWorkers": {"video": video}})
+
+    triggers = [
+        e["metadata"] for each in objects.values() for e in each.get("spec", {}).get("triggers", ())
+    ]
+    assert {each["url"][-1]: each["targetValue"] for each in triggers} == {
+        "a": "1",
+        "b": "1",
+        "c": "3",
+    }
+    pod = pods(objects)["q-worker-video"]
+    assert variables(pod)["QUORATE_DRAIN_SECONDS"] == "885"
+    assert {"name": "DB", "valueFrom": source} in pod["containers"][0]["env"]
 
 
 def test_an_affinity_of_ones_own_keeps_the_nodes_apart(render):

@@ -132,3 +132,13 @@ def test_a_stop_waits_for_as_long_as_the_worker_may_drain(host, processes):
     host.run("systemctl stop quorate-worker")
 
     assert json.loads(host.run(read))["status"] == "completed"
+
+
+def test_the_node_stops_after_the_worker_has_reported_its_result(host):
+    task = host.run("systemctl start quorate-node quorate-worker; quorate submit sleep 8")
+    read = f"curl -fsS http://127.0.0.1:5000/tasks/{task}"
+    host.until(f"{read} | grep processing")
+
+    host.run("systemctl stop quorate-worker quorate-node; systemctl start quorate-node")
+
+    assert json.loads(host.run(read))["status"] == "completed"

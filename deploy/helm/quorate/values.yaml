@@ -116,15 +116,15 @@ extraWorkers: {}
 # Scales the workers with KEDA, which must be installed (docs/operating/autoscaling.md).
 autoscaling:
   enabled: false
-  # The queue that the workers serve, or a list of them.
-  queue: default
+  # The queue that the workers serve, or a list of them. By default their QUORATE_QUEUES, or `default`.
+  queue: ""
   # With 0, the last worker stops when the queue has been idle for a minute plus `idleSeconds`.
   min: 1
   idleSeconds: 300
   max: 20
-  # KEDA starts one worker for this many tasks that run or could start. Use the number of slots of
-  # a worker.
-  tasksPerWorker: 4
+  # KEDA starts one worker for this many tasks that run or could start. By default, it is
+  # QUORATE_SLOTS times QUORATE_WORKER_PROCESSES.
+  tasksPerWorker: 0
 
 # Lets the Prometheus Operator scrape the nodes (docs/operating/kubernetes.md#monitoring).
 podMonitor:

@@ -37,6 +37,13 @@ A value as the user wrote it. Helm reads every number in a values file as a floa
 {{- end }}
 {{- end }}
 
+{{/* The value of an environment variable. A map has `valueFrom`, or its content. */}}
+{{- define "quorate.variable" -}}
+{{- if kindIs "map" . }}valueFrom: {{ .valueFrom | default . | toJson }}
+{{- else }}value: {{ include "quorate.text" . | quote }}
+{{- end }}
+{{- end }}
+
 {{/* The sum of one field's triggers, in KEDA's formula: call with (list "wanted_slots" $queues). */}}
 {{- define "quorate.sum" -}}
 {{- range $i, $_ := index . 1 }}{{ if $i }} + {{ end }}{{ index $ 0 }}_{{ $i }}{{ end }}

@@ -3,7 +3,8 @@ The values of each kind of workers, as JSON, by its component: `worker`, and `wo
 each entry of `extraWorkers`. `set` is used because `merge` ignores 0 and false.
 */}}
 {{- define "quorate.workers" -}}
-{{- $usual := set (deepCopy .Values.workers) "autoscaling" .Values.autoscaling }}
+{{- $usual := set (deepCopy .Values.workers) "autoscaling" (deepCopy .Values.autoscaling) }}
+{{- range $key, $value := .Values.workers.autoscaling }}{{ $_ := set $usual.autoscaling $key $value }}{{ end }}
 {{- $kinds := dict "worker" $usual }}
 {{- range $name, $own := .Values.extraWorkers }}
 {{- if not (regexMatch "^[a-z]([a-z0-9-]{0,28}[a-z0-9])?$" (toString $name)) }}
@@ -31,23 +32,40 @@ each entry of `extraWorkers`. `set` is used because `merge` ignores 0 and false.
 {{- end }}
 {{- $env := $kind.env | default dict }}{{ $scaling := $kind.autoscaling }}
 {{- range $key, $value := $own.env }}{{ $_ := set $env $key $value }}{{ end }}
-{{- $_ := set $scaling "queue" $env.QUORATE_QUEUES }}
-{{- if or ($own.env).QUORATE_SLOTS ($own.env).QUORATE_WORKER_PROCESSES }}
-{{- $_ := set $scaling "tasksPerWorker" (mul ($env.QUORATE_SLOTS | default 4) ($env.QUORATE_WORKER_PROCESSES | default 1)) }}
+{{- if and $own.terminationGracePeriodSeconds (not ($own.env).QUORATE_DRAIN_SECONDS) }}
+{{- $_ := unset $env "QUORATE_DRAIN_SECONDS" }}
 {{- end }}
+{{- $_ := set $kind "env" $env }}
+{{- range $option := list "queues" "slots" "workers" "drain-seconds" }}
+{{- $meant := include "quorate.option" (list $own $option) }}
+{{- if and $meant (ne $meant (include "quorate.option" (list $kind $option))) }}
+{{- fail (printf "extraWorkers.%s inherits --%s, which would override its env: give it args of its own" $name $option) }}
+{{- end }}
+{{- if and $meant (has $option (list "slots" "workers")) }}{{ $_ := unset $scaling "tasksPerWorker" }}{{ end }}
+{{- end }}
+{{- $_ := set $scaling "queue" (include "quorate.option" (list $kind "queues")) }}
 {{- if hasKey $own "replicas" }}{{ $_ := set $scaling "enabled" false }}{{ end }}
-{{- range $key, $value := $own.autoscaling }}{{ $_ := set $scaling $key $value }}{{ end }}
+{{- $known = list "enabled" "idleSeconds" "max" "min" "queue" "tasksPerWorker" }}
+{{- range $key, $value := $own.autoscaling }}
+{{- if not (has $key $known) }}
+{{- fail (printf "extraWorkers.%s.autoscaling.%s is unknown: use %s" $name $key (join ", " $known)) }}
+{{- end }}
+{{- $_ := set $scaling $key $value }}
+{{- end }}
 {{- if and $scaling.enabled (not $scaling.queue) }}
 {{- fail (printf "extraWorkers.%s needs env.QUORATE_QUEUES or autoscaling.queue to be scaled" $name) }}
 {{- end }}
-{{- toJson (set $kind "env" $env) }}
+{{- toJson $kind }}
 {{- end }}
 
-{{/* The seconds of a graceful shutdown that the values of one kind set. Empty if they set none. */}}
-{{- define "quorate.drain" -}}
-{{- $words := include "quorate.text" (list .command .args) }}
-{{- $option := regexFind "--drain-seconds[=, ][^, ]+" $words | trimPrefix "--drain-seconds" | trimAll "=, " }}
-{{- with $option | default (include "quorate.text" (.env).QUORATE_DRAIN_SECONDS) }}
-{{- float64 . | ceil | int }}
+{{/* An option of `quorate worker`, from a kind's command or its `env`: call with (list $kind "slots"). */}}
+{{- define "quorate.option" -}}
+{{- $kind := index . 0 }}{{ $name := index . 1 }}{{ $words := "" }}
+{{- range concat ($kind.command | default list) ($kind.args | default list) }}
+{{- $words = print $words " " (include "quorate.text" .) }}
 {{- end }}
+{{- $given := regexFind (printf " --%s[= ][^ $]+" $name) $words | trimPrefix (print " --" $name) | trimAll "= '\"" }}
+{{- $variable := $name | replace "workers" "worker-processes" | replace "-" "_" | upper }}
+{{- $value := get ($kind.env | default dict) (print "QUORATE_" $variable) }}
+{{- if $given }}{{ $given }}{{ else if not (kindIs "map" $value) }}{{ include "quorate.text" $value }}{{ end }}
 {{- end }}

@@ -5,7 +5,10 @@
 {{- $scaling := $own.autoscaling }}
 {{- if and $scaling.enabled (not $.Values.workers.stopped) }}
 {{- $isScaled = true }}
-{{- $queues := include "quorate.text" $scaling.queue | nospace | splitList "," | uniq -}}
+{{- $slots := include "quorate.option" (list $own "slots") | default 4 }}
+{{- $target := $scaling.tasksPerWorker | default (include "quorate.option" (list $own "workers") | max 1 | mul $slots) }}
+{{- $served := include "quorate.option" (list $own "queues") | default "default" }}
+{{- $queues := include "quorate.text" $scaling.queue | default $served | nospace | splitList "," | uniq -}}
 {{- $fields := list "wanted_slots" -}}
 {{- $reachesZero := not (int $scaling.min) }}
 ---
@@ -36,7 +39,7 @@ spec:
       {{- else }}
       formula: float({{ $wanted }})
       {{- end }}
-      target: {{ $scaling.tasksPerWorker | quote }}
+      target: {{ $target | quote }}
   triggers:
     {{- range $i, $queue := $queues }}
     {{- range $field := $fields }}
@@ -45,7 +48,7 @@ spec:
       metadata:
         url: {{ $url }}/queues/{{ required "autoscaling.queue must name a queue" $queue }}
         valueLocation: {{ $field }}
-        targetValue: {{ $scaling.tasksPerWorker | quote }}
+        targetValue: {{ $target | quote }}
         {{- if $.Values.tokensSecret }}
         authMode: bearer
       authenticationRef: {name: {{ $name }}-autoscaler}

@@ -88,7 +88,7 @@ spec:
             {{- end }}
             {{- range $key, $value := merge (deepCopy .Values.nodes.env) $settings }}
             - name: {{ $key | quote }}
-              value: {{ include "quorate.text" $value | quote }}
+              {{- include "quorate.variable" $value | nindent 14 }}
             {{- end }}
           {{- with .Values.nodes.envSecret }}
           envFrom:

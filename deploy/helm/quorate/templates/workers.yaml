@@ -1,5 +1,5 @@
 {{- range $component, $own := include "quorate.workers" . | fromJson }}
-{{- $drain := include "quorate.drain" $own }}
+{{- $drain := include "quorate.option" (list $own "drain-seconds") }}
 {{- $grace := int $own.terminationGracePeriodSeconds }}
 {{- $settings := dict "QUORATE_URL" (include "quorate.urls" $) "QUORATE_LIVENESS_FILE" "/tmp/quorate-liveness" }}
 {{- if and $grace (not $drain) }}
@@ -34,7 +34,7 @@ spec:
       {{- end }}
       {{- include "quorate.pod" (list $ $own) | nindent 6 }}
       # QUORATE_DRAIN_SECONDS ({{ $drain | default 20 }}) plus 15 s, in which the worker returns unfinished tasks.
-      terminationGracePeriodSeconds: {{ max 35 $grace (add $drain 15) }}
+      terminationGracePeriodSeconds: {{ max 35 $grace (float64 $drain | ceil | add 15) }}
       containers:
         - name: worker
           image: {{ $own.image | default $.Values.image }}
@@ -64,7 +64,7 @@ spec:
             {{- $env := merge ($own.env | default dict) $settings }}
             {{- range $key, $value := $env }}
             - name: {{ $key | quote }}
-              value: {{ include "quorate.text" $value | quote }}
+              {{- include "quorate.variable" $value | nindent 14 }}
             {{- end }}
           {{- with $own.envSecret }}
           envFrom:
