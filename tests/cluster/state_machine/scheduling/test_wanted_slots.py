@@ -9,12 +9,17 @@ from quorate.cluster.state_machine.new_task import Batching, TypeOptions
 from quorate.cluster.state_machine.records.settings import Rate
 from quorate.cluster.state_machine.scheduling import wanted_slots
 from quorate.cluster.state_machine.scheduling.commands import (
+    Drain,
     Leave,
     Offer,
     PauseQueue,
     SetTypeOptions,
 )
-from quorate.cluster.state_machine.scheduling.wanted_slots import CountWantedSlots
+from quorate.cluster.state_machine.scheduling.queries import CountWorkerSlots
+from quorate.cluster.state_machine.scheduling.wanted_slots import (
+    CountMissingSlots,
+    CountWantedSlots,
+)
 from quorate.cluster.state_machine.tasks.commands import Fail
 from tests.cluster.state_machine.scheduling.test_batches import BatchDriver
 
@@ -187,3 +192,19 @@ def test_items_that_gather_want_a_slot_after_their_wait_although_the_worker_has_
 
     driver.skip()
     assert wanted(driver) == 1
+
+
+def test_slots_are_missing_only_for_tasks_that_could_start(driver):
+    driver.worker()
+    driver.submit("a", "b", key="k")
+    driver.submit("c")
+
+    assert driver.machine.answer(CountMissingSlots(("default",))) == {"default": 1}
+
+
+def test_a_draining_worker_offers_no_slots_to_its_queue(driver):
+    for name, slots in {"v": 2, "w": 3, "x": 4}.items():
+        driver.worker(name, slots)
+    driver.do(Drain("x"))
+
+    assert driver.machine.answer(CountWorkerSlots(("default", "b"))) == {"default": 5, "b": 0}
