@@ -126,6 +126,7 @@ SEAMS_OF_TIME = {
     "quorate/worker/retry.py": "turns the time that a handler has chosen into a delay",
     "quorate/worker/builtin_tasks.py": "the built-in types put a timestamp into their results",
     "quorate/worker/steps/running/staying.py": "measures the CPU time that a replay would take",
+    "quorate/worker/webhooks.py": "workers on different loops share the rest of a receiver",
     "quorate/logs.py": "limits how often a line is repeated",
     "node/backup_storage/s3.py": "a thread repeats failed requests for a limited time",
     "quorate/tracing/spans.py": "spans of the past need the time when they ended",
@@ -138,6 +139,8 @@ SEAMS_OF_TIME = {
 SEAMS_OF_RANDOMNESS = {
     "cluster/host.py": "election timeouts and incarnations are random",
     "quorate/conversion/encryption/keys.py": "keys and nonces",
+    "quorate/worker/webhook_pace.py": "the jitter of deferred deliveries",
+    "quorate/worker/webhooks.py": "the jitter of retries",
     "quorate/tracing/sampling.py": "the ids of traces",
     "quorate/protocol/wire/ids.py": "the ids of tasks, workers and requests",
 }

@@ -92,7 +92,7 @@ class Results(_Sized, Generic[R_co]):
         return self
 
     def __next__(self) -> R_co:
-        return next(self._results)  # type: ignore[no-any-return]
+        return next(self._results)
 
     def close(self) -> None:
         """Submit no more items, and cancel the tasks that wait."""
@@ -112,7 +112,7 @@ class AsyncResults(_Sized, Generic[R_co]):
         return self
 
     async def __anext__(self) -> R_co:
-        return await anext(self._results)  # type: ignore[no-any-return]
+        return await anext(self._results)
 
     async def aclose(self) -> None:
         """Submit no more items, and cancel the tasks that wait."""

@@ -285,13 +285,7 @@ def task(
         if context is None:
             check_definition(type_, function)
             first = role_of_first(signature_of(function))
-        has_context = first in ("context", "open")
-        kind: type[Handler[..., Any]]
-        if inspect.iscoroutinefunction(function):
-            kind = AsyncHandler if has_context else AsyncHandlerWithoutContext
-        else:
-            kind = PlainHandler if has_context else PlainHandlerWithoutContext
-        return kind(
+        return _class_for(function, first)(
             type_,
             function,
             cast("SubmitOptions", options),
@@ -332,6 +326,13 @@ def check_options(owner: str, options: Mapping[str, object], own: Sequence[str])
     if unknown := sorted(options.keys() - TaskOptions.__annotations__.keys()):
         advice = _advice_for_options(unknown, own)
         raise TypeError(f"unknown options for {owner}: {', '.join(unknown)}{advice}")
+
+
+def _class_for(function: Callable[..., Any], first: First) -> type[Handler[..., Any]]:
+    has_context = first in ("context", "open")
+    if inspect.iscoroutinefunction(function):
+        return AsyncHandler if has_context else AsyncHandlerWithoutContext
+    return PlainHandler if has_context else PlainHandlerWithoutContext
 
 
 def _report_hints(owner: str, given: Mapping[Report, object]) -> dict[Report, object]:

@@ -51,7 +51,11 @@ def check_refused_login(text):
 
 def check_helm_values(text):
     values = yaml.safe_load((ROOT / "deploy/helm/quorate/values.yaml").read_text())
-    for section, given in yaml.safe_load(text).items():
+    sections = yaml.safe_load(text)
+    assert sections.keys() <= values.keys()
+    sections.pop("imagePullSecrets", None)
+    kinds = [("workers", each) for each in sections.pop("extraWorkers", {}).values()]
+    for section, given in (*sections.items(), *kinds):
         assert given.keys() <= values[section].keys()
         assert given.get("env", {}).keys() <= variables()
 
@@ -151,7 +155,7 @@ CHECKS = {
     ("json", '{\n  "checkpoint"'): check_checkpoint,
     ("toml", "[[token]]"): check_tokens,
     ("toml", "[[issuer]]"): check_issuer,
-    ("yaml", ("nodes:", "workers:", "autoscaling:")): check_helm_values,
+    ("yaml", ("nodes:", "workers:", "autoscaling:", "imagePull", "podMonitor:")): check_helm_values,
     ("yaml", ("env:", "environment:")): check_liveness,
     ("ini", ""): lambda text: check_first_words(text, "deploy/quorate-worker.service"),
     ("dockerfile", ""): lambda text: check_first_words(text, "Dockerfile"),

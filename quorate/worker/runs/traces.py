@@ -35,7 +35,8 @@ def span_of_item(lease: Mapping[str, Any]) -> RunSpan | None:
     if spans is None:
         return None
     names = ("type", "queue", "attempt", "deliveries", "tenant", "traceparent", "tracestate")
-    fields = {name: lease[name] for name in names} | {"baggage": lease.get("baggage")}
+    fields = {name: lease[name] for name in names}
+    fields["baggage"] = lease.get("baggage")
     context = Context(task_id=lease["id"], waited_seconds=lease["waited"], **fields)
     return contextvars.Context().run(spans.run, context)
 
