@@ -83,7 +83,7 @@ async def test_a_long_task_runs_once_through_a_rollout_and_a_scale_down(site):
         second = await running_report()
         await site.run(f"{UPGRADE} --set extraWorkers.reports.replicas=0")
 
-        assert await (await client.submit("echo", 7)).result(timeout=60) == 7
+        assert "reports" not in await (await client.submit("report", 0, queue="default")).result(60)
         hosts = {await each.result(timeout=180) for each in (first, second)}
         assert [each.startswith("quorate-worker-reports-") for each in hosts] == [True, True]
         assert [(await each.task())["deliveries"] for each in (first, second)] == [1, 1]
@@ -95,7 +95,7 @@ async def test_a_frozen_worker_is_replaced_but_none_because_the_cluster_is_down(
     async def all_work():
         async with site.client() as client:
             for queue in ("default", "reports", "old"):
-                await (await client.submit("noop", queue=queue)).result(timeout=ROLLOUT_SECONDS)
+                await (await client.submit("report", 0, queue=queue)).result(timeout=240)
 
     async def is_replaced():
         return (await restarts(site))["worker"]
