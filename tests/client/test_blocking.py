@@ -65,8 +65,10 @@ def test_the_twin_has_every_method_with_its_parameters(original: type, twin: typ
 
     assert found.keys() == expected.keys()
     for name, method in found.items():
-        theirs = inspect.signature(expected[name])
-        assert inspect.signature(method).parameters == theirs.parameters, name
+        theirs = dict(inspect.signature(expected[name]).parameters)
+        if "iterables" in theirs:  # Blocking code cannot read an asynchronous one.
+            theirs["iterables"] = theirs["iterables"].replace(annotation="Iterable[Any]")
+        assert list(inspect.signature(method).parameters.items()) == list(theirs.items()), name
         assert method.__doc__, name
 
 

@@ -99,6 +99,9 @@ def test_a_refusal_names_the_place_wherever_a_value_is_sent(name, quorate_cluste
         takes.submit({}, Holder(content=value))
     with pytest.raises(kind, match=f"in data.{message}"):
         takes.submit({}).signal("go", value)
+    if name == "nan":
+        assert gives.submit(name).result(timeout=30) == {"lines": ["NaN"]}
+        return
     with pytest.raises(TaskFailed, match=f"the result cannot be reported: .*in {message}"):
         gives.submit(name).result(timeout=30)
 

@@ -7,6 +7,7 @@ from decimal import Decimal
 from typing import Any, assert_type
 from uuid import UUID
 
+import quorate
 from quorate import Signal, Step, types
 from quorate.client.flow_control import Rate
 from quorate.gateway import BlockingClient, BlockingHandle, Client, Handle, Submission
@@ -208,3 +209,19 @@ async def plain_functions(client: Client) -> None:
 
 def the_fixture_by_its_released_name(cluster: MemoryCluster) -> None:
     assert_type(cluster.url, str)
+
+
+async def many_items(client: Client) -> None:
+    assert_type(list(add.map([1], [2])), list[int])
+    assert_type(next(add.map([1], [2], return_exceptions=True)), int | Exception)
+    assert_type(await anext(client.map(add, [1], [2], ordered=False)), int)
+    assert_type(add.submit_each([1], [2]), list[BlockingHandle[int]])
+
+
+@quorate.task(ignore_result=True, retry_on=(OSError, KeyError))
+def post(_context: Context, url: str) -> object:
+    return url
+
+
+def ignored_result() -> None:
+    assert_type(post.submit("url"), BlockingHandle[None])
