@@ -40,7 +40,7 @@ def open_recipe(opened, client, task_id):
 @pytest.mark.parametrize("rows", [8, pytest.param(10_000, marks=pytest.mark.integration)])
 @pytest.mark.timeout(600)
 def test_the_bars_move_while_the_parent_waits(visit, quorate_cluster, client, permits, rows):
-    @task("rows.import")
+    @task("rows.import", context=False)
     def import_row(_row: int):
         permits.acquire()
 
