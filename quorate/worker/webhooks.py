@@ -156,9 +156,11 @@ class _Receiver:
             return GiveUp(f"{reason}: it wants no more webhooks")
         if answer.status // 100 == 3:
             return DeliveryFailed(f"{reason}; redirects are not followed")
-        is_throttled = _rest_seconds(answer) is not None and pace.has_accepted_lately(now)
-        if is_throttled and context.deliveries <= FREE_RUNS_MAX:
-            return Retry(reason, after=pace.defer(now, context.task_id), counts=False)
+        is_free = pace.has_accepted_lately(now) and context.deliveries <= FREE_RUNS_MAX
+        if is_free and (rest := _rest_seconds(answer)) is not None:
+            # If it came first after each rest, a message that is always refused would stop all.
+            later = pace.defer(now, context.task_id) + min(rest, SPREAD_SECONDS_MAX)
+            return Retry(reason, after=later, counts=False)
         if answer.retry_after_seconds is None or context.is_last_attempt:
             return DeliveryFailed(reason)
         return self._next_attempt(context, reason, answer.retry_after_seconds)

@@ -138,6 +138,20 @@ async def test_a_limited_rate_uses_no_attempt_for_a_while(scene, monkeypatch, an
 
 
 @pytest.mark.slow
+async def test_a_refused_delivery_returns_after_those_that_it_has_held_up(scene):
+    scene.answers = [ACCEPTED, (429, "3600")]
+    await scene.serve(hook := scene.hook())
+    await results(await scene.send(hook, ["accepted"]))
+    await scene.send(hook, ["refused"])
+    await scene.until_deferred(1)
+
+    await scene.send(hook, range(10))
+    tasks = await scene.until_deferred(11)
+
+    assert max(tasks, key=lambda each: each["retry_at"])["data"] == "refused"
+
+
+@pytest.mark.slow
 async def test_a_call_from_another_handler_is_not_deferred(scene):
     @task("caller")
     async def caller(context: Context):
