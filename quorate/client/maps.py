@@ -56,7 +56,8 @@ class _Map:
         is_silent = self.is_over or is_whole
         close()
         if not is_silent:
-            what = f"after {self.given:,} results" if items.taken else "before it submitted a task"
+            halfway = f"after result {self.given:,}, which cancels its waiting tasks"
+            what = halfway if items.taken else "before it submitted a task"
             warn(
                 f"the map of {items.name} was dropped {what}: iterate to its end, or close it. If"
                 " you want no results, use submit_each",

@@ -6,6 +6,8 @@ import sys
 import warnings
 from collections.abc import Iterable
 
+_BETWEEN = ("quorate.", "weakref")  # The modules between a program and a warning.
+
 
 def suggestion(unknown: Iterable[str], known: Iterable[str]) -> str:
     """Return text to append to an error, such as `. Did you mean 'priority'?`. It may be empty."""
@@ -23,6 +25,6 @@ def suggestion(unknown: Iterable[str], known: Iterable[str]) -> str:
 def warn(message: str, category: type[Warning] = UserWarning) -> None:
     """Warn at the nearest line outside Quorate."""
     level, frame = 2, sys._getframe(1)
-    while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith("quorate."):
+    while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith(_BETWEEN):
         level, frame = level + 1, frame.f_back
     warnings.warn(message, category, stacklevel=level)

@@ -89,9 +89,10 @@ class TestWithWorker:
         assert dict(zip("ab", divide.map([1, 2], in_flight=2), strict=False)) == {"a": 1, "b": 2}
 
     def test_a_map_that_is_dropped_warns_and_cancels(self):
-        with pytest.warns(RuntimeWarning, match="after 1 results"):
+        with pytest.warns(RuntimeWarning, match="after result 1,") as caught:
             next(hold.using(key="one").map(["a", "wait", "b", "c"]))
 
+        assert caught[0].filename == __file__
         assert statuses()["cancelled"] >= 2
 
     @pytest.mark.slow
