@@ -134,6 +134,20 @@ def test_what_a_kind_inherits_agrees_with_its_scaling_and_its_grace_period(rende
     assert {"name": "DB", "valueFrom": source} in pod["containers"][0]["env"]
 
 
+@pytest.mark.parametrize(
+    ("workers", "message"),
+    [
+        ({"autoscaling": {"min": 30}}, "is 30, which is above its max of 20"),
+        ({"env": {"QUORATE_QUEUES": {"valueFrom": {}}}}, "set autoscaling.queue"),
+    ],
+)
+def test_scaling_that_cannot_work_is_refused(render, workers, message):
+    with pytest.raises(subprocess.CalledProcessError) as caught:
+        render({"workers": workers, "autoscaling": {"enabled": True}})
+
+    assert message in caught.value.stderr
+
+
 def test_an_affinity_of_ones_own_keeps_the_nodes_apart(render):
     required = "requiredDuringSchedulingIgnoredDuringExecution"
     own = {"podAntiAffinity": {required: [{"topologyKey": "rack"}]}}
@@ -172,3 +186,24 @@ def test_the_values_of_the_manual_match_the_schemas_of_kubernetes(render):
     for each in objects.values():
         if each["kind"] not in {"PodMonitor", "ScaledObject"}:
             assert schemas.validate(each, "1.30", strict=True) == "1.30"
+
+
+def test_the_policy_admits_keda_of_aks_and_prometheus_but_no_other_pod_of_their_namespaces(render):
+    def selects(selector, labels):
+        terms = selector.get("matchExpressions", ())
+        are_in = all(labels.get(each["key"]) in each["values"] for each in terms)
+        return are_in and selector.get("matchLabels", {}).items() <= labels.items()
+
+    def admits(namespace, labels):
+        named = {"kubernetes.io/metadata.name": namespace}
+        peers = [each for rule in rules for each in rule["from"] if "namespaceSelector" in each]
+        return any(
+            selects(e["namespaceSelector"], named) and selects(e["podSelector"], labels)
+            for e in peers
+        )
+
+    rules = render({"podMonitor": {"enabled": True}})["NetworkPolicy q"]["spec"]["ingress"]
+
+    assert all(admits(each, {"app": "keda-operator"}) for each in ("keda", "kube-system"))
+    assert admits("monitoring", {"app.kubernetes.io/name": "prometheus"})
+    assert not any(admits(each, {"app": "other"}) for each in ("kube-system", "monitoring"))

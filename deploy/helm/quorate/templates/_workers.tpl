@@ -44,7 +44,7 @@ each entry of `extraWorkers`. `set` is used because `merge` ignores 0 and false.
 {{- if and $meant (has $option (list "slots" "workers")) }}{{ $_ := unset $scaling "tasksPerWorker" }}{{ end }}
 {{- end }}
 {{- $_ := set $scaling "queue" (include "quorate.option" (list $kind "queues")) }}
-{{- if hasKey $own "replicas" }}{{ $_ := set $scaling "enabled" false }}{{ end }}
+{{- if and (hasKey $own "replicas") (not $own.autoscaling) }}{{ $_ := set $scaling "enabled" false }}{{ end }}
 {{- $known = list "enabled" "idleSeconds" "max" "min" "queue" "tasksPerWorker" }}
 {{- range $key, $value := $own.autoscaling }}
 {{- if not (has $key $known) }}

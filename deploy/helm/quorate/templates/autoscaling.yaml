@@ -5,6 +5,12 @@
 {{- $scaling := $own.autoscaling }}
 {{- if and $scaling.enabled (not $.Values.workers.stopped) }}
 {{- $isScaled = true }}
+{{- if gt (int $scaling.min) (int $scaling.max) }}
+{{- fail (printf "autoscaling.min of %s is %v, which is above its max of %v" $component $scaling.min $scaling.max) }}
+{{- end }}
+{{- if and (kindIs "map" ($own.env).QUORATE_QUEUES) (not $scaling.queue) }}
+{{- fail "set autoscaling.queue, because the chart cannot read QUORATE_QUEUES from a valueFrom" }}
+{{- end }}
 {{- $slots := include "quorate.option" (list $own "slots") | default 4 }}
 {{- $target := $scaling.tasksPerWorker | default (include "quorate.option" (list $own "workers") | max 1 | mul $slots) }}
 {{- $served := include "quorate.option" (list $own "queues") | default "default" }}
