@@ -27,7 +27,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import lru_cache, partial
 from operator import attrgetter
-from pathlib import PureWindowsPath
+from pathlib import WindowsPath
 from types import NoneType
 from typing import Any, NoReturn
 from uuid import UUID
@@ -125,7 +125,7 @@ def _simplifier(kind: type) -> Callable[[Any], Any] | None:
         return str
     if issubclass(kind, Enum):
         return attrgetter("value")
-    if issubclass(kind, PureWindowsPath):
+    if issubclass(kind, WindowsPath):
         return _portable
     if issubclass(kind, Set):
         return _sorted
@@ -176,7 +176,7 @@ def _sorted(items: Set[Any]) -> list[Any]:
     return sorted(items, key=partial(msgpack.packb, default=simplified))
 
 
-def _portable(path: PureWindowsPath) -> str:
+def _portable(path: WindowsPath) -> str:
     """Every system understands slashes. A path with a drive means nothing on the others."""
     return str(path) if path.drive else path.as_posix()
 

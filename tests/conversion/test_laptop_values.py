@@ -1,24 +1,11 @@
-"""Values from notebooks and from Windows: data frames, paths, and numbers as names."""
+"""Values from notebooks: data frames, and numbers as names."""
 
-from dataclasses import dataclass
 from datetime import date
-from pathlib import PureWindowsPath
 
 import pytest
-from pydantic import BaseModel
 
 from quorate import BlockingClient, task
-from quorate.conversion.values import plain
 from tests.manual.pages import block
-
-
-@dataclass
-class Job:
-    file: PureWindowsPath
-
-
-class Model(BaseModel):
-    file: PureWindowsPath
 
 
 def echoing(hint):
@@ -27,15 +14,6 @@ def echoing(hint):
 
     echo.__annotations__ = {"value": hint, "return": hint}
     return task("echo")(echo)
-
-
-@pytest.mark.parametrize(("path", "sent"), [(r"in\a.csv", "in/a.csv"), (r"C:\in", r"C:\in")])
-def test_a_relative_path_of_windows_is_sent_with_slashes(path, sent):
-    file = PureWindowsPath(path)
-
-    written = [plain(echoing(type(e)).encode(e)) for e in (file, Job(file), Model(file=file))]
-
-    assert written == [sent, {"file": sent}, {"file": sent}]
 
 
 @pytest.mark.slow

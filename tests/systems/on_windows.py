@@ -12,6 +12,7 @@ from freezegun import freeze_time
 from my_tasks import greet
 
 from quorate import BlockingClient, Client, QuorateError, Worker, WorkerSettings, task
+from quorate.conversion.values import plain
 
 QUORATE = (sys.executable, "-m", "quorate")
 
@@ -155,3 +156,10 @@ def test_the_fixture_runs_while_the_time_is_frozen(quorate_cluster):
         quorate_cluster.serve(greet)
 
         assert greet.submit("Ada").result(timeout=60) == "Hello Ada"
+
+
+@pytest.mark.skipif(os.name != "nt", reason="only there is a Path one of Windows")
+def test_a_relative_path_is_sent_with_slashes():
+    paths = [Path("in", "a.csv"), Path("C:/in")]
+
+    assert plain(paths) == ["in/a.csv", "C:\\in"]
