@@ -112,7 +112,9 @@ async def test_a_frozen_worker_is_replaced_but_none_because_the_cluster_is_down(
     await until("the restart of the frozen worker", is_replaced)
     await all_work()
 
-    await site.run(f"{UPGRADE} --set nodes.stopped=true; {KUBECTL} delete pod {' '.join(NODES)}")
+    await site.run(
+        f"{UPGRADE} --set nodes.stopped=true; {KUBECTL} delete pod --wait=false {' '.join(NODES)}"
+    )
     # The outage lasts twice as long as a freeze needs to cause a restart.
     changed = "--for=jsonpath={.status.containerStatuses[0].restartCount}=2 --timeout=100s"
     await site.run(f"! {KUBECTL} wait {changed} pod -l app.kubernetes.io/component=worker")

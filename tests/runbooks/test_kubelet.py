@@ -97,7 +97,7 @@ class Namespace(Installation):
         for name in names:
             claim = await self.get(f"persistentvolumeclaims/data-{name}")
             await self.host.lose(claim["spec"]["volumeName"])
-        await self.run(f"kubectl -n quorate delete pod --now {' '.join(names)}")
+        await self.run(f"kubectl -n quorate delete pod --now --wait=false {' '.join(names)}")
         await self.wait_for("Pending", *names)
         await self.host.api.call("POST", "/api/v1/nodes", {"metadata": {"name": "lost"}})
         return "lost"
