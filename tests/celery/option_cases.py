@@ -102,6 +102,7 @@ class Case(NamedTuple):
 CASES = {}
 DONE, FAILED = ("return", "SUCCESS", "completed"), ("raise", "FAILURE", "failed")
 TWICE, SOON = "completed completed", {"default_retry_delay": 0}
+REJECTED = "FAILURE" if VERSION >= (5, 7) else "PENDING"  # Older versions store no result.
 
 
 def declared(runs, state, statuses, given=None, **options):
@@ -118,7 +119,7 @@ declared(*FAILED)
 declared("ignore", "PENDING", "completed")
 declared("update", "HALF", "completed")
 declared("replace", "SUCCESS", TWICE)
-declared("reject", "PENDING", "failed", acks_late=True)
+declared("reject", REJECTED, "failed", acks_late=True)
 declared("sell", "FAILURE", "completed", throws=(SoldOut,))
 declared("sell", "FAILURE", "completed", throws=Exception, acks_late=True)
 declared("dash", "FAILURE", "completed", throws=(Dashed,))
@@ -127,7 +128,7 @@ declared("hang", "FAILURE", "completed", throws=(SoftTimeLimitExceeded,), soft_t
 declared(*FAILED, throws=(SoldOut,))
 declared("die", "FAILURE", "failed", throws=(Exception,))
 declared("hang", "FAILURE", "failed", throws=(Exception,), time_limit=1)
-declared("reject", "PENDING", "failed", throws=(Exception,), acks_late=True)
+declared("reject", REJECTED, "failed", throws=(Exception,), acks_late=True)
 declared("return", "PENDING", "completed", ignore_result=True)
 declared("raise", "PENDING", "failed", ignore_result=True)
 declared(*FAILED, ignore_result=True, store_errors_even_if_ignored=True)
@@ -141,7 +142,7 @@ declared(*FAILED, acks_late=True, acks_on_failure_or_timeout=False)
 declared("die", "FAILURE", "failed", acks_late=True)
 declared("die return", "SUCCESS", "completed", acks_late=True, reject_on_worker_lost=True)
 declared("", "REVOKED", "cancelled completed", expires=PAST)
-declared(*DONE, expires=3_600, priority=3, rate_limit="100/s", resultrepr_maxsize=5)
+declared(*DONE, expires=3_600, rate_limit="100/s", resultrepr_maxsize=5)
 declared(*DONE, serializer="pickle", compression="zlib", base=Hooked)
 declared(*DONE, Request=OwnRequest, shadow_name=lambda *_: "alias")
 declared("spawn", "SUCCESS", TWICE, trail=True)
@@ -154,7 +155,7 @@ given(*DONE, eta=PAST, root_id="root", parent_id="parent", reply_to="", origin="
 given(*DONE, retries=2, group_id="group", group_index=1, replaced_task_nesting=1)
 given(*DONE, stamped_headers=["mark"], mark="a", time_limit=600, soft_time_limit=500)
 given(*DONE, retry=False, retry_policy={}, timeout=60, confirm_timeout=60, delivery_mode=1)
-given(*DONE, queue="eu")
+given(*DONE, queue="eu", priority=3)
 given(
     *DONE,
     exchange="regions",
