@@ -21,6 +21,7 @@ from quorate.gateway.resources import (
     previews,
     queues,
     resubmissions,
+    results,
     retries,
     schedules,
     searches,
@@ -40,6 +41,7 @@ from quorate.gateway.submitting import routes as submitting
 RESOURCES = (
     submitting.resource,
     tasks.resource,
+    results.resource,
     retries.resource,
     searches.resource,
     error_groups.resource,

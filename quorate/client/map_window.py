@@ -23,8 +23,12 @@ from quorate.protocol.wire.timestamps import Duration, seconds_to_wait
 if TYPE_CHECKING:
     from quorate.client.client import Client
 
-IN_FLIGHT = 400  # Each is a long poll, and the client's other callers need some too.
+IN_FLIGHT = 1_000
+POLLS_MAX = 400  # For the oldest tasks. The client's other callers need some long polls too.
+BATCH_MAX = 250  # The workers run one batch while the results of another are read.
 CANCEL_SECONDS = 10.0
+TOGETHER_MIN = 20  # The results of a batch of this size are first read in one request.
+TOGETHER_SECONDS = 0.25  # That request waits at most so long for the batch's last task.
 
 log = logging.getLogger(__name__)
 
@@ -58,6 +62,7 @@ class Window:
         self.open: dict[Handle[Any], asyncio.Task[None]] = {}  # In the order of the items.
         self._ended: dict[Handle[Any], Ended] = {}  # Those of `open`, in the order of their ends.
         self._sending: asyncio.Task[None] | None = None
+        self._polls = asyncio.Semaphore(POLLS_MAX)
         self._changed = asyncio.Event()
         self._has_failed = self._has_warned = False
 
@@ -76,7 +81,7 @@ class Window:
     def room(self) -> int:
         """How many tasks to submit now. A few free places are not worth a request."""
         free = self._size - len(self.open)
-        return 0 if self._has_failed or free < self._size // 8 else free
+        return 0 if self._has_failed or free < self._size // 8 else min(free, BATCH_MAX)
 
     async def send(self, outgoing: Outgoing) -> None:
         """Submit a batch. If the caller leaves, that goes on, so that `cancel` knows its tasks."""
@@ -127,13 +132,33 @@ class Window:
         )
 
     async def _send(self, outgoing: Outgoing) -> None:
-        for handle in await self.client._send_many(outgoing):
+        handles = await self.client._send_many(outgoing)
+        self.open |= dict.fromkeys(handles, asyncio.create_task(self._follow_batch(handles)))
+
+    async def _follow_batch(self, handles: list[Handle[Any]]) -> None:
+        results = await self._quick_results(handles) if len(handles) >= TOGETHER_MIN else {}
+        for handle in handles:
+            if handle.id in results:
+                with suppress(Exception):  # `_follow` meets the error again, and reports it.
+                    self._ended[handle] = Ended(handle._typed(results[handle.id]))
+                    continue
             self.open[handle] = asyncio.create_task(self._follow(handle))
+        self._changed.set()
+
+    async def _quick_results(self, handles: list[Handle[Any]]) -> dict[str, Any]:
+        """The results of short tasks. A long poll for each would cost as much as its run."""
+        try:
+            await handles[-1]._look(TOGETHER_SECONDS)
+            found = await self.client.call("read_results", {"ids": [each.id for each in handles]})
+        except Exception:  # noqa: BLE001 - Older nodes lack the call. `_follow` reports other errors.
+            return {}
+        return {each["id"]: each["result"] for each in found["results"]}
 
     async def _follow(self, handle: Handle[Any]) -> None:
         try:
-            while (task := await handle._look(WAIT_SECONDS))["status"] not in FINAL:
-                self._has_warned = self._has_warned or warn_if_stuck(task)
+            async with self._polls:
+                while (task := await handle._look(WAIT_SECONDS))["status"] not in FINAL:
+                    self._has_warned = self._has_warned or warn_if_stuck(task)
             self._ended[handle] = Ended(await handle._result_of(task))
         except Exception as error:  # noqa: BLE001 - The caller gets it in its turn.
             ended = self._ended[handle] = Ended(error, not isinstance(error, self._returned))

@@ -45,7 +45,7 @@ class ManyItems(Generic[R]):
                 of its result, and go on.
             **options: `ordered=False` yields the results as their tasks end. `timeout` limits the
                 whole map. `in_flight` limits the tasks whose results you have not got, by default
-                to 400.
+                to 1,000.
 
         Raises:
             TaskFailed, TaskCancelled, TaskExpired, TimeoutError: from the iteration.

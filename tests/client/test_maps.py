@@ -85,6 +85,16 @@ class TestWithWorker:
 
         assert list(map(type, results)) == [int, TaskFailed, int]
 
+    def test_failures_keep_their_places_among_results_that_are_read_together(self):
+        results = divide.map(itertools.repeat(6), [2, 0, 3] * 20, return_exceptions=True)
+
+        assert [getattr(each, "real", "failed") for each in results] == [3, "failed", 2] * 20
+
+    def test_a_slow_last_item_does_not_hold_up_the_others(self):
+        results = hold.map([*"a" * 30, "wait"])
+
+        assert [*itertools.islice(results, 30), go_on.set(), *results] == [*"a" * 30, None, "wait"]
+
     def test_zip_causes_no_warning(self):
         assert dict(zip("ab", divide.map([1, 2], in_flight=2), strict=False)) == {"a": 1, "b": 2}
 

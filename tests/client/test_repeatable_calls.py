@@ -11,6 +11,7 @@ from quorate.gateway.resources.catalogue import CALLS, ROUTES
 def test_reads_are_the_routes_that_are_read_with_get() -> None:
     assert {route.name for route in ROUTES if route.method == "GET"} | {
         "read_keys",
+        "read_results",
         "task_chunk",
     } == READS
 

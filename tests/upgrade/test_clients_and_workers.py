@@ -57,6 +57,7 @@ async def test_a_released_node_serves_a_new_worker_and_a_new_client(
         wrong = await client.submit("pay", {"euro": 5}, queue="money", max_attempts=1)
 
         assert await handle.result(timeout=20) == "5 EUR"
+        assert [each async for each in client.map(pay, range(30))][-1] == "29 EUR"
         with pytest.raises(TaskFailed, match="pay: missing a required argument: 'cents'"):
             await wrong.result(timeout=20)
         failing = await client.submit(refund, 5)

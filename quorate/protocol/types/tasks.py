@@ -274,3 +274,17 @@ class Chunk(TypedDict):
     size: Count
     digest: str
     content_type: str | None
+
+
+class ResultOfTask(TypedDict):
+    id: Id
+    result: Any
+
+
+class TaskResults(TypedDict):
+    results: Annotated[list[ResultOfTask], "Those of completed tasks, in the order of `ids`."]
+    left_out: Annotated[
+        list[Id],
+        "Tasks with a result over 1 MiB, and those that were not read because the response had"
+        " reached 1 MiB. Read them singly.",
+    ]

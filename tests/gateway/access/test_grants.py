@@ -99,6 +99,7 @@ class World:
             "send": {"task": TASK},
             "put_key": {"value": 1},
             "read_keys": {"keys": {"key": None}},
+            "read_results": {"ids": [self.task]},
             "publish": {"data": 1},
             "subscribe": {"prefix": "theirs"},
             "register": {"queues": ["theirs"]},

@@ -1,0 +1,61 @@
+"""`/tasks/results`: the results of many tasks in one request.
+
+Each task is read as for `GET /tasks/{id}`, so the same rights and audit records apply.
+"""
+
+from __future__ import annotations
+
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.cluster.results import Consistency
+from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.gateway.access.roles import READ, SUBMIT
+from quorate.gateway.routing.calls import Call
+from quorate.gateway.routing.resource import OWN_QUEUES, Resource, members_of
+from quorate.gateway.schema.queries import FRESH, Reading
+from quorate.gateway.schema.responses import Reply, stored
+from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.wire.retry_safety import RetrySafety
+
+resource = Resource("/tasks")
+
+IDS = Field(
+    "ids",
+    field_types.list_of(field_types.uuid, items_max=1_000),
+    "The ids of the tasks.",
+    is_required=True,
+)
+
+
+@resource.route(
+    "POST",
+    "/results",
+    roles=READ + SUBMIT,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    is_audited=False,
+    body=members_of(Shape("WantedResults", IDS)),
+)
+async def read_results(call: Call, body: Members) -> Reply[types.TaskResults]:
+    """Get the results of those tasks that have completed. It does not wait."""
+    found: types.TaskResults = {"results": [], "left_out": []}
+    reading, room_bytes = FRESH, PAYLOAD_BYTES_MAX
+    for task_id in dict.fromkeys(body[IDS]):
+        if room_bytes <= 0:
+            found["left_out"].append(task_id)
+            continue
+        answered = await call.service.read(GetTask(task_id), reading)
+        if reading is FRESH:  # The later reads are at least as new.
+            reading = Reading(Consistency.STALE, answered.index)
+        view = answered.value
+        if view is None or view.status is not TaskStatus.COMPLETED:
+            continue
+        if view.result_bytes:
+            found["left_out"].append(task_id)
+        else:
+            room_bytes -= len(view.result or b"")
+            result = stored(view.result, view.result_content_type)
+            found["results"].append({"id": task_id, "result": result})
+    return Reply(found)
