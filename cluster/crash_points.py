@@ -9,8 +9,9 @@ find the names by searching the sources, so every call must pass a string litera
 from __future__ import annotations
 
 import os
-import signal
 from collections.abc import Callable, Mapping
+
+from quorate.cluster.system.signals import SIGKILL, send
 
 _armed: Callable[[str], None] | None = None
 
@@ -40,8 +41,8 @@ def arm_from_environment(environment: Mapping[str, str]) -> None:
         if name == wanted:
             remaining -= 1
             if remaining == 0:
-                os.kill(node, signal.SIGKILL)
+                send(node, SIGKILL)
                 # If this runs in the child process that writes a snapshot, end the child, too.
-                os.kill(os.getpid(), signal.SIGKILL)
+                send(os.getpid(), SIGKILL)
 
     arm(die)

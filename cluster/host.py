@@ -17,7 +17,7 @@ from typing import Protocol
 from quorate.cluster.histogram import Distribution
 from quorate.cluster.raft.log_thread import LogThread
 from quorate.cluster.raft.storage import Directory, Storage
-from quorate.cluster.snapshots import fork
+from quorate.cluster.system import fork
 from quorate.cluster.system.clocks import uptime_ms
 from quorate.cluster.system.files import sync_data
 

@@ -9,6 +9,7 @@ import importlib
 import sys
 from pathlib import Path
 
+from quorate.cluster.system.shells import read_single_quotes
 from quorate.runtime.child_process import hold_on_to_parent
 
 INTERRUPTED = 130  # 128 + SIGINT, as in shells.
@@ -18,6 +19,7 @@ def main() -> None:
     """Run the command line and exit with its status."""
     try:
         prepare_process()
+        read_single_quotes()
         sys.exit(importlib.import_module("quorate.node.commands").run())
     except KeyboardInterrupt:  # Ctrl-C may also come during the imports.
         sys.exit(INTERRUPTED)

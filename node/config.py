@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from quorate.client.urls import is_host, is_url
 from quorate.cluster.errors import ConfigurationError
+from quorate.cluster.system.sockets import ignore_closed_connections
 from quorate.cluster.transport.auth import Security, TlsFiles
 
 PORT_MAX = 65_535
@@ -218,9 +219,7 @@ def is_free(host: str, port: int) -> bool:
     """Whether a server can listen on this port now. Another program may take it afterwards."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with socket.socket(family, socket.SOCK_STREAM) as probe:
-        # Set SO_REUSEADDR, as a server would. Without it, a connection in TIME_WAIT would block the
-        # port.
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        ignore_closed_connections(probe)
         try:
             probe.bind((host, port))
         except OSError as error:

@@ -31,6 +31,7 @@ from quorate.cluster.errors import (
 )
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
+from quorate.cluster.system.support import FOR_DEVELOPMENT, IS_POSIX
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.shared_settings import DEFAULT_SHARED, SharedSettings
 from quorate.gateway.access.tls import ServerTls
@@ -133,7 +134,9 @@ async def _run(settings: NodeSettings) -> int:
 
 
 def _log_form() -> None:
-    if advice := compiled.advice():
+    if not IS_POSIX:
+        _log.warning("%s", FOR_DEVELOPMENT)
+    elif advice := compiled.advice():
         _log.info("%s. To compile it, %s", compiled.NOTICE, advice)
     else:
         _log.debug("this node runs %s", "compiled" if compiled.is_compiled() else "interpreted")

@@ -24,7 +24,6 @@ from quorate.client.errors import RequestRefused, refusal
 from quorate.client.urls import parse_urls, without_password
 from quorate.cluster.errors import NoQuorum, QuorateError
 from quorate.cluster.system import files
-from quorate.cluster.system.support import IS_POSIX
 from quorate.protocol.wire.ids import wall_ms
 from quorate.runtime.terminal import echo
 
@@ -185,8 +184,7 @@ def _write(path: Path, text: str) -> None:
 @contextmanager
 def _locked(folder: Path) -> Iterator[None]:
     with (folder / "lock").open("ab") as file:
-        if IS_POSIX:
-            files.lock(file.fileno(), waits=True)
+        files.lock(file.fileno(), waits=True)
         yield
 
 

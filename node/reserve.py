@@ -19,7 +19,7 @@ from quorate.cluster.errors import QuorateError
 from quorate.cluster.raft.storage import RESERVE_FILE
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.status import Usage
-from quorate.cluster.system.files import allocate
+from quorate.cluster.system.files import allocate, open_append
 
 LOOK_SECONDS = 1.0
 STEP_BYTES = 4 << 20  # The reserve grows in such steps.
@@ -106,7 +106,7 @@ def _hold(file: Path, wanted: int) -> int:
     disk = shutil.disk_usage(file.parent)
     if not disk.total:  # Some network file systems report no sizes.
         return sys.maxsize
-    descriptor = os.open(file, os.O_CREAT | os.O_WRONLY | os.O_APPEND, 0o600)
+    descriptor = open_append(file)
     try:
         held = os.fstat(descriptor).st_size
         more = min(wanted - held, disk.free - SPARE_BYTES)

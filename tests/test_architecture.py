@@ -118,6 +118,7 @@ CLOCKS = re.compile(r"time\b|datetime\.\w+\.(now|utcnow|today)\b")
 RANDOMNESS = re.compile(r"(random|secrets|uuid\.uuid[14678]|os\.(urandom|getrandom))\b")
 SEAMS_OF_TIME = {
     "cluster/host.py": "the calendar from which the leader takes wall time",
+    "cluster/system/files.py": "Windows gets time to release a file",
     "cluster/snapshots/fork.py": "the process that writes a snapshot pauses",
     "quorate/protocol/wire/ids.py": "a UUIDv7 begins with the time when it was made",
     "cluster/system/clocks.py": "timers must run in tests that freeze the time",

@@ -265,6 +265,8 @@ class Log:
 
     def drop(self, segments: list[str]) -> None:
         """Delete *segments*, oldest first. Blocks: call it on the log thread."""
+        if self._file_name in segments:
+            self.close()  # Windows cannot delete an open file.
         for name in sorted(segments):
             reach("log.before_segment_removed")
             self._storage.remove(name)

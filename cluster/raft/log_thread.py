@@ -9,13 +9,15 @@ wake up only to wait for the GIL.
 from __future__ import annotations
 
 import asyncio
-import os
 import threading
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor
+from io import RawIOBase
 from queue import SimpleQueue
 from typing import Any
+
+from quorate.cluster.system import pipes
 
 # Gets a job's exception, or None if the job succeeded. It is called on the event loop.
 Done = Callable[[BaseException | None], None]
@@ -70,30 +72,29 @@ class LogThread(Executor):
             return
         self._jobs.put(None)
         thread.join()
-        self._loop.remove_reader(self._wake_ups)
-        os.close(self._wake_ups)
+        self._loop.remove_reader(self._wake_ups.fileno())
+        self._wake_ups.close()
         self._report()
 
     def _start(self) -> threading.Thread:
-        self._wake_ups, waking = os.pipe()
-        os.set_blocking(self._wake_ups, False)
-        self._loop.add_reader(self._wake_ups, self._on_wake_up)
+        self._wake_ups, waking = pipes.open_selectable()
+        self._loop.add_reader(self._wake_ups.fileno(), self._on_wake_up)
         thread = threading.Thread(target=self._serve, args=(waking,), name="log", daemon=True)
         thread.start()
         return thread
 
-    def _serve(self, waking: int) -> None:
+    def _serve(self, waking: RawIOBase) -> None:
         while (job := self._jobs.get()) is not None:
             self._finished.append((job[1], _error_of(job[0])))
             del job  # Free the job's data before the thread waits for the next job.
-            os.write(waking, b"!")
-        os.close(waking)
+            waking.write(b"!")
+        waking.close()
 
     def _on_wake_up(self) -> None:
         # Report before reading, because the read gives the GIL to the other thread. Then report
         # again, because the read may have taken the wake-up of a newer job.
         self._report()
-        os.read(self._wake_ups, _WAKE_UPS_MAX)
+        self._wake_ups.read(_WAKE_UPS_MAX)
         if self._finished:
             self._report()
 

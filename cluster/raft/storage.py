@@ -128,7 +128,7 @@ class _RealFiles:
         return sorted(name for name in names if name != "lock" and not name.endswith(".tmp"))
 
     def read(self, name: str) -> bytes:
-        return (self._path / name).read_bytes()
+        return files.when_free((self._path / name).read_bytes)
 
     def size(self, name: str) -> int:
         return (self._path / name).stat().st_size
@@ -188,13 +188,12 @@ class Directory(_RealFiles):
                 "Stop that process, or give this node another directory"
             ) from error
         for draft in path.glob("*.tmp"):  # Temporary files left behind by a killed process.
-            draft.unlink()
+            files.when_free(draft.unlink)
 
     def open_append(self, name: str) -> AppendFile:
         target = self._path / name
         is_new = not target.exists()
-        flags = os.O_CREAT | os.O_WRONLY | os.O_APPEND
-        file = _File(os.open(target, flags, 0o600), self._sync)
+        file = _File(files.open_append(target), self._sync)
         if is_new:
             reach("storage.file_created")
             files.sync_directory(self._path)
@@ -204,7 +203,7 @@ class Directory(_RealFiles):
         return _Draft(self._path)
 
     def remove(self, name: str) -> None:
-        (self._path / name).unlink(missing_ok=True)
+        files.when_free(lambda: (self._path / name).unlink(missing_ok=True))
         reach("storage.file_removed")
         files.sync_directory(self._path)
 
@@ -234,7 +233,7 @@ class _Draft:
         files.sync(self._descriptor)
         self._close()  # Windows cannot rename an open file.
         reach("storage.before_draft_renamed")
-        Path(self._name).replace(self._directory / name)
+        files.when_free(lambda: Path(self._name).replace(self._directory / name))
         reach("storage.after_draft_renamed")
         files.sync_directory(self._directory)
         self._name = ""
@@ -242,7 +241,7 @@ class _Draft:
     def discard(self) -> None:
         self._close()
         if self._name:
-            Path(self._name).unlink(missing_ok=True)
+            files.when_free(lambda: Path(self._name).unlink(missing_ok=True))
             self._name = ""
 
     def _close(self) -> None:

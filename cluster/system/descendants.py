@@ -1,15 +1,17 @@
-"""Finds and kills the processes that a process has started, on Linux and macOS.
+"""Finds and kills the processes that a process has started.
 
-A process that has started a session of its own is left alone, and so are its descendants.
+A process that has started a session of its own is left alone, and so are its descendants. On
+Windows, none are found: they end with their ancestor (`processes.own_descendants`).
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
-import signal
+import sys
 from collections.abc import Collection, Iterable
 
+from quorate.cluster.system import signals
 from quorate.cluster.system.process_status import children_by_parent
 
 _ROUNDS_MAX = 10  # A root that still runs may go on starting processes.
@@ -41,24 +43,27 @@ def suspend_descendants(roots: Collection[int], *, spared: Collection[int] = ())
         new = descendants_of(roots, spared=spared) - suspended
         if not new:
             break
-        _signal(new, signal.SIGSTOP)
+        for pid in new:
+            signals.suspend(pid)
         suspended |= new
     return suspended
 
 
 def kill(pids: Iterable[int]) -> None:
     """Kill the processes in this order, except those that have ended or belong to another user."""
-    _signal(pids, signal.SIGKILL)
-
-
-def _signal(pids: Iterable[int], number: int) -> None:
     for pid in pids:
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.kill(pid, number)
+        signals.send(pid, signals.SIGKILL)
+
+
+def kill_children(pids: Collection[int]) -> None:
+    """Kill these children of this process, and their descendants."""
+    if sys.platform != "win32":
+        pids = [pid for pid in descendants_of([os.getpid()]) if pid in pids]
+    kill([*pids, *suspend_descendants(pids)])
 
 
 def _session_of(pid: int) -> int | None:
-    try:
-        return os.getsid(pid) if pid else None  # macOS lists its kernel as 0, which means "self".
-    except OSError:
-        return None
+    if sys.platform != "win32" and pid:  # macOS lists its kernel as 0, which means "self".
+        with contextlib.suppress(OSError):
+            return os.getsid(pid)
+    return None

@@ -2,21 +2,30 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import sys
 import tempfile
+import threading
+import time
+from collections.abc import Callable
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, TypeVar
 
-from quorate.cluster.system.support import require_posix
+if sys.platform == "win32":
+    import msvcrt
 
-if sys.platform != "win32":
+    from quorate.cluster.system import windows
+else:
     import fcntl
+
+T = TypeVar("T")
 
 SOCKET_PATH_BYTES_MAX = 107 if sys.platform == "linux" else 103  # `sun_path` without its NUL.
 _UNSUPPORTED = frozenset({errno.EINVAL, errno.ENOTSUP, errno.ENOTTY})
 _ZEROS_BYTES = 4 << 20
+_BUSY_TRIES, _BUSY_SECONDS = 100, 0.05
 
 
 def sync_data(descriptor: int) -> None:
@@ -57,18 +66,37 @@ def lock(descriptor: int, *, is_shared: bool = False, waits: bool = False) -> No
 
     Raises:
         BlockingIOError: another process holds the lock.
-        ConfigurationError: this is Windows.
     """
-    require_posix("a data directory")
-    if sys.platform != "win32":
+    if sys.platform == "win32":
+        windows.lock(descriptor, is_shared=is_shared, waits=waits)
+    else:
         kind = fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX
         fcntl.flock(descriptor, kind if waits else kind | fcntl.LOCK_NB)
+
+
+def when_free(use: Callable[[], T]) -> T:
+    """Call a function that opens, renames or deletes a file.
+
+    Windows refuses that while a reader or a virus scanner is in the way, so it gets some seconds.
+    """
+    if sys.platform == "win32":
+        for _ in range(_BUSY_TRIES):
+            with contextlib.suppress(PermissionError):
+                return use()
+            time.sleep(_BUSY_SECONDS)
+    return use()
+
+
+def open_append(path: Path) -> int:
+    """Open or create a private file. Without `O_BINARY`, Windows would change its line ends."""
+    flags = os.O_CREAT | os.O_WRONLY | os.O_APPEND | getattr(os, "O_BINARY", 0)
+    return when_free(lambda: os.open(path, flags, 0o600))
 
 
 def read_at(path: Path, offset: int, size: int) -> bytes:
     """Read *size* bytes, or fewer at the end of the file."""
     if sys.platform == "win32":
-        with path.open("rb") as file:
+        with when_free(lambda: path.open("rb")) as file:
             file.seek(offset)
             return file.read(size)
     else:
@@ -117,6 +145,33 @@ def memory_file(name: str) -> int:
         return int(create(name))
     with tempfile.TemporaryFile() as file:
         return os.dup(file.fileno())
+
+
+def handle_of(descriptor: int) -> int:
+    """The number by which a child process inherits a file or a pipe."""
+    if sys.platform == "win32":
+        descriptor = msvcrt.get_osfhandle(descriptor)
+    return descriptor
+
+
+def inherited(handle: int) -> int:
+    """Undo `handle_of` in the child. Its own children do not inherit the file."""
+    if sys.platform == "win32":
+        handle = msvcrt.open_osfhandle(handle, 0)
+    os.set_inheritable(handle, False)
+    return handle
+
+
+def write_unless_full(descriptor: int, line: bytes, *, timeout_seconds: float) -> None:
+    """Write a line, but do not wait longer for room in a pipe, or for a paused terminal."""
+
+    def write() -> None:
+        with contextlib.suppress(OSError):
+            os.write(descriptor, line)
+
+    thread = threading.Thread(target=write, daemon=True)  # Windows can `select` only sockets.
+    thread.start()
+    thread.join(timeout_seconds)
 
 
 def state_home() -> Path:

@@ -1,4 +1,4 @@
-"""How much memory and how many open files this process may have, on Linux and macOS."""
+"""How much memory and how many open files this process may have."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 
-if sys.platform != "win32":
+if sys.platform == "win32":
+    from quorate.cluster.system import windows
+else:
     import resource
 
 # The highest soft limit that macOS accepts, although it reports an infinite hard limit.
@@ -16,31 +18,43 @@ _FILES_MACOS = 10_240
 _DESCRIPTORS_MAX = 1 << 20  # By default, neither Linux nor macOS allows more descriptors.
 
 
-def raise_file_limit() -> int:
-    """Raise the soft limit on open files to the hard limit, and return the resulting limit.
+if sys.platform != "win32":
 
-    Shells and systemd set a soft limit of 1,024 for the sake of programs that use `select`. A
-    program that needs more files must raise the limit itself.
-    """
-    _soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    for files in (hard, _FILES_MACOS):
-        with contextlib.suppress(ValueError, OSError):
-            resource.setrlimit(resource.RLIMIT_NOFILE, (files, hard))
-            break
-    soft, _hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return _FILES_MACOS if soft == resource.RLIM_INFINITY else soft
+    def raise_file_limit() -> int:
+        """Raise the soft limit on open files to the hard limit, and return the resulting limit.
 
+        Shells and systemd set a soft limit of 1,024 for the sake of programs that use `select`. A
+        program that needs more files must raise the limit itself.
+        """
+        _soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+        for files in (hard, _FILES_MACOS):
+            with contextlib.suppress(ValueError, OSError):
+                resource.setrlimit(resource.RLIMIT_NOFILE, (files, hard))
+                break
+        soft, _hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+        return _FILES_MACOS if soft == resource.RLIM_INFINITY else soft
 
-def descriptors_max() -> int:
-    """Return the limit on open descriptors, capped on macOS, where it may overflow a C int."""
-    limit = os.sysconf("SC_OPEN_MAX")
-    return limit if sys.platform == "linux" or 0 < limit < _DESCRIPTORS_MAX else _DESCRIPTORS_MAX
+    def descriptors_max() -> int:
+        """The limit on open descriptors, capped on macOS, where it may overflow a C int."""
+        limit = os.sysconf("SC_OPEN_MAX")
+        return (
+            limit if sys.platform == "linux" or 0 < limit < _DESCRIPTORS_MAX else _DESCRIPTORS_MAX
+        )
+
+    def _host_bytes() -> int:
+        return os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+
+else:
+    _host_bytes = windows.memory_bytes
+
+    def raise_file_limit() -> int:
+        """Windows has no such limit for sockets."""
+        return _DESCRIPTORS_MAX
 
 
 def memory_bytes(root: Path = Path("/")) -> int:
     """Return the host's memory in bytes, or the lowest limit of this process's control groups."""
-    host = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
-    return min([host, *filter(None, map(_limit, _limit_files(root)))])
+    return min([_host_bytes(), *filter(None, map(_limit, _limit_files(root)))])
 
 
 def _limit_files(root: Path) -> Iterator[Path]:

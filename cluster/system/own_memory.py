@@ -36,9 +36,10 @@ if sys.platform == "linux":
             os.close(descriptor)
 
 elif sys.platform == "win32":
+    from quorate.cluster.system.process_status import resident_bytes
 
     def _pages() -> int:
-        return 0
+        return resident_bytes(os.getpid()) // PAGESIZE
 
 else:
     import resource

@@ -1,6 +1,6 @@
-"""What the system knows about another process: from /proc on Linux, and from `ps` on macOS.
+"""What the system knows about another process. Linux has it in /proc, and macOS in `ps`.
 
-It imports only the standard library, because a worker's heartbeat process uses it.
+It imports no library, because a worker's heartbeat process uses it.
 """
 
 import contextlib
@@ -33,6 +33,15 @@ def is_suspended(pid: int) -> bool:
     """Whether a signal or a debugger has stopped the process."""
     status = status_of(pid)
     return status is not None and status.state in {"T", "t"}
+
+
+def has_parent(pid: int) -> bool:
+    """Whether the parent of this process, which had this id, still runs."""
+    if sys.platform == "win32":  # There, an orphan keeps its parent's id.
+        is_there = not windows.has_ended(pid)
+    else:
+        is_there = os.getppid() == pid
+    return is_there
 
 
 def resident_bytes(pid: int) -> int:
@@ -72,6 +81,17 @@ if sys.platform == "linux":
         fields = _fields(pid)
         size = int(fields[_PAGES]) * os.sysconf("SC_PAGE_SIZE")
         return Status(fields[_STATE].decode(), int(fields[_STARTED]), size)
+
+elif sys.platform == "win32":
+    from quorate.cluster.system import windows
+
+    def _parents() -> Iterator[tuple[int, int]]:
+        """Nothing needs them here, because jobs keep track of descendants (`children.py`)."""
+        return iter(())
+
+    def _read(pid: int) -> Status | None:
+        is_running, started, size = windows.process_status(pid)
+        return Status("R" if is_running else "Z", started, size)
 
 else:
     import subprocess

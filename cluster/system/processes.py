@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from time import sleep  # By name, so that gevent does not replace it later.
 
-from quorate.cluster.system.process_status import children_by_parent
+from quorate.cluster.system.process_status import children_by_parent, has_parent
 
 _PR_SET_PDEATHSIG = 1  # prctl(2)
 _PARENT_POLL_SECONDS = 0.1
@@ -21,19 +21,34 @@ if sys.platform == "linux":
     import ctypes
 
     _libc = ctypes.CDLL(None, use_errno=True)  # Loading it after a fork could wait for ever.
+elif sys.platform == "win32":
+    from quorate.cluster.system import windows
 
 
 def end_with_parent(parent: int) -> None:
     """End this process at once when *parent* dies, even by SIGKILL, or if it has died already.
 
-    On Linux the kernel does this. On macOS a thread does, as soon as it can run.
+    On Linux the kernel does this. Elsewhere a thread does, as soon as it can run.
     """
     if sys.platform == "linux":
         _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     else:
         threading.Thread(target=_watch, args=(parent,), name="parent", daemon=True).start()
-    if os.getppid() != parent:
+    if not has_parent(parent):
         os._exit(1)
+
+
+def own_descendants() -> None:
+    """On Windows, let all later descendants end with this process. See also `descendants.py`."""
+    if sys.platform == "win32":
+        windows.Job(os.getpid())
+
+
+def reap(pid: int) -> None:
+    """Discard the exit status of a child, if it has ended."""
+    if sys.platform != "win32":
+        with contextlib.suppress(ChildProcessError):
+            os.waitpid(pid, os.WNOHANG)
 
 
 @contextlib.contextmanager
@@ -69,6 +84,6 @@ def kill_tree(root: int) -> None:
 
 
 def _watch(parent: int) -> None:
-    while os.getppid() == parent:
+    while has_parent(parent):
         sleep(_PARENT_POLL_SECONDS)
     os._exit(1)

@@ -1,4 +1,4 @@
-"""What Windows lacks: forks, and with them nodes and workers."""
+"""What Windows lacks: forks, `exec`, and the signals that experiments need."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from collections.abc import Callable
 from quorate.cluster.errors import ConfigurationError
 
 IS_POSIX = sys.platform != "win32"
+FOR_DEVELOPMENT = "on Windows, nodes are for development only: run them on Linux in production"
 
 
 def require_posix(what: str) -> None:

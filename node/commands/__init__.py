@@ -24,7 +24,7 @@ from quorate.cluster.system.support import IS_POSIX, require_posix
 from quorate.node.cli import INTERRUPTED
 from quorate.node.commands.repeats import check_repeats
 from quorate.node.tracebacks import traceback_text
-from quorate.runtime.terminal import echo, echo_text, escaped
+from quorate.runtime.terminal import echo, echo_text, escape_unencodable, escaped
 
 # Other packages, such as `chaos`, add commands through this entry point group.
 ENTRY_POINTS = "quorate.commands"
@@ -147,8 +147,7 @@ GROUPS = {
     ),
     "Test with faults": tuple(SUMMARIES),
 }
-# These run nodes or workers, or write a node's data directory.
-POSIX_COMMANDS = {*GROUPS["Run Quorate"], *SUMMARIES, "restore"}
+POSIX_COMMANDS = set(SUMMARIES)  # They freeze processes, and use Unix sockets.
 OTHERS = "Other commands"  # The heading for the commands of other packages.
 # Commands that people expect, and what to say instead.
 HINTS = {
@@ -276,9 +275,7 @@ def _prepare_output() -> None:
         # writes fail. Otherwise another file could get this descriptor later, and receive the
         # output.
         sys.stdout = os.fdopen(os.open(os.devnull, os.O_RDONLY), "w")
-    if isinstance(sys.stdout, io.TextIOWrapper) and "utf" not in sys.stdout.encoding.lower():
-        # Escape characters that the encoding lacks, as standard error does by default.
-        sys.stdout.reconfigure(errors="backslashreplace")
+    escape_unencodable()
     # Python itself prints tracebacks, and the warnings of commands that keep no log.
     sys.excepthook = _print_traceback
     if logging.lastResort is not None:

@@ -15,6 +15,7 @@ from click.core import ParameterSource
 
 from quorate.client.declarations import parse_rate
 from quorate.client.local_address import DEFAULT_URL, local_url
+from quorate.cluster.system.shells import LOST_QUOTES_HINT
 from quorate.node import logins, sizes
 from quorate.protocol.wire.encoding import Format, Undecodable, decode
 
@@ -106,6 +107,7 @@ def json_value(data: str | None) -> Any:
     except Undecodable as error:
         quoted = json.dumps(data[:200], ensure_ascii=False)
         hint = f"; a string needs its own quotes: {quoted!r}" if data[:1].isalnum() else ""
+        hint += "" if '"' in data else LOST_QUOTES_HINT
         raise click.BadParameter(f"{error}{hint}", param_hint="JSON") from None
 
 

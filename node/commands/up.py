@@ -104,7 +104,7 @@ def up(
 
     The nodes and workers are child processes. The declarations of --app are applied and pruned. The
     cluster starts even if a minority of the nodes has damaged data. To restart a child that has
-    died, send SIGUSR1 to this command.
+    died, send SIGUSR1 to this command, or press Enter on Windows.
 
     Ctrl-C stops the workers first, and kills what still runs after 30 s or a second Ctrl-C. Closing
     the terminal stops the cluster too.

@@ -18,7 +18,9 @@ from quorate.client.defaults import adopt_cluster
 from quorate.client.urls import parse_urls
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.model import SLOTS_MAX
-from quorate.cluster.system.support import require_posix
+from quorate.cluster.system.loops import new_users_loop
+from quorate.cluster.system.signals import cancel_alarm, leave_terminal
+from quorate.cluster.system.support import IS_POSIX
 from quorate.logs import configure_logging
 from quorate.node.commands.options import (
     BYTES_MAX,
@@ -33,7 +35,8 @@ from quorate.node.commands.options import (
 from quorate.protocol.validation import field_types
 from quorate.runtime import systemd
 from quorate.runtime.event_loop import collect_less_often, run
-from quorate.runtime.signals import leave_terminal, stop_signal, stop_signals
+from quorate.runtime.signals import stop_signal, stop_signals
+from quorate.runtime.terminal import escape_unencodable
 from quorate.tracing.active import WORKER, finish
 from quorate.tracing.active import start as start_tracing
 from quorate.worker.handler import Handler
@@ -53,7 +56,6 @@ from quorate.worker.loading.unserved import (
 )
 from quorate.worker.processes.process_exit import (
     ProcessExit,
-    cancel_limit,
     exit_now,
     kill_abandoned,
     kill_abandoned_multiprocessing,
@@ -245,14 +247,15 @@ def start_processes(
 
     Otherwise, and in those children, return None. The caller then runs the worker with `serve`.
     """
-    require_posix("a worker")
+    escape_unencodable()
     liveness_file = create_liveness_file(process.liveness_file) if process.liveness_file else None
     kills = settings.restart_when_blocked is not None
     if worker_number() is None:
         if process.wants_reload and (status := _reloading_status(modules())) is not None:
             return status
         # No process in a container can kill its first one, so that one must not be the worker.
-        if process.workers > 1 or (kills and os.getpid() == 1):
+        # On Windows, a process cannot restart itself.
+        if process.workers > 1 or (kills and (os.getpid() == 1 or not IS_POSIX)):
             parse_urls(settings.urls)  # Otherwise each worker would report a mistake.
             return supervise(process.workers, drain_seconds=settings.drain_seconds)
     watch_process(settings.name, kills_when_frozen=kills, liveness_file=liveness_file)
@@ -308,7 +311,8 @@ def serve(
     mark_all_records()
     try:
         restarts = run(
-            _work(task_worker, settings, Declarations(handlers, declared, apply_command))
+            _work(task_worker, settings, Declarations(handlers, declared, apply_command)),
+            new_users_loop,
         )
     except BaseException:
         kill_abandoned()
@@ -364,7 +368,7 @@ async def _check_applied(
 
 def _restart() -> None:
     """Restart this command with `exec`, which also ends all handler threads."""
-    cancel_limit()  # A timer would survive `exec`.
+    cancel_alarm()  # A timer would survive `exec`.
     finish()
     sys.stdout.flush()
     sys.stderr.flush()

@@ -7,7 +7,6 @@ prints nothing. Its `OutputListener` gets the output of each process, and learns
 from __future__ import annotations
 
 import asyncio
-import signal
 import weakref
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import ExitStack
@@ -289,11 +288,11 @@ class LocalCluster:
 
     def freeze(self, name: str) -> None:
         """Freeze a process with SIGSTOP until `thaw`; its connections stay open."""
-        self.children[name].signal(signal.SIGSTOP)
+        self.children[name].freeze()
 
     def thaw(self, name: str) -> None:
         """Let a frozen process continue."""
-        self.children[name].signal(signal.SIGCONT)
+        self.children[name].thaw()
 
     async def stop(self) -> None:
         """Stop all processes: workers first, so that they can return tasks to the nodes."""

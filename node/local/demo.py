@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import contextlib
 import json
-import shlex
+import textwrap
 import time
 from collections.abc import Mapping, Sequence
 
 from quorate.client.client import Client
 from quorate.client.errors import TaskUnknown
+from quorate.cluster.system import shells
 from quorate.node.local.cluster import LocalCluster, wait_until
 from quorate.node.local.narration import Narrator
 from quorate.protocol import types
 
 FINISH_SECONDS = 30.0  # How long one small task may take, including an election.
+_READ_PATHS = ("health", "tasks", "tasks/{TASK_ID}", "workers")
 
 
 class Demo:
@@ -116,23 +118,20 @@ def curl_commands(urls: Sequence[str], task: Mapping[str, object] | None) -> str
     *task* is the body of a task that a worker can run. Without one, no command submits a task.
     """
     url = urls[0]
-    submit = f"""\
-  curl -X POST {url}/tasks \\
-    -H "Content-Type: application/json" \\
-    -d {shlex.quote(json.dumps(task))}
-
-"""
+    submit = [*shells.posting(f"{url}/tasks", json.dumps(task)), ""] if task else []
+    reads = [f"{shells.CURL} {url}/{path}" for path in _READ_PATHS]
     return f"""
 See it in a browser: {url}/
 
 Try these commands; every node accepts them:
 
-{submit if task else ""}  curl {url}/health
-  curl {url}/tasks
-  curl {url}/tasks/{{TASK_ID}}
-  curl {url}/workers
+{_indented([*submit, *reads])}
 
 To use `quorate` in another terminal, tell it the addresses of all nodes:
 
-  export QUORATE_URL={",".join(urls)}
+{_indented(shells.setting("QUORATE_URL", ",".join(urls)))}
 """
+
+
+def _indented(lines: Sequence[str]) -> str:
+    return textwrap.indent("\n".join(lines), "  ")

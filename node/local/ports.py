@@ -17,7 +17,9 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.node.config import free_ports
 
 HOST = "127.0.0.1"
-_CONNECT_SECONDS = 1.0
+_CONNECT_SECONDS = (
+    0.1  # The kernel accepts a connection at once, but Windows is slow to refuse one.
+)
 
 
 class NodePorts(NamedTuple):

@@ -1,6 +1,6 @@
 """`quorate up`: run a local cluster and report what happens, until Ctrl-C.
 
-If a process dies, the command reports this. It restarts dead processes only on SIGUSR1, and with
+If a process dies, the command reports this. It restarts dead processes only on request, and with
 `--reload` the workers when a file changes.
 """
 
@@ -11,7 +11,6 @@ import contextlib
 import json
 import math
 import os
-import signal
 import tempfile
 import time
 from collections.abc import AsyncIterator, Iterator
@@ -22,6 +21,8 @@ from quorate.client import local_address
 from quorate.cluster import compiled
 from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.cluster.raft.identity import is_unclaimed
+from quorate.cluster.system import signals
+from quorate.cluster.system.support import FOR_DEVELOPMENT
 from quorate.node import disk
 from quorate.node.local.application import Application
 from quorate.node.local.cluster import LocalCluster, LocalSettings, ProcessDied, raft_port_for
@@ -62,16 +63,16 @@ class Reporter:
         # The names of the nodes. Their DEBUG and INFO lines are hidden during shutdown.
         self.nodes: set[str] = set()
         self.dead: list[str] = []  # Processes that ended unexpectedly and were not started again.
-        self._has_said_interpreted = False
+        self._has_said_notice = False
 
     def on_line(self, name: str, line: str) -> None:
         """Print a line of output. During shutdown, skip the nodes' DEBUG and INFO lines."""
         if self.is_stopping and name in self.nodes and is_routine(line):
             return
-        if compiled.NOTICE in line:  # All nodes share one installation, so once is enough.
-            if self._has_said_interpreted:
+        if compiled.NOTICE in line or FOR_DEVELOPMENT in line:  # Each node says the same.
+            if self._has_said_notice:
                 return
-            self._has_said_interpreted = True
+            self._has_said_notice = True
         self._narrator.line(name, line)
 
     def on_exit(self, name: str, status: int) -> None:
@@ -79,12 +80,12 @@ class Reporter:
         if self.is_stopping or name in self.expected:
             return
         how = (
-            f"was killed by {signal.Signals(-status).name}"
+            f"was killed by {signals.name_of(-status)}"
             if status < 0
             else f"ended with status {status}"
         )
         self.dead.append(name)
-        command = f"kill -USR1 {os.getpid()}"
+        command = signals.user_request()
         self._narrator.say(
             "died",
             f"{name} {how}. It is not restarted automatically. To start it again: {command}",
@@ -203,6 +204,9 @@ async def _start(
         seconds=round(seconds, 3),
         urls=list(cluster.urls),
     )
+    pids = {name: child.pid for name, child in cluster.children.items() if child.is_running}
+    listed = ", ".join(f"{name} {pid}" for name, pid in pids.items())
+    narrator.say("processes", f"Process ids: {listed}.", pids=pids)
     if not can_run:
         application.tell_waiting()
 

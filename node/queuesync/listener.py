@@ -39,6 +39,7 @@ class ConnectionAcceptor:
         """
         self._listener = _listen(host, port, backlog=clients_max)
         self._wake_sender, self._wake_receiver = socket.socketpair()
+        self._wake_sender.setblocking(False)
         self._clients_max = clients_max
         self._serve = serve
         self._updates = updates
@@ -61,7 +62,7 @@ class ConnectionAcceptor:
     def ring(self) -> None:
         """Make `run` return. Never blocks, so it can be called from a signal handler."""
         with contextlib.suppress(OSError):  # `ring` was already called, or the listener is closed.
-            self._wake_sender.send(b"!", socket.MSG_DONTWAIT)
+            self._wake_sender.send(b"!")
 
     def lock(self) -> None:
         """Accept no more clients."""

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import os
 import socket
 import time
 import weakref
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+
+from quorate.cluster.system.sockets import socket_pair
 
 Work = Callable[[], object]
 
@@ -22,7 +23,7 @@ class Inbox:
     def __init__(self) -> None:
         self.tasks: deque[Work] = deque()
         self.urgent: deque[Work] = deque()
-        self._reader, self._writer = socket.socketpair()
+        self._reader, self._writer = socket_pair()
         self._is_signalled = False
         # The I/O thread may write for as long as it knows this object.
         for each in (self._reader, self._writer):
@@ -40,7 +41,7 @@ class Inbox:
         """Make the socket readable. Call it after adding to `tasks`."""
         if not self._is_signalled:
             self._is_signalled = True
-            os.write(self._writer.fileno(), b".")
+            self._writer.send(b".")
 
     def run_some(self) -> None:
         """Do the work of one turn, without waiting."""

@@ -18,6 +18,8 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from quorate.cluster.system import files, pipes, signals
+from quorate.cluster.system.children import Process, start_python
 from quorate.cluster.system.processes import end_with_parent
 
 PARENT_VARIABLE = "QUORATE_PARENT"  # The parent's process id. Set by `Child.start` only.
@@ -42,19 +44,17 @@ def announce(**fields: str) -> None:
     if _announce_to is None:
         return
     # A parent that has exited or does not read must not block this process.
-    with contextlib.suppress(BlockingIOError, BrokenPipeError):
+    with contextlib.suppress(OSError):
         os.write(_announce_to, json.dumps(fields).encode() + b"\n")
 
 
 def _take_over_pipe() -> None:
     global _announce_to
-    descriptor = os.environ.pop(ANNOUNCE_VARIABLE, None)
-    if descriptor is None:
+    handle = os.environ.pop(ANNOUNCE_VARIABLE, None)
+    if handle is None:
         return
-    _announce_to = int(descriptor)
-    # Processes that a handler starts must not inherit the pipe.
-    os.set_inheritable(_announce_to, False)
-    os.set_blocking(_announce_to, False)
+    _announce_to = files.inherited(int(handle))
+    pipes.set_nonblocking(_announce_to)
 
 
 # The command that runs `quorate` in a child process. `-P` prevents the working directory from
@@ -77,15 +77,15 @@ class Announcements:
 
     def __init__(self) -> None:
         self._read_end, self._write_end = os.pipe()
-        os.set_blocking(self._read_end, False)
+        pipes.set_nonblocking(self._read_end)
         self._fields: dict[str, str] = {}
         self._rest = b""
         self._is_open = True
 
     @property
     def write_end(self) -> int:
-        """The file descriptor that the child inherits."""
-        return self._write_end
+        """The handle that the child inherits."""
+        return files.handle_of(self._write_end)
 
     def keep_read_end(self) -> None:
         """Close the write end in this process, after the child has inherited it."""
@@ -107,7 +107,7 @@ class Announcements:
         while self._is_open:
             try:
                 chunk = os.read(self._read_end, _CHUNK_BYTES)
-            except BlockingIOError:
+            except OSError:  # The pipe is empty.
                 return
             if not chunk:
                 return
@@ -122,7 +122,7 @@ class Child:
     def __init__(
         self,
         name: str,
-        process: asyncio.subprocess.Process,
+        process: Process,
         reader: asyncio.Task[int],
         announcements: Announcements,
     ) -> None:
@@ -157,7 +157,7 @@ class Child:
         # until the pipe was closed.
         output, write_end = os.pipe()
         try:
-            command = (*PYTHON, *program, *arguments)
+            command = (*PYTHON[1:], *program, *arguments)
             variables = {"PYTHONUNBUFFERED": "1", **(variables or {})}
             process = await _spawn(command, variables, announcements, output=write_end)
         except BaseException:
@@ -179,7 +179,7 @@ class Child:
     async def rerun(cls, name: str, variables: dict[str, str]) -> Child:
         """Like `start`, but with the command line and the outputs of this process."""
         announcements = Announcements()
-        process = await _spawn((sys.executable, *sys.orig_argv[1:]), variables, announcements)
+        process = await _spawn(sys.orig_argv[1:], variables, announcements)
         ended = asyncio.create_task(process.wait(), name=f"end of {name}")
         ended.add_done_callback(lambda _ended: announcements.close())
         return cls(name, process, ended, announcements)
@@ -207,12 +207,20 @@ class Child:
         """Whether the process has not ended; a frozen one (SIGSTOP) counts as running."""
         return self._process.returncode is None
 
-    def signal(self, number: signal.Signals) -> None:
+    def signal(self, number: int) -> None:
         """Send a signal; does nothing if the process has ended."""
         if self.is_running:
-            # `send_signal` might take the exit status from asyncio, which would then report 255.
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(self.pid, number)
+            signals.send(self.pid, number)
+
+    def freeze(self) -> None:
+        """Freeze the process until `thaw`."""
+        if self.is_running:
+            signals.suspend(self.pid)
+
+    def thaw(self) -> None:
+        """Let the process continue if it is frozen."""
+        if self.is_running:
+            signals.resume(self.pid)
 
     async def wait(self) -> int:
         """Wait for the process to end and for its last output; return the exit status."""
@@ -220,13 +228,13 @@ class Child:
 
     async def kill(self) -> None:
         """Send SIGKILL and wait for the process to end."""
-        self.signal(signal.SIGKILL)
+        self.signal(signals.SIGKILL)
         await self.wait()
 
     async def stop(self, *, timeout_seconds: float) -> bool:
         """Send SIGTERM, and SIGKILL after the timeout. Return whether SIGTERM was enough."""
         self.signal(signal.SIGTERM)
-        self.signal(signal.SIGCONT)  # A frozen process handles SIGTERM only after it continues.
+        self.thaw()  # A frozen process handles SIGTERM only after it continues.
         try:
             async with asyncio.timeout(timeout_seconds):
                 await self.wait()
@@ -237,23 +245,17 @@ class Child:
 
 
 async def _spawn(
-    command: Sequence[str],
+    arguments: Sequence[str],
     variables: dict[str, str],
     announcements: Announcements,
     *,
     output: int | None = None,
-) -> asyncio.subprocess.Process:
-    """Start a process that knows its parent's id and the pipe for `announce`."""
+) -> Process:
+    """Start a Python that knows its parent's id and the pipe for `announce`."""
     own = {PARENT_VARIABLE: str(os.getpid()), ANNOUNCE_VARIABLE: str(announcements.write_end)}
     try:
-        return await asyncio.create_subprocess_exec(
-            *command,
-            stdin=asyncio.subprocess.DEVNULL,
-            stdout=output,
-            stderr=output,
-            start_new_session=True,
-            pass_fds=(announcements.write_end,),
-            env=os.environ | own | variables,
+        return await start_python(
+            arguments, variables=own | variables, handles=(announcements.write_end,), output=output
         )
     except BaseException:
         announcements.close()
@@ -264,20 +266,18 @@ async def _spawn(
 
 async def _follow(
     name: str,
-    process: asyncio.subprocess.Process,
+    process: Process,
     output: int,
     log: Path,
     on_line: OnLine,
     on_exit: OnExit,
 ) -> int:
     stream = asyncio.StreamReader()
-    pipe, _ = await asyncio.get_running_loop().connect_read_pipe(
-        lambda: asyncio.StreamReaderProtocol(stream), os.fdopen(output, "rb", buffering=0)
-    )
+    end_stream = await pipes.follow(output, stream)
     reading = asyncio.create_task(_read(name, stream, log, on_line))
     status = await process.wait()
     await asyncio.wait([reading], timeout=REST_SECONDS)
-    pipe.close()
+    end_stream()
     await reading
     on_exit(name, status)
     return status
@@ -292,6 +292,6 @@ async def _read(name: str, stream: asyncio.StreamReader, log: Path, on_line: OnL
             if len(rest) > _LINE_BYTES_MAX:
                 lines, rest = [*lines, rest], b""
             for line in lines:
-                on_line(name, line.decode(errors="replace"))
+                on_line(name, line.removesuffix(b"\r").decode(errors="replace"))
         if rest:
             on_line(name, rest.decode(errors="replace"))

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import importlib.util
 import logging
+import os
 from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
 
@@ -41,7 +42,7 @@ class SourceChanges:
         """Like `next`, but without waiting. Call it just before the files are imported."""
         first, *others = sorted(self._changed) or [""]
         self._changed.clear()
-        name = first.removeprefix(f"{self.directories[0]}/")
+        name = first.removeprefix(f"{self.directories[0]}{os.sep}")
         return f"{name} and {len(others)} more" if others else name
 
     async def _wait(self) -> None:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import os
-import socket
+
+from quorate.cluster.system.sockets import send_local_datagram
 
 
 def is_listening() -> bool:
@@ -18,10 +19,9 @@ def notify(**fields: object) -> None:
         return
     address = os.environ["NOTIFY_SOCKET"]
     lines = (f"{name}={' '.join(str(value).split())}" for name, value in fields.items())
-    with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
-        sender.settimeout(1)
-        sender.sendto(
-            "\n".join(lines).encode(), address if address[0] == "/" else f"\0{address[1:]}"
+    with contextlib.suppress(OSError):
+        send_local_datagram(
+            address if address[0] == "/" else f"\0{address[1:]}", "\n".join(lines).encode()
         )
 
 

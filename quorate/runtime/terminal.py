@@ -6,6 +6,7 @@ no text from a task, a file or a server can control the terminal, whichever comm
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import re
@@ -71,3 +72,9 @@ def _write(stream: TextIO | None, text: str) -> None:
 def _escape(found: re.Match[str]) -> str:
     character = found[0]
     return repr(character)[1:-1] if character < " " else f"\\u{ord(character):04x}"
+
+
+def escape_unencodable() -> None:
+    """Let standard output escape the characters that its encoding lacks, as standard error does."""
+    if isinstance(sys.stdout, io.TextIOWrapper) and "utf" not in sys.stdout.encoding.lower():
+        sys.stdout.reconfigure(errors="backslashreplace")

@@ -18,6 +18,7 @@ from concurrent.futures import Future
 from types import SimpleNamespace
 from typing import Any, TypeVar
 
+from quorate.cluster.system import loops
 from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.runtime import forks
 
@@ -29,6 +30,8 @@ class _Loop(asyncio.SelectorEventLoop):
 
     async def getaddrinfo(self, *args: Any, **options: Any) -> list[Any]:
         """Resolve a host name."""
+        if monkey := _monkey():  # The pool's threads would be greenlets, which never get a turn.
+            return list(monkey.get_original("socket", "getaddrinfo")(*args, **options))
         if not forks.allows_threads():
             return socket.getaddrinfo(*args, **options)
         try:
@@ -42,11 +45,9 @@ class _Loop(asyncio.SelectorEventLoop):
 
 def new_event_loop() -> asyncio.AbstractEventLoop:
     """Create an event loop that can run in a thread started by `start_thread`."""
-    if _monkey() is None:
-        return _Loop()
-    import uvloop  # noqa: PLC0415 - Only with gevent, which replaces modules that asyncio uses.
-
-    return uvloop.new_event_loop()
+    if _monkey() is not None and loops.HAS_UVLOOP:  # gevent replaces modules that asyncio uses.
+        return loops.new_own_loop()
+    return _Loop(loops.new_selector())
 
 
 def start_thread(work: Callable[[], None], name: str) -> Callable[[], None]:
@@ -107,7 +108,7 @@ def result_of(future: Future[T]) -> T:
     """Wait for a future of another thread. With gevent, other greenlets run meanwhile."""
     if _monkey() is not None and not future.done():
         _let_others_run(future)
-    return future.result()
+    return loops.wait_for(future)
 
 
 def _let_others_run(future: Future[Any]) -> None:

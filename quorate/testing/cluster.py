@@ -105,7 +105,7 @@ class MemoryCluster:
         name: str | None = None,
         resources: Resources = (),
         middleware: Iterable[RunMiddleware] | None = None,
-        processes: bool = True,
+        processes: bool = IS_POSIX,
         replay: bool = False,
     ) -> None:
         """Start a worker for these handlers, and for those of these modules.
@@ -113,9 +113,9 @@ class MemoryCluster:
         A module may be given by its name, and "shop.*" names all modules of a package.
 
         It serves the default queue and the handlers' queues. Without a *name*, workers are called
-        `worker1`, `worker2` and so on. Without *processes*, and on Windows, all plain handlers run
-        on threads. With *replay*, a handler starts again after each step, and must reach its saved
-        steps.
+        `worker1`, `worker2` and so on. Without *processes*, which is true by default except on
+        Windows, all plain handlers run on threads. With *replay*, a handler starts again after each
+        step, and must reach its saved steps.
 
         The worker has the resources and the middleware of the handlers' modules. *resources* lists
         further ones, or maps resources to their replacements. *middleware* replaces the modules'.
@@ -135,7 +135,7 @@ class MemoryCluster:
         modules = [each for each in served if isinstance(each, ModuleType | str)]
         named = [each for each in served if not isinstance(each, ModuleType | str)]
         handlers = list(dict.fromkeys(by_type([*named, *handlers_in(modules).values()]).values()))
-        if not (processes and IS_POSIX):
+        if not processes:
             handlers = [on_thread(each) for each in handlers]
         names = [each if isinstance(each, str) else each.__name__ for each in modules]
         found = surroundings_in(names, handlers)
@@ -240,7 +240,7 @@ class MemoryCluster:
         await create_queues(self.url, declared)
         if any(each.require_encryption for each in handlers):
             await require_encryption(self.url, handlers)
-        worker = _TestWorker(handlers, settings, limits=limits_in(declared), **around)
+        worker = Worker(handlers, settings, limits=limits_in(declared), **around)
         running = asyncio.create_task(worker.run())
         joining = asyncio.create_task(worker.joined())
         await asyncio.wait((running, joining), return_when=asyncio.FIRST_COMPLETED)
@@ -272,13 +272,6 @@ class MemoryCluster:
         if due_ms is not None:
             await self._clock.skip_towards(due_ms)
         return due_ms is not None
-
-
-class _TestWorker(Worker):
-    """It also runs on Windows, because it needs no signals there, and no processes."""
-
-    async def run(self) -> None:
-        await self._runner.run()
 
 
 @asynccontextmanager

@@ -23,7 +23,6 @@ from quorate.client.declarations import Limit
 from quorate.client.defaults import cluster_of_worker
 from quorate.client.middleware import Middleware
 from quorate.client.urls import parse_urls
-from quorate.cluster.system.support import require_posix
 from quorate.conversion.encryption import places
 from quorate.logs import is_on_terminal
 from quorate.runtime.event_loop import unless_set
@@ -173,9 +172,7 @@ class Worker:
         Raises:
             RequestRefused: the cluster rejected the worker's registration.
             ResourceFailed: a resource could not be opened, or failed later.
-            ConfigurationError: this is Windows.
         """
-        require_posix("a worker")
         await self._runner.run()
 
     async def run_until_signal(self) -> int:

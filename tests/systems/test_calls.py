@@ -16,11 +16,7 @@ DEPENDENT = re.compile(
 )
 ONLY_LINUX = {"chaos/targets/network_namespaces.py"}  # Elsewhere, it uses a container instead.
 # The code that may use what Linux and macOS have in common, because Windows never runs those lines.
-POSIX = (
-    "chaos/", "cluster/crash_points.py", "cluster/raft/log_thread.py", "cluster/snapshots/fork.py",
-    "cluster/system/limits.py", "node/local/", "node/queuesync/", "runtime/signals.py",
-    "runtime/child_process.py", "worker/processes/", "cluster/system/descendants.py",
-)  # fmt: skip
+POSIX = ("chaos/",)
 
 
 @pytest.mark.scan

@@ -24,12 +24,14 @@ import msgpack
 from quorate.client.current_run import current_run
 from quorate.client.defaults import adopt_parent_cluster
 from quorate.client.middleware import Middleware, entered
+from quorate.cluster.system.sockets import inherited_socket
 from quorate.conversion.scrubbing import RunSecrets, run_secrets
 from quorate.conversion.values import simplified
 from quorate.logs import configure_logging
 from quorate.protocol.wire import timestamps
 from quorate.runtime.child_process import hold_on_to_parent
 from quorate.runtime.signals import ignore_sigterm
+from quorate.runtime.terminal import escape_unencodable
 from quorate.worker.context import Context, NotStarted
 from quorate.worker.exceptions import message_of
 from quorate.worker.handler import Handler
@@ -69,13 +71,12 @@ def main(descriptor: int, process_name: str, level: str) -> None:
     # when this process ends.
     ignore_sigterm()
     hold_on_to_parent()
+    escape_unencodable()
     adopt_parent_cluster()
     configure_logging(f"{process_name}/{os.getpid()}", level=level)
     mark_all_records()
     POOL_SUBMIT.keep()
-    with socket.socket(fileno=descriptor) as connection:
-        # A handler's child process must not keep the socket open.
-        connection.set_inheritable(False)
+    with inherited_socket(descriptor) as connection:
         messages = _messages(connection)
         setup: ProcessSetup | None = next(messages, None)
         if setup is None:

@@ -18,12 +18,12 @@ import atexit
 import contextlib
 import logging
 import os
-import signal
 import sys
 import threading
 from collections.abc import Callable
 
-from quorate.cluster.system.descendants import descendants_of, kill, suspend_descendants
+from quorate.cluster.system.descendants import kill, kill_children, suspend_descendants
+from quorate.cluster.system.signals import cancel_alarm, set_alarm
 from quorate.worker.session import watch_board
 
 THREADS_SECONDS = 3.0  # How long a worker that has ended waits for its handlers' threads.
@@ -88,8 +88,7 @@ def kill_abandoned_multiprocessing() -> None:
     """Kill the children of `multiprocessing` early, because its exit function waits for them."""
     multiprocessing = sys.modules.get("multiprocessing") if _has_abandoned_runs else None
     if multiprocessing and (pids := [child.pid for child in multiprocessing.active_children()]):
-        children = [pid for pid in descendants_of([os.getpid()]) if pid in pids]
-        kill([*children, *suspend_descendants(children)])
+        kill_children(pids)
 
 
 def kill_descendants() -> None:
@@ -107,23 +106,17 @@ def kill_descendants() -> None:
 def limit_wait_for_threads(end: Callable[[], None]) -> None:
     """Call *end* if threads still keep the process from exiting after `THREADS_SECONDS`.
 
-    A signal interrupts the wait, so that *end* and the `atexit` functions run on the main thread.
+    An alarm interrupts the wait, so that *end* and the `atexit` functions run on the main thread.
     """
 
-    def give_up(_number: int, _frame: object) -> None:
+    def give_up() -> None:
         if names := _awaited_threads():
             log.warning("no longer waiting for these threads: %s", ", ".join(names))
             end()
 
     if threading.current_thread() is threading.main_thread() and _awaited_threads():
-        signal.signal(signal.SIGALRM, give_up)
-        signal.setitimer(signal.ITIMER_REAL, THREADS_SECONDS)
-        atexit.register(cancel_limit)  # This runs first, so the others may take their time.
-
-
-def cancel_limit() -> None:
-    """Undo `limit_wait_for_threads`."""
-    signal.setitimer(signal.ITIMER_REAL, 0)
+        set_alarm(THREADS_SECONDS, give_up)
+        atexit.register(cancel_alarm)  # This runs first, so the others may take their time.
 
 
 def _exit(status: int) -> None:

@@ -12,8 +12,6 @@ import contextlib
 import json
 import logging
 import os
-import signal
-import socket
 import sys
 from collections.abc import Iterable
 from typing import Any, Self, TypedDict
@@ -22,7 +20,10 @@ import msgpack
 
 from quorate.client.defaults import variables_for_child
 from quorate.cluster.errors import ConfigurationError
+from quorate.cluster.system.children import Process, kill_group, start_python
 from quorate.cluster.system.process_status import resident_bytes
+from quorate.cluster.system.signals import name_of
+from quorate.cluster.system.sockets import socket_pair
 from quorate.runtime.child_process import PARENT_VARIABLE
 from quorate.tracing.active import carried
 from quorate.worker.context import Context, GiveUp, NotStarted
@@ -227,7 +228,7 @@ class _Process:
 
     def __init__(
         self,
-        process: asyncio.subprocess.Process,
+        process: Process,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
         answers: asyncio.StreamWriter,
@@ -248,28 +249,25 @@ class _Process:
 
     @classmethod
     async def start(cls, name: str, setup: ProcessSetup) -> Self:
-        """Start a process in its own Unix session, so that only the worker gets Ctrl-C."""
-        ours, theirs = socket.socketpair()
-        our_answers, their_answers = socket.socketpair()
+        """Start an isolated process, so that only the worker gets Ctrl-C."""
+        ours, theirs = socket_pair()
+        our_answers, their_answers = socket_pair()
         setup = {**setup, "answers": their_answers.fileno()}
         level = logging.getLevelName(logging.getLogger().getEffectiveLevel()).lower()
         with theirs, their_answers:
             try:
-                process = await asyncio.create_subprocess_exec(
-                    *(sys.executable, "-c", _BOOT, json.dumps(sys.path)),
-                    *(str(theirs.fileno()), name, level),
-                    stdin=asyncio.subprocess.DEVNULL,
-                    start_new_session=True,
-                    pass_fds=(theirs.fileno(), their_answers.fileno()),
-                    env={**os.environ, **variables_for_child(), PARENT_VARIABLE: str(os.getpid())},
+                process = await start_python(
+                    ("-c", _BOOT, json.dumps(sys.path), str(theirs.fileno()), name, level),
+                    variables={**variables_for_child(), PARENT_VARIABLE: str(os.getpid())},
+                    handles=(theirs.fileno(), their_answers.fileno()),
                 )
             except OSError as error:
                 ours.close()
                 our_answers.close()
                 raise NotStarted(f"cannot start a process: {error}") from error
-        reader, writer = await asyncio.open_unix_connection(sock=ours)
+        reader, writer = await asyncio.open_connection(sock=ours)
         writer.write(msgpack.packb(setup))
-        _, answers = await asyncio.open_unix_connection(sock=our_answers)
+        _, answers = await asyncio.open_connection(sock=our_answers)
         return cls(process, reader, writer, answers)
 
     @property
@@ -342,7 +340,7 @@ class _Process:
     async def kill(self) -> int:
         """Kill the process and its child processes, wait for it, and return its exit status."""
         if self._process.returncode is None:
-            self._kill_group()
+            kill_group(self._process)
         status = await asyncio.shield(self._exited)
         self._writer.close()
         return status
@@ -372,7 +370,7 @@ class _Process:
             board.handler_processes.discard(self.pid)
         self._answers.close()
         if not self.is_idle or self._preparing:
-            self._kill_group()
+            kill_group(self._process)
         return status
 
     def _send(self, *message: Any) -> None:
@@ -382,11 +380,6 @@ class _Process:
             raise _DiedBeforeRun(_exit_reason(self._process.returncode, "began"))
         if not self._writer.is_closing():
             self._writer.write(msgpack.packb(message))
-
-    def _kill_group(self) -> None:
-        # macOS denies the permission if only zombies are left in the group.
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.killpg(self.pid, signal.SIGKILL)
 
     async def _next(self) -> list[Any]:
         """Return the next message from the process.
@@ -482,4 +475,4 @@ def _fields_of(context: Context) -> dict[str, Any]:
 def _exit_reason(status: int, before: str) -> str:
     if status >= 0:
         return f"the handler's process exited with status {status} before the handler {before}"
-    return f"the handler's process was killed by {signal.Signals(-status).name}"
+    return f"the handler's process was killed by {name_of(-status)}"

@@ -6,13 +6,16 @@ The child shares the terminal, so a debugger works in it. This process imports n
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import os
 import signal
 import sys
 from collections.abc import Iterable
+from functools import partial
 
+from quorate.cluster.system import signals
+from quorate.cluster.system.children import Process, start_python
+from quorate.cluster.system.process_status import has_parent
 from quorate.runtime.child_process import PARENT_VARIABLE, hold_on_to_parent
 from quorate.runtime.source_changes import SourceChanges, watched
 
@@ -27,7 +30,7 @@ def run_reloading(modules: Iterable[str] = ()) -> int | None:
     In such a child it returns None at once, and the caller runs the worker. The working directory
     is watched, and so are the packages of *modules*.
     """
-    if os.environ.get(_VARIABLE) == str(os.getppid()):
+    if _VARIABLE in os.environ and has_parent(int(os.environ[_VARIABLE])):
         hold_on_to_parent()
         return None
     return asyncio.run(_Reloader().run(modules))
@@ -35,13 +38,13 @@ def run_reloading(modules: Iterable[str] = ()) -> int | None:
 
 class _Reloader:
     def __init__(self) -> None:
-        self._child: asyncio.subprocess.Process | None = None
+        self._child: Process | None = None
         self._asked_to_stop = asyncio.Event()
 
     async def run(self, modules: Iterable[str]) -> int:
-        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        for number in signals.ENDING_SIGNALS:
             if signal.getsignal(number) is not signal.SIG_IGN:
-                asyncio.get_running_loop().add_signal_handler(number, self._stop, number)
+                signals.handle(asyncio.get_running_loop(), number, partial(self._stop, number))
         async with watched(modules) as changes:
             log.info("watching %s for changes", ", ".join(map(str, changes.directories)))
             while not self._asked_to_stop.is_set():
@@ -53,10 +56,8 @@ class _Reloader:
     async def _run_child(self, changes: SourceChanges) -> int | None:
         """Run a worker until a file changes. If this command must end, return its status."""
         own = str(os.getpid())
-        child = self._child = await asyncio.create_subprocess_exec(
-            sys.executable,
-            *sys.orig_argv[1:],
-            env=os.environ | {_VARIABLE: own, PARENT_VARIABLE: own},
+        child = self._child = await start_python(
+            sys.orig_argv[1:], variables={_VARIABLE: own, PARENT_VARIABLE: own}, is_isolated=False
         )
         if self._asked_to_stop.is_set():
             self._signal(signal.SIGTERM)
@@ -82,18 +83,9 @@ class _Reloader:
     def _stop(self, number: signal.Signals) -> None:
         self._asked_to_stop.set()
         # The terminal sends Ctrl-C to the child too. A second signal would end it without a drain.
-        if number is not signal.SIGINT or not _is_in_foreground():
+        if number is not signal.SIGINT or not signals.is_in_foreground():
             self._signal(number)
 
     def _signal(self, number: signal.Signals) -> None:
         if self._child is not None and self._child.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
-                self._child.send_signal(number)
-
-
-def _is_in_foreground() -> bool:
-    """Whether this process gets the Ctrl-C of a terminal."""
-    for descriptor in (0, 1, 2):
-        with contextlib.suppress(OSError):
-            return os.tcgetpgrp(descriptor) == os.getpgrp()
-    return False
+            signals.send(self._child.pid, number)

@@ -7,7 +7,6 @@ Ctrl-C, and so that the worker's watchdog finds its descendants even after its d
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import os
 import signal
@@ -15,6 +14,7 @@ from functools import cache
 
 from quorate.cluster.system.descendants import kill, suspend_descendants
 from quorate.cluster.system.process_status import children_by_parent
+from quorate.cluster.system.processes import reap
 from quorate.runtime import systemd
 from quorate.runtime.child_process import Child, announce, hold_on_to_parent
 from quorate.runtime.event_loop import unless_set
@@ -103,8 +103,7 @@ class _Supervisor:
         """The first process of a container inherits the processes of dead workers."""
         workers = {child.pid for child in self._children.values()}
         for pid in set(children_by_parent().get(os.getpid(), ())) - workers:
-            with contextlib.suppress(ChildProcessError):
-                os.waitpid(pid, os.WNOHANG)
+            reap(pid)
 
     async def _stop(self, child: Child) -> None:
         if self._stopping.is_set():

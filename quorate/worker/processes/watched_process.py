@@ -6,7 +6,6 @@ A `Worker` inside another program does not use it.
 from __future__ import annotations
 
 import asyncio
-import faulthandler
 import os
 import signal
 from pathlib import Path
@@ -14,8 +13,9 @@ from pathlib import Path
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.system.descendants import descendants_of
 from quorate.cluster.system.files import memory_file
+from quorate.cluster.system.processes import own_descendants
+from quorate.cluster.system.signals import STOP_SIGNALS, handle_last, keep_from_forks
 from quorate.logs import wants_json
-from quorate.runtime.signals import STOP_SIGNALS, keep_from_forks
 from quorate.runtime.terminal import escaped
 from quorate.worker.processes.process_exit import kill_descendants
 from quorate.worker.session import watch_board
@@ -35,6 +35,7 @@ def create_liveness_file(path: Path) -> str:
 
 def watch_process(name: str, *, kills_when_frozen: bool, liveness_file: str | None) -> None:
     """Give each later heartbeat process a watchdog. Call this before handlers are imported."""
+    own_descendants()
     watch = Watch(
         descriptor=memory_file("quorate-watch"),
         name=escaped(name),
@@ -58,10 +59,8 @@ def end_at_next_signal() -> None:
     """Let SIGTERM or SIGINT end this process at once, with its descendants."""
     if board := watch_board.current:
         for number in STOP_SIGNALS:
-            faulthandler.unregister(number)
-            signal.signal(number, _end)
-            # `_end` needs the GIL, but this handler does not. Its output alerts the watchdog.
-            faulthandler.register(number, board.watch.descriptor, all_threads=False, chain=True)
+            # `_end` needs the GIL. If it cannot run, the note in the file alerts the watchdog.
+            handle_last(number, _end, board.watch.descriptor)
         keep_from_forks()
 
 

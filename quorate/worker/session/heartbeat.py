@@ -27,15 +27,16 @@ from quorate.client.credentials import Credentials
 from quorate.client.known_cluster import known_cluster
 from quorate.client.rotation import Rotation
 from quorate.client.urls import without_password
-from quorate.cluster.system import process_status
-from quorate.cluster.system.support import IS_POSIX
+from quorate.cluster.system.children import popen_options
+from quorate.cluster.system.files import handle_of
+from quorate.cluster.system.loops import keep_reading
+from quorate.cluster.system.sockets import socket_pair
 from quorate.logs import Rarely
 from quorate.runtime.threads import real_popen
 from quorate.worker.session import heartbeat_process, watch_board
 from quorate.worker.session.lease_board import LeaseBoard
 
 RESTART_SECONDS = 0.5  # The pause before a process that has ended is replaced.
-_CHUNK_BYTES = 64 * 1024
 
 log = logging.getLogger(__name__)
 
@@ -101,7 +102,7 @@ class HeartbeatSender:
         self._rest = b""
         self._has_answered = False  # Whether the current process or thread has sent a message.
         self._process: subprocess.Popen[bytes] | None = None
-        self._can_use_process = IS_POSIX and not getattr(sys, "frozen", False)
+        self._can_use_process = not getattr(sys, "frozen", False)
         self._restart: asyncio.TimerHandle | None = None
 
     async def __aenter__(self) -> Self:
@@ -134,9 +135,9 @@ class HeartbeatSender:
         self._restart = None
         self._rest = b""
         self._has_answered = False
-        self._link, theirs = socket.socketpair()
+        self._link, theirs = socket_pair()
         self._link.setblocking(False)
-        self._loop.add_reader(self._link.fileno(), self._read)
+        self._stop_reading = keep_reading(self._link, self._read)
         if self._can_use_process:
             try:
                 self._process = _start_process(theirs, self.leases.descriptor)
@@ -156,7 +157,7 @@ class HeartbeatSender:
     def _end(self) -> None:
         """End the process or thread. Neither holds anything that needs cleanup."""
         if self._link is not None:
-            self._loop.remove_reader(self._link.fileno())
+            self._stop_reading()
             self._link.close()
             self._link = None
         if self._process is not None:
@@ -190,14 +191,7 @@ class HeartbeatSender:
             with contextlib.suppress(OSError):  # If the process has ended, `_read` will notice.
                 self._link.send(json.dumps(message).encode() + b"\n")
 
-    def _read(self) -> None:
-        assert self._link is not None, "only an open socket is read"
-        try:
-            chunk = self._link.recv(_CHUNK_BYTES)
-        except BlockingIOError:
-            return
-        except OSError:
-            chunk = b""
+    def _read(self, chunk: bytes) -> None:
         if not chunk:
             self._replace()
             return
@@ -235,25 +229,23 @@ class HeartbeatSender:
 
 
 def _start_process(link: socket.socket, leases: int) -> subprocess.Popen[bytes]:
-    """Start the process in its own Unix session, so that only the worker gets Ctrl-C."""
-    descriptors = (link.fileno(), leases)
+    """Start an isolated process, so that only the worker gets Ctrl-C."""
+    handles = (link.fileno(), handle_of(leases))
     root = str(Path(__file__).parents[2])
-    watch = watch_board.current.watch if watch_board.current else None
+    board = watch_board.current
+    watch = board.watch._replace(descriptor=handle_of(board.watch.descriptor)) if board else None
+    options = popen_options({}, (*handles, watch.descriptor) if watch else handles)
+    options["stdout"] = subprocess.DEVNULL
     return real_popen()(
         # Run it without `site` and the user's environment variables, which it does not need.
         [
             *(sys.executable, "-I", "-S", heartbeat_process.__file__, root, json.dumps(watch)),
-            *map(str, (*descriptors, os.getpid())),
+            *map(str, (*handles, os.getpid())),
         ],
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.DEVNULL,
-        start_new_session=True,
-        pass_fds=(*descriptors, watch.descriptor) if watch else descriptors,
+        **options,
     )
 
 
 def _run_in_thread(link: socket.socket, leases: mmap.mmap) -> None:
     with link:
-        heartbeat_process.HeartbeatLoop(
-            link, leases, worker_pid=None, is_suspended=process_status.is_suspended
-        ).run()
+        heartbeat_process.HeartbeatLoop(link, leases, worker_pid=None).run()

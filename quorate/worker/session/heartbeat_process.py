@@ -26,7 +26,7 @@ import sys
 import threading
 import time
 import urllib.parse
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from types import MappingProxyType, ModuleType
 from typing import Any, Final
 
@@ -57,13 +57,15 @@ class HeartbeatLoop:
         leases: mmap.mmap,
         *,
         worker_pid: int | None,
-        is_suspended: Callable[[int], bool],
     ) -> None:
         """Prepare for a worker. *worker_pid* is None if this runs on a thread of the worker."""
+        from quorate.cluster.system import process_status  # noqa: PLC0415 - See `main`.
+
         self._link = link
         self._tokens = memoryview(leases).cast(TOKEN_FORMAT)
         self._worker_pid = worker_pid
-        self._is_suspended = is_suspended
+        self._has_parent = process_status.has_parent
+        self._is_suspended = process_status.is_suspended
         self._rest = b""
         # The session's settings as `HeartbeatSender` sent them; None if no session is active.
         self._session: Any = None
@@ -87,7 +89,7 @@ class HeartbeatLoop:
             self._run()
 
     def _run(self) -> None:
-        while self._worker_pid is None or os.getppid() == self._worker_pid:
+        while self._worker_pid is None or self._has_parent(self._worker_pid):
             now = time.monotonic()
             if self._beat_at <= now:
                 self._beat(self._session)
@@ -349,16 +351,16 @@ def main(root: str, watch: str, link: str, leases: str, worker_pid: str) -> None
     for name in _PACKAGES:  # Their `__init__.py` must not run, because it may need libraries.
         package = sys.modules[name] = ModuleType(name)
         package.__path__ = [os.sep.join((root, *name.split(".")[1:]))]  # noqa: PTH118 - A string.
-    from quorate.cluster.system.process_status import is_suspended  # noqa: PLC0415 - See above.
+    from quorate.cluster.system import files, sockets  # noqa: PLC0415 - See above.
 
     loop = HeartbeatLoop(
-        socket.socket(fileno=int(link)),
-        mmap.mmap(int(leases), 0),
+        sockets.inherited_socket(int(link)),
+        mmap.mmap(files.inherited(int(leases)), 0),
         worker_pid=int(worker_pid),
-        is_suspended=is_suspended,
     )
     if settings := json.loads(watch):
-        _run_with_watchdog(loop, settings, int(worker_pid))
+        handle, *others = settings
+        _run_with_watchdog(loop, [files.inherited(handle), *others], int(worker_pid))
     else:
         loop.run()
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import select
 import time
 from collections.abc import Collection
 from datetime import UTC, datetime
@@ -20,8 +19,8 @@ from typing import Protocol
 
 from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.cluster.system.descendants import kill, suspend_descendants
-from quorate.cluster.system.files import lock
-from quorate.cluster.system.process_status import is_suspended
+from quorate.cluster.system.files import lock, write_unless_full
+from quorate.cluster.system.process_status import has_parent, is_suspended
 from quorate.worker.session.watch_board import TICK_SECONDS, TimedRun, WatchBoard
 
 SILENT_SECONDS_MIN = 3 * TICK_SECONDS  # A lease may be shorter than a tick.
@@ -75,7 +74,7 @@ class Watchdog:
 
     @property
     def _has_worker(self) -> bool:
-        return os.getppid() == self._worker_pid
+        return has_parent(self._worker_pid)
 
     def _look(self) -> None:
         before, self._ticks = self._ticks, self._board.ticks
@@ -125,7 +124,6 @@ class Watchdog:
         if watch.logs_json:
             row = {"time": now, "level": "error", "process": watch.name, "logger": __name__}
             line = json.dumps(row | {"message": message})
-        with contextlib.suppress(OSError):
-            # A full pipe may be what has frozen the worker.
-            if select.select([], [_STANDARD_ERROR], [], TICK_SECONDS)[1]:
-                os.write(_STANDARD_ERROR, f"{line}\n".encode(errors="replace"))
+        # A full pipe may be what has frozen the worker.
+        encoded = f"{line}\n".encode(errors="replace")
+        write_unless_full(_STANDARD_ERROR, encoded, timeout_seconds=TICK_SECONDS)

@@ -9,7 +9,8 @@ import os
 import pytest
 
 from quorate.cluster.errors import StorageError
-from quorate.cluster.snapshots import fork
+from quorate.cluster.snapshots.fork import UNPACED_SECONDS, Pace
+from quorate.cluster.system import fork
 
 
 async def test_a_failed_write_is_reported_with_its_reason() -> None:
@@ -29,21 +30,21 @@ async def test_any_other_failure_is_reported_with_the_exit_status() -> None:
 
 
 async def test_a_child_pauses_only_after_it_has_used_more_than_its_share() -> None:
-    pace = fork.Pace()
+    pace = Pace()
 
     def check() -> None:
-        assert not pace.is_ahead(fork.UNPACED_SECONDS)
+        assert not pace.is_ahead(UNPACED_SECONDS)
         assert pace.is_ahead(3_600)
 
     await fork.run(check, what="the file")
 
 
 def test_the_parent_never_pauses() -> None:
-    assert not fork.Pace().is_ahead(3_600)
+    assert not Pace().is_ahead(3_600)
 
 
 async def test_the_parent_can_hurry_a_child_that_already_runs() -> None:
-    pace = fork.Pace()
+    pace = Pace()
 
     def wait() -> None:
         while pace.is_ahead(3_600):

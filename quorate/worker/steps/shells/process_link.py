@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import itertools
-import socket
 import threading
 from collections.abc import Callable
 from functools import cached_property, partial
@@ -18,6 +17,7 @@ from typing import Any
 import msgpack
 
 from quorate.cluster.constants import LARGE_BYTES_MAX
+from quorate.cluster.system.sockets import inherited_socket
 from quorate.worker.context import Context
 from quorate.worker.session.actions import Object, OnAnswer
 from quorate.worker.steps.core.journal import is_resumed
@@ -71,15 +71,14 @@ class Answers:
 
     def __init__(self, descriptor: int, *, replays: bool) -> None:
         self.link: ProcessLink | None = None  # That of the current run.
-        self._socket = socket.socket(fileno=descriptor)
-        self._socket.set_inheritable(False)
+        self._socket = inherited_socket(descriptor)
         self._replays = replays
         self._unpacker = msgpack.Unpacker(max_buffer_size=4 * LARGE_BYTES_MAX)
 
     @cached_property
     def shared(self) -> Shared:
         """What the runs of this process have in common."""
-        loop = asyncio.new_event_loop()
+        loop = asyncio.SelectorEventLoop()  # The default loop of Windows cannot `add_reader`.
         contextvars.Context().run(loop.add_reader, self._socket, self._read)
         threading.Thread(target=loop.run_forever, name="quorate-steps", daemon=True).start()
         return Shared(loop, self._replays)

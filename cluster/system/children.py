@@ -1,0 +1,139 @@
+"""Starts Python in a child process that inherits sockets and files, on each system.
+
+An *isolated* child gets neither the input nor the Ctrl-C of the terminal. On Linux and macOS, it
+leads a session. On Windows, the descendants of a child end with it, and it ends with its parent.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+import threading
+from collections.abc import Mapping, Sequence
+from typing import Any, Protocol
+
+from quorate.cluster.system import signals
+
+
+class Process(Protocol):
+    """A child process. If a signal has ended it, its status is the signal's negative number."""
+
+    @property
+    def pid(self) -> int: ...
+
+    @property
+    def returncode(self) -> int | None: ...
+
+    async def wait(self) -> int: ...
+
+
+async def start_python(
+    arguments: Sequence[str],
+    *,
+    variables: Mapping[str, str],
+    handles: Sequence[int] = (),
+    output: int | None = None,
+    is_isolated: bool = True,
+) -> Process:
+    """Start this Python, with *variables* added to its environment.
+
+    It inherits the *handles*: see `files.inherited` and `sockets.inherited_socket`.
+    """
+    options = popen_options(variables, handles, output, is_isolated=is_isolated)
+    return await _start(arguments, options)
+
+
+if sys.platform != "win32":
+
+    def popen_options(
+        variables: Mapping[str, str],
+        handles: Sequence[int],
+        output: int | None = None,
+        *,
+        is_isolated: bool = True,
+    ) -> dict[str, Any]:
+        """What `start_python` gives to `subprocess.Popen`, besides the command."""
+        return {
+            "stdin": subprocess.DEVNULL if is_isolated else None,
+            "stdout": output,
+            "stderr": output,
+            "env": {**os.environ, **variables},
+            "start_new_session": is_isolated,
+            "pass_fds": handles,
+        }
+
+    def kill_group(process: Process) -> None:
+        """Kill an isolated child and what it has started, even if the child itself has ended."""
+        # macOS denies the permission if only zombies are left in the group.
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.killpg(process.pid, signal.SIGKILL)
+
+    async def _start(arguments: Sequence[str], options: dict[str, Any]) -> Process:
+        return await asyncio.create_subprocess_exec(sys.executable, *arguments, **options)
+
+else:
+    from quorate.cluster.system import windows
+
+    _SIGNALLED = {(1 << 32) - number: -number for number in (signals.SIGKILL, signal.SIGTERM)}
+    _SIGNALLED[0xC000013A] = -signal.SIGINT  # STATUS_CONTROL_C_EXIT
+
+    def popen_options(
+        variables: Mapping[str, str],
+        handles: Sequence[int],
+        output: int | None = None,
+        *,
+        is_isolated: bool = True,
+    ) -> dict[str, Any]:
+        environment = {**os.environ, **variables}
+        # A virtual environment's python.exe only starts the real one, which then has another id and
+        # another parent. `multiprocessing` avoids it in the same way.
+        executable = getattr(sys, "_base_executable", sys.executable)
+        if executable != sys.executable:
+            environment["__PYVENV_LAUNCHER__"] = sys.executable
+        if output is not None:
+            environment["PYTHONIOENCODING"] = "utf-8:backslashreplace"
+        for handle in handles:
+            os.set_handle_inheritable(handle, True)
+        return {
+            "executable": executable,
+            "stdin": subprocess.DEVNULL if is_isolated else None,
+            "stdout": output,
+            "stderr": output,
+            "env": environment,
+            "creationflags": subprocess.CREATE_NEW_PROCESS_GROUP if is_isolated else 0,
+            "startupinfo": subprocess.STARTUPINFO(lpAttributeList={"handle_list": list(handles)}),
+        }
+
+    def kill_group(process: Process) -> None:
+        signals.send(process.pid, signals.SIGKILL)
+
+    async def _start(arguments: Sequence[str], options: dict[str, Any]) -> Process:
+        return _Process([sys.executable, *arguments], options)
+
+    class _Process:
+        """Unlike a process of asyncio, it also works on the selector loop that psycopg needs."""
+
+        def __init__(self, command: list[str], options: dict[str, Any]) -> None:
+            self._popen = subprocess.Popen(command, **options)  # noqa: S603 - Runs Quorate itself.
+            self.pid = self._popen.pid
+            self._job = windows.Job(self.pid)
+            self._status: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+            threading.Thread(target=self._watch, name=f"process {self.pid}", daemon=True).start()
+
+        @property
+        def returncode(self) -> int | None:
+            return self._status.result() if self._status.done() else None
+
+        async def wait(self) -> int:
+            return await asyncio.shield(self._status)
+
+        def _watch(self) -> None:
+            status = self._popen.wait()
+            self._job.close()
+            with contextlib.suppress(RuntimeError):  # The loop is closed.
+                loop = self._status.get_loop()
+                loop.call_soon_threadsafe(self._status.set_result, _SIGNALLED.get(status, status))

@@ -1,0 +1,62 @@
+"""Reads and writes commands as the user's shell needs them."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import sys
+from subprocess import list2cmdline
+
+# A word in single quotes, or else a word by the rules of Windows.
+_WORD = r"""(--[\w-]+=|)'([^']*)'(?!\S)|(?:\\[\\"]|"(?:\\.|[^"])*"?|\S)+"""
+
+
+def with_double_quotes(line: str) -> str:
+    """Rewrite the words in single quotes of a Windows command line."""
+    return re.sub(_WORD, lambda w: w[0] if w[2] is None else list2cmdline([w[1] + w[2]]), line)
+
+
+if sys.platform != "win32":
+    CURL = "curl"
+    LOST_QUOTES_HINT = ""
+
+    def read_single_quotes() -> None:
+        """Make `sys.argv` respect single quotes. Here, the shell has done so."""
+
+    def setting(variable: str, value: str) -> list[str]:
+        """The lines that set an environment variable."""
+        return [f"export {variable}={value}"]
+
+    def posting(url: str, body: str) -> list[str]:
+        """The lines that POST a JSON body."""
+        return [
+            f"curl -X POST {url} \\",
+            '  -H "Content-Type: application/json" \\',
+            f"  -d {shlex.quote(body)}",
+        ]
+
+else:
+    from quorate.cluster.system import windows
+
+    CURL = "curl.exe"  # In PowerShell 5, `curl` is another command.
+    LOST_QUOTES_HINT = '; PowerShell before 7.3 drops each " unless you write \\"'
+
+    def read_single_quotes() -> None:
+        """cmd.exe passes the line as it was typed, and Python knows only double quotes."""
+        typed, given = windows.command_line(), sys.argv[1:]
+        first = len(sys.orig_argv) - len(given)
+        if (line := with_double_quotes(typed)) != typed and sys.orig_argv[first:] == given:
+            sys.argv[1:] = sys.orig_argv[first:] = windows.split_command_line(line)[first:]
+
+    def setting(variable: str, value: str) -> list[str]:
+        return _for_both(f"set {variable}={value}", f"$env:{variable} = '{value}'")
+
+    def posting(url: str, body: str) -> list[str]:
+        quoted = body.replace("'", "''")
+        return _for_both(
+            list2cmdline([CURL, url, "-H", "Content-Type: application/json", "-d", body]),
+            f"Invoke-RestMethod {url} -Method Post -ContentType application/json -Body '{quoted}'",
+        )
+
+    def _for_both(cmd: str, powershell: str) -> list[str]:
+        return ["In cmd.exe:", f"  {cmd}", "In PowerShell:", f"  {powershell}"]
