@@ -66,7 +66,7 @@ SHARDS = {
     "upgrade": 3,
     "systems": 2,
     "installations": 2,
-    "windows": 2,
+    "windows": 3,
     "typescript": 3,
     "browser": 3,
     "benchmarks": 3,

@@ -57,6 +57,7 @@ jobs:
         with: {persist-credentials: false}
       - uses: actions/setup-python@v6
         with: {python-version: "3.12"}
-      - run: python -m pip install ".[celery,sqlalchemy]" pytest pytest-asyncio freezegun
-      - name: Test the clients, the commands and the pytest fixture
-        run: python tests/systems/windows_alone.py
+      - run: python -m venv .venv
+      - run: .venv/Scripts/pip install ".[celery,django,sqlalchemy]" pytest pytest-asyncio freezegun gevent psutil
+      - name: Test the clients, the fixture, the workers, the nodes and quorate up
+        run: .venv/Scripts/python tests/systems/windows_alone.py

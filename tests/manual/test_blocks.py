@@ -28,6 +28,11 @@ def check_session(text):
     check_script("\n".join(command for command, _ in session(text)))
 
 
+def check_windows_commands(text):
+    """`tests/systems/test_windows.py` runs those of the README."""
+    assert ("bat", text) in blocks("README.md")
+
+
 def check_tokens(text):
     (token,) = tomllib.loads(text)["token"]
     source = (ROOT / "gateway/access/tokens.py").read_text()
@@ -142,6 +147,7 @@ CHECKS = {
     ("python", ""): check_python,
     ("ts", "// examples/"): check_typescript,
     ("sh", ""): check_script,
+    ("bat", ""): check_windows_commands,
     ("console", "$ "): check_session,
     ("json", '{"lease_token"'): lambda text: problems.parse(
         CALLS["add_steps"].body.shape, json.loads(text)

@@ -1,9 +1,9 @@
-"""Clients, commands and the pytest fixture in a Python for Windows, which Wine runs.
+"""Installs Quorate as the README says for Windows, and runs the tests of `on_windows/` in Wine.
 
-The cluster runs on Linux. `scripts/install-programs` installs Wine and that Python.
+`scripts/install-programs` installs a Python for Windows, and a Debian system with Wine 10.
 """
 
-import os
+import re
 import shutil
 import subprocess
 import sys
@@ -11,66 +11,109 @@ from pathlib import Path
 
 import pytest
 
+from tests.celery.control.conftest import redis_in
 from tests.conftest import one_node
 from tests.manual.pages import ROOT
 from tests.systems import windows_alone
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(1800)]
 
-PYTHON = Path(sys.prefix, "conda-windows", "python.exe")
-PYTEST = ("-m", "pytest", "-q", "--tb=short", "--asyncio-mode=auto")
+PYTHON, WINE = (Path(sys.prefix, "windows", name) for name in ("python", "wine"))
+IN_WINES_SYSTEM = ("bwrap", "--dev-bind", "/", "/", "--ro-bind", WINE / "usr", "/usr")
+
+
+def clone_without_links(folder):
+    """Git for Windows writes the target of a link into a plain file."""
+    listing = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
+    for name in subprocess.check_output(listing, cwd=ROOT, text=True).split("\0"):
+        source, copy = ROOT / name, folder / name
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        if source.is_symlink():
+            copy.write_text(str(source.readlink()))
+        elif source.is_file():
+            shutil.copy(source, copy)
+
+
+def install_dependencies(clone):
+    """Install them from Linux, so that Wine needs no network."""
+    pip = [sys.executable, "-m", "uv", "pip", "--quiet"]
+    target = ["--target", clone / ".venv/Lib/site-packages"]
+    system = ["--python-platform=windows", "--python-version=3.12"]
+    packages = [f"{clone}{windows_alone.EXTRAS}", *windows_alone.PACKAGES, "hatchling", "redis"]
+    subprocess.run([*pip, "install", *target, *system, *packages], check=True)
+    subprocess.run([*pip, "uninstall", *target, "quorate"], check=True)
 
 
 @pytest.fixture(scope="module")
-def windows_python(tmp_path_factory):
-    """Returns a function that runs Python in a folder, on Windows."""
-    if not (shutil.which("wine") and PYTHON.exists()):
-        pytest.skip("Wine or the Python for Windows is not installed")
+def on_windows(tmp_path_factory):
+    """Returns a function that runs these test files, and fails if one of their tests fails."""
+    if not (shutil.which("bwrap") and WINE.exists() and PYTHON.exists()):
+        pytest.skip("bubblewrap, Wine or the Python for Windows is not installed")
     home = tmp_path_factory.mktemp("wine")
-    install = [sys.executable, "-m", "uv", "pip", "install", "--quiet", "--target", home / "site"]
-    options = ["--python-platform=windows", "--python-version=3.11", "--refresh-package=quorate"]
-    packages = [f"{ROOT}[celery,sqlalchemy]", "pytest", "pytest-asyncio", "freezegun"]
-    subprocess.run([*install, *options, *packages], check=True)
+    clone = home / "my clone"
     environment = {
-        "PATH": os.environ["PATH"],
         "HOME": str(home),
+        "XDG_RUNTIME_DIR": str(home),
+        "LANG": "C.UTF-8",
         "WINEDEBUG": "-all",
-        "PYTHONPATH": f"Z:{home / 'site'}",
+        "WINEPATH": f"Z:{PYTHON}".replace("/", "\\"),
+        "PIP_NO_INDEX": "1",
+        "PIP_NO_BUILD_ISOLATION": "0",  # pip inverts these two.
+        "PIP_NO_COMPILE": "0",
     }
 
-    def run(folder, *arguments, **variables):
-        return subprocess.run(
-            ["wine", PYTHON, *arguments],
-            cwd=folder,
+    def cmd(*lines, **variables):
+        script = "".join(f"call {line}\r\nif errorlevel 1 exit 1\r\n" for line in lines)
+        (clone / "typed.bat").write_text(script)
+        command = [*IN_WINES_SYSTEM, "/usr/lib/wine/wine64", "cmd", "/c", "typed.bat"]
+        done = subprocess.run(
+            command,
+            cwd=clone,
             env=environment | variables,
             input="",
             capture_output=True,
             errors="replace",
             check=False,
         )
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
 
-    yield run
-    subprocess.run(
-        ["wineserver", "--kill"], env=environment, check=False
-    )  # Only that of this home.
-    shutil.rmtree(home, ignore_errors=True)
+    def run_tests(*files, **variables):
+        line = f"python tests/systems/windows_alone.py {' '.join(files)}"
+        assert re.search(r"= \d+ passed", cmd(activate, line, **variables))
+
+    block = re.search(r"```bat\n([^`]*)", (ROOT / "README.md").read_text())[1]
+    create, activate, install, _demo = block.splitlines()
+    try:
+        clone_without_links(clone)
+        install_dependencies(clone)
+        cmd(create, activate, install)
+        yield run_tests
+    finally:
+        end = [*IN_WINES_SYSTEM, "/usr/lib/wine/wineserver64", "--kill"]  # Only that of this home.
+        subprocess.run(end, env=environment, check=False)
+        shutil.rmtree(home, ignore_errors=True)
 
 
-def test_programs_and_commands_work(windows_python, command_line, tmp_path, free_port):
+@pytest.fixture
+def linux_url(command_line, tmp_path):
     windows_alone.copy_tests(tmp_path)
-
     with one_node(command_line) as (url,), command_line.running("worker", "my_tasks", "--url", url):
-        done = windows_python(
-            tmp_path, *PYTEST, "on_windows.py", QUORATE_URL=url, FREE_PORT=str(free_port)
-        )
-
-    assert done.returncode == 0, done.stdout + done.stderr
+        yield url
 
 
-def test_the_fixture_works_and_can_replace_the_cluster(windows_python, tmp_path):
-    # Wine 8 lacks bcryptprimitives.dll, without which pydantic cannot be imported.
-    without_pydantic = "not typed_arguments and not the_tasks_that_handlers_submit"
+def test_workers_work_with_a_cluster_on_windows(on_windows):
+    on_windows("workers.py")
 
-    done = windows_python(tmp_path, f"Z:{windows_alone.__file__}", "-k", without_pydantic)
 
-    assert done.returncode == 0, done.stdout + done.stderr
+def test_nodes_and_the_quickstart_work(on_windows):
+    on_windows("nodes.py")
+
+
+def test_clients_and_the_fixture_work_with_a_cluster_on_linux(on_windows, linux_url):
+    on_windows("clients.py", *windows_alone.OF_FIXTURE, QUORATE_URL=linux_url)
+
+
+def test_each_pool_of_celery_works_as_on_redis(on_windows, linux_url, tmp_path):
+    with redis_in(tmp_path) as redis_url:
+        on_windows("celery_pools.py", QUORATE_URL=linux_url, REDIS_URL=redis_url)

@@ -1,4 +1,4 @@
-"""The tests that `test_windows.py` runs on Windows, beside the README's `my_tasks.py`."""
+"""Clients, commands and the fixture, beside the README's `my_tasks.py`."""
 
 import json
 import os
@@ -8,18 +8,19 @@ from pathlib import Path
 
 import pytest
 from celery import Celery
+from console import Console, free_port, run, until
 from freezegun import freeze_time
 from my_tasks import greet
 
-from quorate import BlockingClient, Client, QuorateError, Worker, WorkerSettings, task
+from quorate import BlockingClient, Client, task
 from quorate.conversion.values import plain
 
 QUORATE = (sys.executable, "-m", "quorate")
 
 
 @task(process=True)
-def measure(text: str) -> int:
-    return len(text)
+def measure(text: str) -> tuple[int, int]:
+    return len(text), os.getpid()
 
 
 def quorate(*arguments, status=0):
@@ -89,17 +90,11 @@ def test_the_doctor_writes_a_bundle():
     assert "node1" in Path("bundle.json").read_text()
 
 
-def test_every_other_command_can_be_loaded():
+def test_every_command_can_be_loaded():
     from quorate.node import commands  # noqa: PLC0415 - This import is tested too.
 
-    for name in commands.COMMANDS.keys() - commands.POSIX_COMMANDS - {"codegen"}:
+    for name in commands.COMMANDS:
         assert commands.quorate.main([name, "--help"], standalone_mode=False) == 0
-
-
-def test_codegen_can_be_loaded():
-    pytest.importorskip("pydantic_core", reason="Wine 8 cannot load it", exc_type=ImportError)
-
-    assert "TypeScript" in quorate("codegen", "--help")
 
 
 def test_events_are_followed():
@@ -126,29 +121,26 @@ def test_a_backup_brings_a_deleted_task_back():
 
 
 def test_an_absent_node_is_explained():
-    url = f"http://127.0.0.1:{os.environ['FREE_PORT']}"
+    url = f"http://127.0.0.1:{free_port()}"
 
     assert "connection refused" in quorate("tasks", "--url", url, "--patience", "0", status=1)
 
 
-@pytest.mark.parametrize("name", ["up", "node", "worker", "gateway", "chaos", "lab"])
-def test_a_server_points_to_docker_or_wsl(name):
+@pytest.mark.parametrize("name", ["chaos", "lab"])
+def test_an_experiment_points_to_docker_or_wsl(name):
     assert quorate(name, status=2) == (
         f"quorate: the command {name} needs Linux or macOS: on Windows, use Docker or WSL\n"
     )
 
 
-async def test_a_worker_in_a_program_points_to_docker_or_wsl():
-    worker = Worker([greet], WorkerSettings(urls=os.environ["QUORATE_URL"]))
+@pytest.mark.parametrize("options", [{}, {"processes": True}])
+def test_the_fixture_uses_a_process_only_if_it_is_asked_to(quorate_cluster, options):
+    quorate_cluster.serve(measure, **options)
 
-    with pytest.raises(QuorateError, match="Docker or WSL"):
-        await worker.run_until_signal()
+    length, pid = measure.submit("x" * 3_000_000).result(timeout=120)
 
-
-def test_the_fixture_runs_a_handler_that_wants_a_process(quorate_cluster):
-    quorate_cluster.serve(measure)
-
-    assert measure.submit("x" * 3_000_000).result(timeout=60) == 3_000_000
+    assert length == 3_000_000
+    assert (pid != os.getpid()) == bool(options)
 
 
 def test_the_fixture_runs_while_the_time_is_frozen(quorate_cluster):
@@ -158,8 +150,27 @@ def test_the_fixture_runs_while_the_time_is_frozen(quorate_cluster):
         assert greet.submit("Ada").result(timeout=60) == "Hello Ada"
 
 
-@pytest.mark.skipif(os.name != "nt", reason="only there is a Path one of Windows")
 def test_a_relative_path_is_sent_with_slashes():
     paths = [Path("in", "a.csv"), Path("C:/in")]
 
     assert plain(paths) == ["in/a.csv", "C:\\in"]
+
+
+@pytest.mark.parametrize("wait", ["unserved.submit(1).result()", "list(unserved.map([1, 2]))"])
+def test_ctrl_c_ends_a_wait_for_results(wait, tmp_path):
+    queue = tmp_path.name
+    program = f"import quorate\n@quorate.task(queue={queue!r})\ndef unserved(n): ...\n{wait}"
+    (tmp_path / "waits.py").write_text(program)
+
+    with Console("python waits.py", tmp_path) as console, BlockingClient() as client:
+        until(lambda: list(client.tasks(queue=queue)))
+        console.press_ctrl_c()
+
+        console.wait_for("KeyboardInterrupt")
+
+
+@pytest.mark.parametrize("typed", [r"""'"a  \"b\" ł"'""", r'"\"a  \\\"b\\\" ł\""'])
+def test_json_arrives_from_cmd_in_both_kinds_of_quotes(typed):
+    output = run(f"quorate submit my_tasks.greet {typed} --wait --json")
+
+    assert json.loads(output)["data"] == 'a  "b" ł'
