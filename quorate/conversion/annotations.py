@@ -351,6 +351,9 @@ class Annotation:
                 return forms[0]
             if isinstance(error, Misfit):
                 raise
+            may_tell = isinstance(error, TypeError) and not self.is_encrypted
+            if may_tell and (cause := conversion.error_of_serializer(value)):
+                raise Misfit(f"cannot be sent, because its serializer failed: {cause}") from cause
             raise explained(error, value) or error from None
         if are_equal(value, arrived):
             return written

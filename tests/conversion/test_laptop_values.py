@@ -39,3 +39,15 @@ def test_a_number_can_name_a_tenant_or_a_key():
 
     with BlockingClient() as client:
         assert [(e["tenant"], e["key"]) for e in client.tasks(tenant=7, key=8)] == [("7", "8")]
+
+
+@pytest.mark.slow
+def test_the_advice_for_values_of_pandas_leads_somewhere():
+    names = {}
+    exec(block("docs/reference/types.md", "import pandas"), names)  # noqa: S102 - The code is our own.
+    pandas = names["pd"]
+
+    with pytest.raises(TypeError, match=r"its serializer failed.*column mixed"):
+        echoing(names["Frame"]).submission(pandas.DataFrame({"mixed": [1, "a"]}))
+    with pytest.warns(UserWarning, match="Annotate it with datetime"):
+        echoing(object).submission(pandas.Timestamp("2030-01-31"))

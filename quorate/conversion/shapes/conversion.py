@@ -140,6 +140,14 @@ class Conversion:
             return []
         return [each for each in forms if self._brings_back(each, value)]
 
+    def error_of_serializer(self, value: Any) -> Exception | None:
+        """What a serializer of the user raises for *value*."""
+        try:
+            unless_encrypted(partial(json_form, self._adapter), value)
+        except Exception as error:  # noqa: BLE001 - It may raise any error.
+            return error if str(error).startswith("Error calling function") else None
+        return None
+
     def _brings_back(self, data: Any, value: Any) -> bool:
         try:
             arrived = self.read(data)

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Mapping, MutableMapping
 from contextlib import suppress
+from datetime import datetime, timedelta
 from enum import Enum
 from itertools import count, repeat
 from numbers import Real
@@ -27,7 +28,8 @@ _SCALARS = frozenset(SCALARS)
 _TEXT = frozenset({str})
 _ANY = Shape(Any)
 _GETTERS_OF_ALL = ("getlist", "getall", "get_list")  # As in Django, aiohttp and httpx.
-_BASES = (Path, set, frozenset)  # Programs name these, and not the classes of their instances.
+# Programs name these, and not the classes of their instances, such as the Timestamp of pandas.
+_BASES = (Path, set, frozenset, datetime, timedelta)
 
 
 class Loss(Exception):
