@@ -23,7 +23,7 @@ class OutcomeOptions:
     """Those of the task type *name*."""
 
     def __init__(self, name: str, retry_on: RetryOn | None, *, ignores_result: bool) -> None:
-        given: Any = Exception if retry_on is None else retry_on
+        given: Any = BaseException if retry_on is None else retry_on
         kinds = tuple(given) if isinstance(given, Collection) else (given,)
         if not all(isinstance(each, type) and issubclass(each, BaseException) for each in kinds):
             raise TypeError(
@@ -39,7 +39,7 @@ class OutcomeOptions:
         """Call *function*. If it is async, so is the result."""
         try:
             result = function(*args, **kwargs)
-        except Exception as error:
+        except (Exception, SystemExit) as error:
             self._mark(error, context)
             raise
         return self._kept(result, context)
@@ -49,7 +49,7 @@ class OutcomeOptions:
             result: Any = work
             while isinstance(result, CoroutineType):
                 result = await result
-        except Exception as error:
+        except (Exception, SystemExit) as error:
             self._mark(error, context)
             raise
         return self._kept(result, context)
@@ -59,7 +59,7 @@ class OutcomeOptions:
             return self._awaited(result, context)
         return None if self._ignores_result else result
 
-    def _mark(self, error: Exception, context: Context) -> None:
+    def _mark(self, error: BaseException, context: Context) -> None:
         """A run that is being stopped may raise anything while it cleans up."""
         vars(error)[_IS_UNLISTED] = context.cancelled.reason is None and not self._lists(error)
 
@@ -71,4 +71,6 @@ class OutcomeOptions:
 
 def is_unlisted(error: BaseException) -> bool:
     """Whether a handler has raised *error*, and its `retry_on` does not list it."""
+    if isinstance(error.__cause__, StopIteration | SystemExit) and _IS_UNLISTED not in vars(error):
+        error = error.__cause__  # The worker has replaced it.
     return vars(error).get(_IS_UNLISTED) is True

@@ -13,6 +13,8 @@ OPTIONS = {"retry_on": [ConnectionError], "ignore_result": True, "max_attempts":
 ERRORS = {
     "listed": ConnectionResetError,
     "other": KeyError,
+    "stop": StopIteration,
+    "exit": SystemExit,
     "retry": Retry,
     "group": lambda: ExceptionGroup("", [ConnectionError()]),
     "mixed": lambda: ExceptionGroup("", [ConnectionError(), KeyError()]),
@@ -55,7 +57,7 @@ def test_only_listed_errors_are_retried_and_no_result_is_kept(quorate_cluster, h
     quorate_cluster.run_until_idle(raise_failures=False)
 
     runs = {what: each.task()["deliveries"] for what, each in handles.items()}
-    assert runs == {"listed": 2, "other": 1, "retry": 2, "group": 2, "mixed": 1, "return": 1}
+    assert runs == dict.fromkeys(handles, 1) | {"listed": 2, "retry": 2, "group": 2}
     assert handles["other"].task()["exceptions"][0]["type"] == "KeyError"
     assert handles["return"].result() is None
 
