@@ -271,7 +271,7 @@ class BlockingClient(BlockingSchedules):
         """Submit a task for each of any number of items, as `Client.submit_each` does."""
         items = Items(task, iterables)
         handles: list[BlockingHandle[R]] = []
-        with counting(handles):
+        with counting(items, handles):
             while not items.has_ended:
                 handles += self.submit_many(items.take())
         return handles

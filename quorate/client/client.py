@@ -253,7 +253,7 @@ class Client(
         """
         items = Items(task, iterables)
         handles: list[Handle[R]] = []
-        with counting(handles):
+        with counting(items, handles):
             while not items.has_ended:
                 handles += await self.submit_many(await items.atake())
         return handles

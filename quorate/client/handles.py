@@ -424,6 +424,10 @@ def _why_waiting(task: types.Task) -> str:
     why = task.get("waiting_detail")  # Old nodes do not send this field.
     if task["status"] == "retrying" and not why:
         why = f"its last attempt failed, and it will be retried: {task['error']}"
+    if why and task.get("waiting_for") == "worker" and task["type"].startswith("__main__."):
+        why += (
+            "; workers cannot import a handler from a notebook or a prompt, so move it to a module"
+        )
     return f": {why}" if why else ""
 
 

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgpack
 
-from quorate.client.submissions import Submission, Submittable, submission_of
+from quorate.client.submissions import Submission, Submittable, check_data, submission_of
 from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.conversion.annotations import shown
 from quorate.conversion.refusals import UNSENDABLE
@@ -22,6 +22,7 @@ from quorate.conversion.values import simplified
 BATCH_TASKS_MAX = 1_000
 BATCH_BYTES = 512 << 10  # A batch ends with the item that reaches this.
 BATCH_SECONDS = 0.1  # Likewise, so that the items of a slow generator start soon.
+_INDEX = "This is the item at index {:,}."
 
 AnyIterable = Iterable[Any] | AsyncIterable[Any]
 
@@ -41,6 +42,8 @@ class Items:
                 )
         if shared := getattr(task, "options", {}).keys() & {"id", "idempotency_key"}:
             raise TypeError(f"{self.name}: many tasks cannot share the option {min(shared)}")
+        if check := getattr(task, "_check_iterables", None):
+            check(len(iterables))
         self._task, self._iterables = task, iterables
         self._calls: Any = None
         self._batch: list[Submission[Any]] = []
@@ -76,14 +79,24 @@ class Items:
             self.has_ended = True
         return self._batch
 
+    def note_index(self, error: BaseException) -> None:
+        """If a value of the last batch has caused *error*, let it say which."""
+        if isinstance(error, Exception):
+            for index, each in enumerate(self._batch, self.taken - len(self._batch)):
+                try:
+                    check_data([each], error)
+                except type(error):
+                    error.add_note(_INDEX.format(index))
+                    return
+
     def _begin(self) -> None:
         self._batch, self._bytes, self._until = [], 0, monotonic_seconds() + BATCH_SECONDS
 
     def _fills(self, arguments: Sequence[Any], count: int) -> bool:
         try:
             submission = submission_of(self._task, arguments, {})
-        except TypeError as error:
-            error.add_note(f"This is the item at index {self.taken:,}.")
+        except UNSENDABLE as error:
+            error.add_note(_INDEX.format(self.taken))
             raise
         with suppress(*UNSENDABLE):  # Sending it gives the better message.
             packed = msgpack.packb(submission.data, default=simplified)

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import weakref
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from quorate.client.current_run import current_run
+from quorate.client.errors import RequestRefused
 from quorate.client.items import Items
 from quorate.client.map_window import Ended, Window
 from quorate.client.middleware import Outgoing
+from quorate.client.notebooks import stop_if_cell_fails
+from quorate.cluster.errors import NotCommitted
+from quorate.conversion.refusals import UNSENDABLE
 from quorate.runtime.mistakes import warn
 
 if TYPE_CHECKING:
@@ -32,6 +37,7 @@ class _Map:
         self.items, self.window = items, window
         self.given = 0
         self.is_over = False  # Whether the caller knows that no more will come.
+        self._stopped_by: str | None = None  # The class of an exception.
 
     @property
     def room(self) -> int:
@@ -40,8 +46,24 @@ class _Map:
     @contextmanager
     def sending(self, batch: list[Submission[Any]]) -> Iterator[Outgoing]:
         outgoing = Outgoing(batch, [each.body() for each in batch], {})
-        with self.window.client._middleware(outgoing):
-            yield outgoing
+        try:
+            with self.window.client._middleware(outgoing):
+                yield outgoing
+        except Exception as error:
+            self.items.note_index(error)
+            raise
+
+    def note_stop(self, error: BaseException) -> None:
+        if not (self.is_over or isinstance(error, GeneratorExit)):
+            self.is_over, self._stopped_by = True, type(error).__name__
+
+    def check_not_stopped(self) -> None:
+        """Otherwise a loop that is run again would seem to have got all results."""
+        if self._stopped_by:
+            raise RuntimeError(
+                f"the map of {self.items.name} was stopped by {self._stopped_by} after"
+                f" {self.given:,} results: call map again for the other items"
+            )
 
     def give(self, ended: Ended) -> Any:
         if ended.is_raised:
@@ -93,7 +115,13 @@ class Results(_Sized, Generic[R_co]):
         return self
 
     def __next__(self) -> R_co:
+        self._map.check_not_stopped()
+        stop_if_cell_fails(self)
         return next(self._results)
+
+    def _stop(self, error: BaseException) -> None:
+        self._map.note_stop(error)
+        self.close()
 
     def close(self) -> None:
         """Submit no more items, and cancel the tasks that wait."""
@@ -113,7 +141,18 @@ class AsyncResults(_Sized, Generic[R_co]):
         return self
 
     async def __anext__(self) -> R_co:
+        self._map.check_not_stopped()
+        if (task := asyncio.current_task()) is not None:
+            self._reader, self._loop = weakref.ref(task), task.get_loop()
+            stop_if_cell_fails(self)
         return await anext(self._results)
+
+    def _stop(self, error: BaseException) -> None:
+        reader = self._reader()
+        is_read_on = reader is not None and not reader.done()  # By a task in the background.
+        if not (is_read_on or self._map.is_over):
+            self._map.note_stop(error)
+            self._closing = self._loop.create_task(self.aclose())
 
     async def aclose(self) -> None:
         """Submit no more items, and cancel the tasks that wait."""
@@ -131,6 +170,9 @@ def _results(own: _Map, client: BlockingClient) -> Generator[Any, None, None]:
             if not window.open:
                 return
             yield from map(own.give, portal.run(window.take(may_wait=not own.room)))
+    except BaseException as error:
+        own.note_stop(error)
+        raise
     finally:
         own.is_over = True
         portal.clean_up(window.cancel())
@@ -147,16 +189,23 @@ async def _async_results(own: _Map) -> AsyncGenerator[Any, None]:
                 return
             for ended in await window.take(may_wait=not own.room):
                 yield own.give(ended)
+    except BaseException as error:
+        own.note_stop(error)
+        raise
     finally:
         own.is_over = True
         await window.cancel()
 
 
 @contextmanager
-def counting(handles: list[Any]) -> Iterator[None]:
+def counting(items: Items, handles: list[Any]) -> Iterator[None]:
     """Let an error of `submit_each` say how far it has come."""
     try:
         yield
     except BaseException as error:
+        items.note_index(error)
         error.add_note(f"The first {len(handles):,} items were submitted before this.")
+        is_certain = isinstance(error, (*UNSENDABLE, RequestRefused, NotCommitted))
+        if (unanswered := items.taken - len(handles)) and not is_certain:
+            error.add_note(f"The next {unanswered:,} were under way, and may be submitted too.")
         raise

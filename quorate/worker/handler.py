@@ -269,6 +269,11 @@ class Handler(ManyItems[R], Generic[P, R]):
         except Mismatch as error:
             raise TypeError(f"{self.name}{error}{self._hint_at_mistake(args, kwargs)}") from None
 
+    def _check_iterables(self, count: int) -> None:
+        """Unlike `submit`, `map` has no old callers, so it need not guess who gets the context."""
+        if isinstance(self._binding, TwoReadings):
+            self._binding.check_unambiguous(count)
+
     def submission_by_name(self, arguments: Mapping[str, Any]) -> Submission[R]:
         """Like `submission`, for arguments that `check` accepts."""
         bound = self._binding.bind_members(dict(arguments))

@@ -308,6 +308,11 @@ class TwoReadings:
         self._warns_caller = is_open
         self._warns_worker = is_open
 
+    def check_unambiguous(self, count: int) -> None:
+        """Raise `TypeError` if so many positional arguments fit both readings."""
+        if self._is_open and self._released.fits(count, ()) and self._whole.fits(count, ()):
+            raise TypeError(self._doubt)
+
     def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Sent:
         """As `Reading.encode`."""
         if self._is_open and self._released.fits(len(args), kwargs):

@@ -9,7 +9,7 @@ from collections import Counter
 import pytest
 from tqdm import tqdm
 
-from quorate import BlockingClient, Client, Context, TaskFailed, task
+from quorate import BlockingClient, Client, Context, RequestRefused, TaskFailed, task
 from tests.waiting import until
 
 pytestmark = pytest.mark.filterwarnings("error")
@@ -95,6 +95,14 @@ class TestWithWorker:
 
         assert [*itertools.islice(results, 30), go_on.set(), *results] == [*"a" * 30, None, "wait"]
 
+    def test_a_stopped_map_does_not_seem_complete_when_it_is_iterated_again(self):
+        results = divide.map([4, 4, 4], [2, 0, 1])
+        with pytest.raises(TaskFailed):
+            list(results)
+
+        with pytest.raises(RuntimeError, match="stopped by TaskFailed after 1 results"):
+            list(results)
+
     def test_zip_causes_no_warning(self):
         assert dict(zip("ab", divide.map([1, 2], in_flight=2), strict=False)) == {"a": 1, "b": 2}
 
@@ -143,6 +151,23 @@ class TestWithoutWorker:
 
         assert await asyncio.to_thread(statuses) == {"cancelled": 5}
 
+    @pytest.mark.parametrize("method", [size.map, size.submit_each])
+    def test_an_item_that_the_node_refuses_is_named(self, method):
+        with pytest.raises(RequestRefused, match=r"(?s)not finite.*the item at index 2\."):
+            list(method([[1.0], [2.0], [float("nan")], [3.0]]))
+
+    async def test_an_interrupted_submission_counts_the_items_under_way(self):
+        def numbers():
+            asyncio.current_task().cancel()
+            yield 1
+
+        with pytest.raises(asyncio.CancelledError, match="next 1 were under way"):
+            await asyncio.create_task(divide.asubmit_each(numbers()))
+
+    def test_a_handler_from_a_cell_is_explained(self):
+        with pytest.raises(TimeoutError, match="from a notebook or a prompt"):
+            task("__main__.cell")(size.function).submit([]).result(timeout=0)
+
     def test_the_task_of_somebody_else_is_not_cancelled(self):
         unique = divide.using(unique="unfinished")
         unique.submit(1)
@@ -188,6 +213,7 @@ def test_a_workflow_is_pointed_to_its_own_way(quorate_cluster):
         (divide.map, "one iterable for each parameter"),
         (lambda: divide.map([1], 2), "not 2. To give every task"),
         (lambda: hold.submit_each("abc"), "not 'abc'"),
+        (lambda: task("power")(lambda x, p=2: x**p).map([1]), r"write @task\(context=False\)"),
         (lambda: divide.map([1], b=2), "no option 'b'"),
         (lambda: divide.map([1], in_flight=0), "from 1 up, not 0"),
         (lambda: divide.using(idempotency_key="a").map([1]), "cannot share the option"),

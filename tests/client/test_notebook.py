@@ -38,3 +38,28 @@ async def test_each_item_makes_one_task_and_an_interrupt_cancels_the_rest(tmp_pa
         with pytest.raises(RuntimeError, match="KeyboardInterrupt"):
             await cell
         assert {each["status"] async for each in client.tasks(queue="idle")} == {"cancelled"}
+
+
+async def test_a_mistake_in_a_cell_cancels_the_tasks_of_its_maps(tmp_path):
+    async def nothing_waits():
+        return not (await client.queue("default"))["depth"]["pending"]
+
+    ports = {"http_port": next_base(), "raft_port": next_base()}
+    async with (
+        LocalCluster(LocalSettings(data=tmp_path, nodes=1, workers=1, **ports)) as cluster,
+        kernel_for(cluster) as kernel,
+        Client(cluster.urls) as client,
+    ):
+        await kernel.run("from quorate import Client; idle = echo.map([1, 2]); next(idle)")
+        for loop, maker in ("for", "client"), ("async for", "Client()"):
+            await kernel.run(f"results = {maker}.map('sleep', [0, *[600] * 50])")
+            with pytest.raises(RuntimeError, match="NameError"):
+                await kernel.run(f"{loop} each in results: typo")
+
+            await wait_until(nothing_waits, what="the cancellations", timeout_seconds=60)
+            with pytest.raises(RuntimeError, match="was stopped by NameError"):
+                await kernel.run(f"{loop} each in results: pass")
+            async for running in client.tasks(status="processing"):
+                await client.handle(running["id"]).cancel()
+
+        assert await kernel.run("print(*idle)") == "2\n"

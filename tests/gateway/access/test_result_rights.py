@@ -11,8 +11,8 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 async def completed(client, queue):
     handle = await client.submit("any", queue=queue)
     worker = (await client.call("register", {"queues": [queue]}))["worker_id"]
-    (lease,) = (await client.call("lease", {"id": worker}))["leases"]
-    outcome = {"worker_id": worker, "lease_token": lease["lease_token"], "result": queue}
+    (lease,) = (await client.call("lease", {"id": worker}))["tasks"]
+    outcome = {"lease_token": lease["lease_token"], "result": queue}
     await client.call("complete", {"id": handle.id, **outcome})
     return handle.id
 
