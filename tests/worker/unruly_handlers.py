@@ -54,6 +54,13 @@ def forking(file):
     process.join()
 
 
+@task("pooling")
+def pooling(file):
+    with multiprocessing.Pool(2) as pool:
+        pool.map(abs, range(1_000), chunksize=1)  # Now the idle process holds the queue's lock.
+        pool.apply(_run_script, (file,))
+
+
 @task("background")
 def background(has_session):
     return subprocess.Popen(["sleep", "600"], start_new_session=has_session).pid

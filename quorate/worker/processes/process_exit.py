@@ -85,10 +85,12 @@ def kill_abandoned() -> None:
 
 
 def kill_abandoned_multiprocessing() -> None:
-    """Kill the children of `multiprocessing` early, because its exit function waits for them."""
+    """Kill the children of `multiprocessing` early, because Python's exit waits for them."""
     multiprocessing = sys.modules.get("multiprocessing") if _has_abandoned_runs else None
     if multiprocessing and (pids := [child.pid for child in multiprocessing.active_children()]):
         kill_children(pids)
+        # It would wait for ever for the lock that an idle process of a `Pool` was holding.
+        atexit.unregister(sys.modules["multiprocessing.util"]._exit_function)
 
 
 def kill_descendants() -> None:

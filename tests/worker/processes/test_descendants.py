@@ -12,7 +12,8 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.mark.parametrize(
-    "type_", [pytest.param("plain", marks=pytest.mark.slow), "awaiting", "forking", "in_process"]
+    "type_",
+    [pytest.param("plain", marks=pytest.mark.slow), "awaiting", "forking", "pooling", "in_process"],
 )
 def test_they_end_after_the_drain_unless_they_have_a_session_of_their_own(host, type_):
     worker = host.start("--drain-seconds", "0")
