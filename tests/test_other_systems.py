@@ -1,4 +1,4 @@
-"""A program that only submits tasks needs nothing that only POSIX systems have."""
+"""What Linux can check of Windows: the imports of a client, and the line ends of a clone."""
 
 from __future__ import annotations
 
@@ -28,3 +28,20 @@ def test_a_program_submits_without_posix_modules_and_functions():
         done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
 
     assert done.stdout == "(datetime.date(2030, 1, 31), '2030-02-01')", done.stderr
+
+
+@pytest.mark.scan
+def test_git_for_windows_keeps_the_line_ends_of_scripts(tmp_path):
+    names = ["Makefile", "scripts/install-programs", ".ci/run"]
+    checkout = [
+        "git",
+        "-c",
+        "core.autocrlf=true",
+        "checkout-index",
+        f"--prefix={tmp_path}/",
+        *names,
+    ]
+
+    subprocess.run(checkout, cwd=Path(__file__).parents[1], check=True)
+
+    assert [name for name in names if b"\r" in (tmp_path / name).read_bytes()] == []

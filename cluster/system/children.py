@@ -43,21 +43,23 @@ async def start_python(
 
     It inherits the *handles*: see `files.inherited` and `sockets.inherited_socket`.
     """
-    options = popen_options(variables, handles, output, is_isolated=is_isolated)
-    return await _start(arguments, options)
+    options = popen_options(arguments, variables, handles, output, is_isolated=is_isolated)
+    return await _start(options)
 
 
 if sys.platform != "win32":
 
     def popen_options(
+        arguments: Sequence[str],
         variables: Mapping[str, str],
         handles: Sequence[int],
         output: int | None = None,
         *,
         is_isolated: bool = True,
     ) -> dict[str, Any]:
-        """What `start_python` gives to `subprocess.Popen`, besides the command."""
+        """What `start_python` gives to `subprocess.Popen`."""
         return {
+            "args": [sys.executable, *arguments],
             "stdin": subprocess.DEVNULL if is_isolated else None,
             "stdout": output,
             "stderr": output,
@@ -72,16 +74,17 @@ if sys.platform != "win32":
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(process.pid, signal.SIGKILL)
 
-    async def _start(arguments: Sequence[str], options: dict[str, Any]) -> Process:
-        return await asyncio.create_subprocess_exec(sys.executable, *arguments, **options)
+    async def _start(options: dict[str, Any]) -> Process:
+        return await asyncio.create_subprocess_exec(*options.pop("args"), **options)
 
 else:
     from quorate.cluster.system import windows
 
     _SIGNALLED = {(1 << 32) - number: -number for number in (signals.SIGKILL, signal.SIGTERM)}
-    _SIGNALLED[0xC000013A] = -signal.SIGINT  # STATUS_CONTROL_C_EXIT
+    _SIGNALLED[signals.STATUS_CONTROL_C_EXIT] = -signal.SIGINT
 
     def popen_options(
+        arguments: Sequence[str],
         variables: Mapping[str, str],
         handles: Sequence[int],
         output: int | None = None,
@@ -94,12 +97,10 @@ else:
         executable = getattr(sys, "_base_executable", sys.executable)
         if executable != sys.executable:
             environment["__PYVENV_LAUNCHER__"] = sys.executable
-        if output is not None:
-            environment["PYTHONIOENCODING"] = "utf-8:backslashreplace"
         for handle in handles:
             os.set_handle_inheritable(handle, True)
         return {
-            "executable": executable,
+            "args": [executable, *arguments],
             "stdin": subprocess.DEVNULL if is_isolated else None,
             "stdout": output,
             "stderr": output,
@@ -111,14 +112,14 @@ else:
     def kill_group(process: Process) -> None:
         signals.send(process.pid, signals.SIGKILL)
 
-    async def _start(arguments: Sequence[str], options: dict[str, Any]) -> Process:
-        return _Process([sys.executable, *arguments], options)
+    async def _start(options: dict[str, Any]) -> Process:
+        return _Process(options)
 
     class _Process:
         """Unlike a process of asyncio, it also works on the selector loop that psycopg needs."""
 
-        def __init__(self, command: list[str], options: dict[str, Any]) -> None:
-            self._popen = subprocess.Popen(command, **options)  # noqa: S603 - Runs Quorate itself.
+        def __init__(self, options: dict[str, Any]) -> None:
+            self._popen = subprocess.Popen(**options)
             self.pid = self._popen.pid
             self._job = windows.Job(self.pid)
             self._status: asyncio.Future[int] = asyncio.get_running_loop().create_future()

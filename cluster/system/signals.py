@@ -22,6 +22,7 @@ if TYPE_CHECKING:  # A worker's heartbeat process imports this module, and must 
 
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 SIGKILL = 9
+STATUS_CONTROL_C_EXIT = 0xC000013A  # The exit status after Ctrl-C on Windows.
 
 Callback = Callable[[], object]
 

@@ -55,6 +55,7 @@ from quorate.node.disk import DiskLimit
 from quorate.node.http_security import node_security
 from quorate.node.memory import memory_bytes_default, nodes_on_host
 from quorate.runtime.event_loop import run
+from quorate.runtime.terminal import prepare_log_output
 
 YEAR_SECONDS = 365 * 86_400
 
@@ -198,6 +199,7 @@ YEAR_SECONDS = 365 * 86_400
 def node(*, node_id: str, log_level: str, **options: Any) -> int:
     """Run one node of a cluster, until SIGTERM or Ctrl-C."""
     share_one_heap()
+    prepare_log_output()
     configure_logging(node_id, level=log_level)
     arm_from_environment(os.environ)
     status = run(run_node(_settings(node_id, **options)))

@@ -36,7 +36,7 @@ from quorate.protocol.validation import field_types
 from quorate.runtime import systemd
 from quorate.runtime.event_loop import collect_less_often, run
 from quorate.runtime.signals import stop_signal, stop_signals
-from quorate.runtime.terminal import escape_unencodable
+from quorate.runtime.terminal import prepare_log_output
 from quorate.tracing.active import WORKER, finish
 from quorate.tracing.active import start as start_tracing
 from quorate.worker.handler import Handler
@@ -247,7 +247,7 @@ def start_processes(
 
     Otherwise, and in those children, return None. The caller then runs the worker with `serve`.
     """
-    escape_unencodable()
+    prepare_log_output()
     liveness_file = create_liveness_file(process.liveness_file) if process.liveness_file else None
     kills = settings.restart_when_blocked is not None
     if worker_number() is None:

@@ -19,6 +19,7 @@ from quorate.node.applying import ApplyOptions, applied
 from quorate.node.cli import prepare_process
 from quorate.node.local.examples import example_task
 from quorate.node.tracebacks import traceback_text
+from quorate.runtime.terminal import prepare_log_output
 from quorate.worker.loading.declared import declared_in, load_objects
 from quorate.worker.loading.handlers import load_handlers
 from quorate.worker.schedules import Stated
@@ -52,6 +53,7 @@ def report_on(urls: str, modules: list[str]) -> dict[str, Any]:
 
 if __name__ == "__main__":
     prepare_process()
+    prepare_log_output()
     file, nodes, *names = sys.argv[1:]
     Path(file).write_text(json.dumps(report_on(nodes, names)), encoding="utf-8")
     os._exit(0)  # The application's threads must not keep the process alive.

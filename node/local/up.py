@@ -162,6 +162,7 @@ async def _live(
             elif files := await unless_set(asked_to_restart, changes.next()):
                 narrator.say("reloading", f"{files} changed: reloading.")
                 await _reload(cluster, application, changes, reporter)
+                _tell_processes(cluster, narrator)
                 if example is None and (example := application.example):
                     narrator.say("commands", curl_commands(cluster.urls, example))
                 continue
@@ -204,9 +205,7 @@ async def _start(
         seconds=round(seconds, 3),
         urls=list(cluster.urls),
     )
-    pids = {name: child.pid for name, child in cluster.children.items() if child.is_running}
-    listed = ", ".join(f"{name} {pid}" for name, pid in pids.items())
-    narrator.say("processes", f"Process ids: {listed}.", pids=pids)
+    _tell_processes(cluster, narrator)
     if not can_run:
         application.tell_waiting()
 
@@ -235,6 +234,7 @@ async def _restart_dead(cluster: LocalCluster, reporter: Reporter, narrator: Nar
     for name in dead:
         narrator.say("restarting", f"Starting {name} again.", process=name)
         await (cluster.start_node if name in cluster.places else cluster.start_worker)(name)
+    _tell_processes(cluster, narrator)
 
 
 @contextlib.contextmanager
@@ -316,6 +316,12 @@ async def _as_default_cluster(cluster: LocalCluster, narrator: Narrator) -> Asyn
                 urls=list(cluster.urls),
             )
         yield
+
+
+def _tell_processes(cluster: LocalCluster, narrator: Narrator) -> None:
+    pids = {name: child.pid for name, child in cluster.children.items() if child.is_running}
+    listed = ", ".join(f"{name} {pid}" for name, pid in pids.items())
+    narrator.say("processes", f"Process ids: {listed}.", pids=pids)
 
 
 def _tell_who_is_missing(cluster: LocalCluster, narrator: Narrator) -> None:

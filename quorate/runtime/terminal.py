@@ -14,6 +14,8 @@ import sys
 from collections.abc import Callable
 from typing import Any, TextIO
 
+from quorate.cluster.system.support import IS_POSIX
+
 # The control characters except line feeds and tabs; the characters that reorder or break lines of
 # text; and lone surrogates, which some streams write as raw bytes.
 _CONTROLLING = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
@@ -78,3 +80,11 @@ def escape_unencodable() -> None:
     """Let standard output escape the characters that its encoding lacks, as standard error does."""
     if isinstance(sys.stdout, io.TextIOWrapper) and "utf" not in sys.stdout.encoding.lower():
         sys.stdout.reconfigure(errors="backslashreplace")
+
+
+def prepare_log_output() -> None:
+    """Let a node or a worker print any text. Windows uses UTF-8 only for a console."""
+    for stream in () if IS_POSIX else (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):
+            stream.reconfigure(encoding="utf-8", errors="backslashreplace")
+    escape_unencodable()

@@ -11,6 +11,7 @@ from signal import SIGINT, SIGTERM
 from subprocess import CalledProcessError
 from typing import Any, Literal
 
+from quorate.cluster.system.signals import STATUS_CONTROL_C_EXIT
 from quorate.worker.context import GiveUp, NotStarted
 from quorate.worker.exceptions import (
     Description,
@@ -29,6 +30,7 @@ ERROR_CHARACTERS_MAX = 10_000
 # The exit statuses of a process that SIGTERM or SIGINT ended, both in the form of `subprocess`
 # (such as -15) and in the form of shells (such as 143).
 _STOPPED = frozenset(status for number in (SIGTERM, SIGINT) for status in (-number, 128 + number))
+_STOPPED |= {STATUS_CONTROL_C_EXIT}
 
 
 @dataclass(slots=True)

@@ -31,7 +31,7 @@ from quorate.logs import configure_logging
 from quorate.protocol.wire import timestamps
 from quorate.runtime.child_process import hold_on_to_parent
 from quorate.runtime.signals import ignore_sigterm
-from quorate.runtime.terminal import escape_unencodable
+from quorate.runtime.terminal import prepare_log_output
 from quorate.worker.context import Context, NotStarted
 from quorate.worker.exceptions import message_of
 from quorate.worker.handler import Handler
@@ -71,7 +71,7 @@ def main(descriptor: int, process_name: str, level: str) -> None:
     # when this process ends.
     ignore_sigterm()
     hold_on_to_parent()
-    escape_unencodable()
+    prepare_log_output()
     adopt_parent_cluster()
     configure_logging(f"{process_name}/{os.getpid()}", level=level)
     mark_all_records()

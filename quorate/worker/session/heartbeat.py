@@ -234,16 +234,12 @@ def _start_process(link: socket.socket, leases: int) -> subprocess.Popen[bytes]:
     root = str(Path(__file__).parents[2])
     board = watch_board.current
     watch = board.watch._replace(descriptor=handle_of(board.watch.descriptor)) if board else None
-    options = popen_options({}, (*handles, watch.descriptor) if watch else handles)
+    # Run it without `site` and the user's environment variables, which it does not need.
+    arguments = ["-I", "-S", heartbeat_process.__file__, root, json.dumps(watch)]
+    arguments += map(str, (*handles, os.getpid()))
+    options = popen_options(arguments, {}, (*handles, watch.descriptor) if watch else handles)
     options["stdout"] = subprocess.DEVNULL
-    return real_popen()(
-        # Run it without `site` and the user's environment variables, which it does not need.
-        [
-            *(sys.executable, "-I", "-S", heartbeat_process.__file__, root, json.dumps(watch)),
-            *map(str, (*handles, os.getpid())),
-        ],
-        **options,
-    )
+    return real_popen()(**options)
 
 
 def _run_in_thread(link: socket.socket, leases: mmap.mmap) -> None:

@@ -72,6 +72,7 @@ class Console:
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
+            encoding="utf-8",
             errors="replace",
             creationflags=subprocess.CREATE_NO_WINDOW,
         )

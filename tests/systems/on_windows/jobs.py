@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 import threading
+from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from quorate import Context, task
@@ -78,3 +79,15 @@ def keep_gil(seconds: int) -> None:
 @task
 def leave_thread() -> None:
     threading.Thread(target=threading.Event().wait, name="left", daemon=False).start()
+
+
+@task
+def use_children() -> list[object]:
+    text = subprocess.check_output([sys.executable, "-c", "print('café')"], text=True)
+    with ProcessPoolExecutor(1) as pool:
+        return [text, *pool.map(abs, [-1])]
+
+
+@task(process=True)
+def use_children_in_process() -> list[object]:
+    return use_children()

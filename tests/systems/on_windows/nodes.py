@@ -107,6 +107,18 @@ def test_the_demo_kills_its_leader_and_no_process_outlives_a_killed_demo(tmp_pat
         assert console.output.count("for development only") == 1
 
 
+def test_handlers_under_up_have_working_children_and_print_any_text():
+    with Console(f"quorate up --app jobs --nodes 1 --workers 1 --port {free_port()}") as console:
+        with BlockingClient(console.wait_for(r"set QUORATE_URL=(\S+)")[1]) as client:
+            for name in ("jobs.use_children", "jobs.use_children_in_process"):
+                assert client.submit(name, max_attempts=1).result(timeout=120) == ["café\n", 1]
+            client.submit("jobs.shout", "é 日本")
+        console.wait_for(r"\\u65e5\\u672c|日本")
+        console.press_ctrl_c()
+
+        assert console.status() == 0
+
+
 def test_the_quickstart_works_as_written(tmp_path):
     page = Path("quickstart.md").read_text("utf-8")
     source = re.search(r"# bills\.py\n[^`]*", page)[0]

@@ -83,6 +83,16 @@ def test_a_second_ctrl_c_ends_all_processes(worker, submit, options):
         assert until(lambda: have_ended(processes))
 
 
+def test_a_subprocess_that_ctrl_c_ends_costs_no_attempt(worker, submit):
+    with worker() as console:
+        handle = submit("jobs.hold")
+        console.wait_for("holding")
+
+        console.press_ctrl_c()
+
+        assert (console.status(), handle.status()) == (0, "pending")
+
+
 def test_a_killed_worker_leaves_no_process(worker, submit):
     with worker() as console:
         for name in ("jobs.hold", "jobs.hold_in_process"):
@@ -118,6 +128,7 @@ def test_processes_work_on_the_loop_that_the_application_wants(
         assert submit("jobs.shout", "żółć").result(timeout=120)[:2] == ["ŻÓŁĆ", sys.prefix]
         with pytest.raises(TaskFailed, match="exited with status 7"):
             submit("jobs.crash").result(timeout=120)
+        assert console.wait_for("exited with status 7")
         assert "heartbeats" not in console.output
 
 
