@@ -50,6 +50,7 @@ class Items:
         self._bytes, self._until = 0, 0.0
         self.taken = 0
         self.has_ended = False
+        self._error: Exception | None = None
 
     def total(self) -> int | None:
         """The number of items, if it is known in advance."""
@@ -62,22 +63,35 @@ class Items:
         """Return the next batch. It is empty only at the end."""
         self._calls = self._calls or zip(*self._iterables, strict=False)
         self._begin()
-        for arguments in self._calls:
-            if self._fills(arguments, count):
-                return self._batch
-        self.has_ended = True
+        while not self.has_ended:
+            try:
+                arguments = next(self._calls)
+            except Exception as error:  # noqa: BLE001 - See `check_end`.
+                self._end(error)
+            else:
+                if self._fills(arguments, count):
+                    break
         return self._batch
 
     async def atake(self, count: int = BATCH_TASKS_MAX) -> list[Submission[Any]]:
         """Like `take`, and the iterables may be asynchronous."""
         self._calls = self._calls or [_async_iterator(each) for each in self._iterables]
         self._begin()
-        try:
-            while not self._fills([await anext(each) for each in self._calls], count):
-                pass
-        except StopAsyncIteration:
-            self.has_ended = True
+        while not self.has_ended:
+            try:
+                arguments = [await anext(each) for each in self._calls]
+            except Exception as error:  # noqa: BLE001 - See `check_end`.
+                self._end(error)
+            else:
+                if self._fills(arguments, count):
+                    break
         return self._batch
+
+    def check_end(self) -> None:
+        """Raise what an iterable has raised. As with Python's `map`, the earlier items go first."""
+        error, self._error = self._error, None
+        if error is not None:
+            raise error
 
     def note_index(self, error: BaseException) -> None:
         """If a value of the last batch has caused *error*, let it say which."""
@@ -88,6 +102,11 @@ class Items:
                 except type(error):
                     error.add_note(_INDEX.format(index))
                     return
+
+    def _end(self, error: Exception) -> None:
+        self.has_ended = True
+        if not isinstance(error, StopIteration | StopAsyncIteration):
+            self._error = error
 
     def _begin(self) -> None:
         self._batch, self._bytes, self._until = [], 0, monotonic_seconds() + BATCH_SECONDS

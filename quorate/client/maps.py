@@ -168,6 +168,7 @@ def _results(own: _Map, client: BlockingClient) -> Generator[Any, None, None]:
                 with own.sending(batch) as outgoing:
                     portal.run(window.send(outgoing))
             if not window.open:
+                own.items.check_end()
                 return
             yield from map(own.give, portal.run(window.take(may_wait=not own.room)))
     except BaseException as error:
@@ -186,6 +187,7 @@ async def _async_results(own: _Map) -> AsyncGenerator[Any, None]:
                 with own.sending(batch) as outgoing:
                     await window.send(outgoing)
             if not window.open:
+                own.items.check_end()
                 return
             for ended in await window.take(may_wait=not own.room):
                 yield own.give(ended)
@@ -202,6 +204,7 @@ def counting(items: Items, handles: list[Any]) -> Iterator[None]:
     """Let an error of `submit_each` say how far it has come."""
     try:
         yield
+        items.check_end()
     except BaseException as error:
         items.note_index(error)
         error.add_note(f"The first {len(handles):,} items were submitted before this.")

@@ -103,6 +103,15 @@ class TestWithWorker:
         with pytest.raises(RuntimeError, match="stopped by TaskFailed after 1 results"):
             list(results)
 
+    def test_an_error_of_the_iterable_comes_after_the_earlier_results(self):
+        results = divide.map(divide.map([4, 4, 4, 4], [1, 2, 0, 4]))
+
+        assert [next(results), next(results)] == [4, 2]
+        with pytest.raises(TaskFailed):
+            next(results)
+        with pytest.raises(ZeroDivisionError, match="The first 2 items were submitted"):
+            divide.submit_each(4 // each for each in (1, 2, 0))
+
     def test_zip_causes_no_warning(self):
         assert dict(zip("ab", divide.map([1, 2], in_flight=2), strict=False)) == {"a": 1, "b": 2}
 
