@@ -35,6 +35,7 @@ from quorate.cluster.state_machine.records.settings import (
     QueueSettings,
     Rate,
 )
+from quorate.cluster.state_machine.records.steps import RETRIED
 from quorate.cluster.state_machine.records.tasks import steps_of
 from quorate.cluster.state_machine.rule_versions import CANCELLED_UNIQUE_FROM, SAVINGS_FROM
 
@@ -180,13 +181,20 @@ class FlowPromises:
             line = self._lines[task.spec.queue, task.key]
             is_held = event.kind == "failed" and task.spec.holds_key
             waits_again = event.kind == "blocked" and event.worker_id is None  # For dependencies.
+            has_claim = event.status == "pending" or (waits_again and self._awaits_retry(task))
             waits_again |= event.kind == "scheduled"  # It is debounced.
-            if event.status == "pending" and task.id not in line:
+            if has_claim and task.id not in line:
                 line.append(task.id)
-            elif (has_ended or waits_again) and not is_held and task.id in line:
+            elif (has_ended or (waits_again and not has_claim)) and not is_held and task.id in line:
                 line.remove(task.id)
         if event.kind == "removed":
             del self._tasks[task.id]
+
+    def _awaits_retry(self, task: _Submitted) -> bool:
+        """Whether a workflow waits for a retried child. It holds its key, as for any child."""
+        record = self._machine.state.task(task.id)
+        steps = None if record is None else steps_of(record)
+        return steps is not None and any(step.fate == RETRIED for step in steps.open_steps())
 
     def _check_unique(self, new: _Submitted) -> Iterator[Finding]:
         """If the task *new* must be unique, check that no duplicate existed at its submission."""
