@@ -26,7 +26,7 @@ from quorate.node.commands.options import FILE
 from quorate.runtime.terminal import echo, echo_text
 
 
-def place_for(report: Path | None, *, usual: str) -> Path:
+def place_for(report: Path | None, *, usual: str, option: str = "--report") -> Path:
     """Return the report's path. If *report* is None, use the file name *usual*.
 
     Raises:
@@ -41,7 +41,7 @@ def place_for(report: Path | None, *, usual: str) -> Path:
             file.unlink()
     except OSError as error:
         raise click.UsageError(
-            f"cannot write {file} ({error.strerror}): choose another file with --report"
+            f"cannot write {file} ({error.strerror}): choose another file with {option}"
         ) from None
     return file
 
@@ -115,6 +115,10 @@ def run_experiment(
         echo_text(f"Starting the cluster.{slow}\n")
 
     narrate = partial(_narrate, as_json=as_json)
+    conclude = partial(
+        _conclude, file=file, is_broken=is_broken, prediction=prediction, as_json=as_json
+    )
+    place = ClusterSite.of(target, http_port)
     try:
         outcome = run_to_the_end(
             run(
@@ -122,11 +126,19 @@ def run_experiment(
                 narrate,
                 is_broken=is_broken,
                 is_paced=is_paced,
-                place=ClusterSite.of(target, http_port),
+                place=place,
+                on_cancel=conclude,
             )
         )
     except (QuorateError, TimeoutError) as error:
         return refuse(error)
+    conclude(outcome)
+    return int(outcome.status)
+
+
+def _conclude(
+    outcome: Outcome, *, file: Path, is_broken: bool, prediction: str, as_json: bool
+) -> None:
     record = of_experiment(outcome, is_broken=is_broken, prediction=prediction)
     write(record, file)
     if as_json:
@@ -137,7 +149,6 @@ def run_experiment(
         if not is_broken:
             echo_text(f"\n{record.onward}: {record.onward_command}")
         echo_text(f"\nReport: {file}")
-    return int(outcome.status)
 
 
 def _narrate(told: OutputLine, *, as_json: bool) -> None:

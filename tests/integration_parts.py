@@ -20,6 +20,7 @@ PATHS = {
     "kubelet": ["tests/runbooks/test_kubelet.py"],
     "chart-workers": ["tests/runbooks/test_chart_workers.py"],
     "experiments": ["tests/docker/test_experiments.py"],
+    "course": ["tests/chaos"],
     "pods": ["tests/docker/test_kubernetes_pods.py"],
     "docker": ["tests/docker"],
     "upgrade-rolling": ["tests/upgrade/test_rolling_upgrade.py"],
@@ -63,6 +64,7 @@ COMMANDS = {
 SHARDS = {
     "kubelet": 3,
     "experiments": 4,
+    "course": 3,
     "upgrade": 3,
     "systems": 2,
     "installations": 2,

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import NamedTuple
 
 from quorate.chaos.checkers import Evidence, check
-from quorate.chaos.checkers.verdicts import Status, Verdict, worst
+from quorate.chaos.checkers.verdicts import Status, Verdict, inconclusive, worst
 from quorate.chaos.experiments import Setting, Sheet
 from quorate.chaos.lab.cluster import Expectation, OutputLine
 from quorate.chaos.lab.lab import Lab
@@ -108,11 +109,12 @@ async def run(
     is_broken: bool = False,
     is_paced: bool = False,
     place: ClusterSite = HERE,
+    on_cancel: Callable[[Outcome], None] = lambda _outcome: None,
 ) -> Outcome:
     """Run an experiment. With *is_broken*, use the setting that makes it fail.
 
     With *is_paced*, elections and heartbeats take ten times as long, so that a person can watch
-    them.
+    them. If the run is cancelled after the cluster has started, *on_cancel* gets what it recorded.
 
     Raises:
         Unsupported: the target is not available on this host, or it does not support a fault.
@@ -124,27 +126,52 @@ async def run(
         lab = Lab(target, narrate, setting=setting)
         async with lab:
             began = time.time() - lab.now()
-            for what, step in (
-                ("the experiment completes", sheet.method(lab)),
-                ("the cluster recovers after the last fault", lab.settle()),
-            ):
-                try:
-                    await step
-                except (TimeoutError, QuorateError) as error:
-                    lab.expect(what, str(error) or "timed out", is_met=False)
+            is_cancelled = await was_cancelled(lab, _steps(sheet, lab))
             logs = target.logs()
     evidence = lab.evidence()
-    return Outcome(
+    outcome = Outcome(
         sheet=sheet,
         setting=setting,
         place=place,
-        verdicts=check(evidence),
+        verdicts=check_unfinished(evidence) if is_cancelled else check(evidence),
         expectations=lab.expectations,
         story=lab.story,
         evidence=evidence,
         logs=logs,
         began=began,
     )
+    if is_cancelled:
+        on_cancel(outcome)
+        raise asyncio.CancelledError
+    return outcome
+
+
+async def _steps(sheet: Sheet, lab: Lab) -> None:
+    for what, step in (
+        ("the experiment completes", sheet.method),
+        ("the cluster recovers after the last fault", Lab.settle),
+    ):
+        try:
+            await step(lab)
+        except (TimeoutError, QuorateError) as error:
+            lab.expect(what, str(error) or "timed out", is_met=False)
+
+
+async def was_cancelled(lab: Lab, steps: Awaitable[None]) -> bool:
+    """Await *steps*. After True, the caller must keep its records, and raise `CancelledError`."""
+    try:
+        await steps
+    except asyncio.CancelledError:
+        lab.say("interrupted: stopping the cluster, and checking what was recorded so far")
+        return True
+    return False
+
+
+def check_unfinished(evidence: Evidence) -> dict[str, Verdict]:
+    """Check an interrupted run. Its cluster had no time to recover, or to end its tasks."""
+    unknown = inconclusive(0, "the run was interrupted")
+    verdicts = check(replace(evidence, final=None))
+    return {**verdicts, **dict.fromkeys((NOT_VACUOUS, "liveness", "total queue"), unknown)}
 
 
 async def run_locally(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import secrets
+from functools import partial
 from pathlib import Path
 
 import click
@@ -62,23 +63,30 @@ def soak_command(
     if not as_json:
         for planned in draw(seed, minutes * 60):
             echo_text(planned)
+    conclude = partial(_conclude, file=file, as_json=as_json)
     try:
         place = ClusterSite.of(target, http_port)
-        soaked = run_to_the_end(soak(narrate, seconds=minutes * 60, seed=seed, place=place))
+        soaked = run_to_the_end(
+            soak(narrate, seconds=minutes * 60, seed=seed, place=place, on_cancel=conclude)
+        )
     except (QuorateError, TimeoutError) as error:
         return refuse(error)
+    conclude(soaked)
+    return int(soaked.status)
+
+
+def _conclude(soaked: Soaked, *, file: Path, as_json: bool) -> None:
     record = of_soak(soaked)
     commands.write(record, file)
     left = {"report": str(file)}
     if soaked.status is not Status.HELD:
-        folder = file.with_name(f"quorate-chaos-soak-{seed}")
+        folder = file.with_name(f"quorate-chaos-soak-{soaked.seed}")
         keep(soaked, folder)
         left["kept"] = str(folder)
     if as_json:
         echo(json.dumps(soaked.summary() | {"findings": record.findings} | left))
     else:
         _tell(soaked, record, left)
-    return int(soaked.status)
 
 
 def _tell(soaked: Soaked, record: Record, left: dict[str, str]) -> None:

@@ -29,7 +29,7 @@ from quorate.chaos.checkers.verdicts import Status, Verdict, worst
 from quorate.chaos.experiments import Setting
 from quorate.chaos.lab.cluster import Expectation, OutputLine
 from quorate.chaos.lab.lab import Lab
-from quorate.chaos.lab.runner import ClusterSite, hosted
+from quorate.chaos.lab.runner import ClusterSite, check_unfinished, hosted, was_cancelled
 from quorate.chaos.lab.saga_tasks import DELIVERY
 from quorate.chaos.soak.clients import Client, place_orders
 from quorate.chaos.soak.effective_faults import toothless, without_toothless
@@ -159,9 +159,16 @@ async def _are_any_waiting(reader: Reader) -> bool:
 
 
 async def soak(
-    narrate: Callable[[OutputLine], None], *, seconds: float, seed: int, place: ClusterSite = HERE
+    narrate: Callable[[OutputLine], None],
+    *,
+    seconds: float,
+    seed: int,
+    place: ClusterSite = HERE,
+    on_cancel: Callable[[Soaked], None] = lambda _soaked: None,
 ) -> Soaked:
     """Start a cluster, inject faults for *seconds*, and check the history.
+
+    If the soak is cancelled after the cluster has started, *on_cancel* gets what it recorded.
 
     Raises:
         Unsupported: this host does not support the target.
@@ -172,32 +179,42 @@ async def soak(
         injector = Injector(lab)
         async with lab:
             began = time.time() - lab.now()
-            try:
-                await _run(lab, injector, schedule, seconds, SETTING.lease_seconds)
-            except* Exception as group:  # noqa: BLE001 - still check what was recorded so far.
-                _note(lab, group)
-            if lab.final is None:
-                with contextlib.suppress(TimeoutError, QuorateError):
-                    await lab.take_stock()
+            is_cancelled = await was_cancelled(lab, _steps(lab, injector, schedule, seconds))
             logs = target.logs()
         lab.say("checking the history")
     _expect_faults(lab, injector)
     _expect_no_tracebacks(lab, logs)
     evidence = lab.evidence()
-    return Soaked(
+    soaked = Soaked(
         seed=seed,
         seconds=seconds,
         place=place,
         setting=SETTING,
         schedule=schedule,
         left_out=injector.left_out,
-        verdicts=check(without_toothless(evidence)),
+        verdicts=(check_unfinished if is_cancelled else check)(without_toothless(evidence)),
         expectations=lab.expectations,
         story=lab.story,
         evidence=evidence,
         logs=logs,
         began=began,
     )
+    if is_cancelled:
+        on_cancel(soaked)
+        raise asyncio.CancelledError
+    return soaked
+
+
+async def _steps(
+    lab: SoakLab, injector: Injector, schedule: Sequence[Planned], seconds: float
+) -> None:
+    try:
+        await _run(lab, injector, schedule, seconds, SETTING.lease_seconds)
+    except* Exception as group:  # noqa: BLE001 - still check what was recorded so far.
+        _note(lab, group)
+    if lab.final is None:
+        with contextlib.suppress(TimeoutError, QuorateError):
+            await lab.take_stock()
 
 
 async def _run(
