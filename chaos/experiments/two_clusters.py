@@ -6,6 +6,7 @@ import asyncio
 
 from quorate.chaos.experiments.sheet import PROMISES_OF_RESTORES, Sheet
 from quorate.chaos.lab.lab import START_SECONDS, Lab
+from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import USUAL
 from quorate.client.client import Client
 from quorate.node.local.cluster import wait_until
@@ -51,6 +52,8 @@ async def _pay(lab: Lab, node: str) -> int:
         for lease in leases:
             await client.complete(lease["id"], lease["lease_token"], "paid")
             lab.say(f"a new worker pays the invoice through {node}, of the cluster {cluster_id}")
+            # The chart shows only recorded requests, and this client's are not recorded.
+            await lab.submit(Process(f"payer-{node}"), node, type="echo", data="receipt")
         await client.leave(worker_id)
     return len(leases)
 

@@ -137,6 +137,8 @@ def _invoked(row: Row) -> float:
     return row.invoked
 
 
+ABANDONED = "abandoned"  # The client stopped waiting.
+_WRITES = frozenset({"submit", "cancel", "retry", "signal", "complete", "fail", "release"})
 FOREVER = float("inf")
 # If clients send nothing for longer than this, the pause does not count as an outage.
 PAUSE_SECONDS = 0.5
@@ -165,17 +167,20 @@ def longest_gap(rows: Iterable[Row], since: float, until: float) -> Gap:
 
 
 def longest_outage(rows: Iterable[Row]) -> Gap | None:
-    """Return the longest period in which clients sent submissions but got no acknowledgement.
+    """Return the longest period in which clients sent submissions, but no write succeeded.
 
     Unlike `longest_gap`, this ignores periods in which no client was submitting. Returns None if
     there were no submissions at all.
     """
-    asked = sorted((row for row in rows if row.f == "submit"), key=_invoked)
+    writes = [row for row in rows if row.f in _WRITES]
+    asked = sorted((row for row in writes if row.f == "submit"), key=_invoked)
     if not asked:
         return None
     last = max(row.returned if row.returned < FOREVER else row.invoked for row in asked)
-    edges = pairwise([asked[0].invoked, *acknowledgements(asked), last])
-    longest = Gap(asked[0].invoked, 0.0)
+    first = asked[0].invoked
+    done = (row.returned for row in writes if row.type is Type.OK and first <= row.returned <= last)
+    edges = pairwise([first, *sorted(done), last])
+    longest = Gap(first, 0.0)
     for begin, end in sorted(edges, key=lambda edge: edge[0] - edge[1]):
         if end - begin <= longest.seconds:
             break
@@ -197,7 +202,7 @@ def _attempts(asked: Iterable[Row], begin: float, end: float) -> Iterator[Gap]:
         if row.invoked > until + PAUSE_SECONDS:
             yield Gap(since, max(0.0, until - since))
             since = max(begin, row.invoked)
-        has_failed = row.type is not Type.OK and row.invoked >= begin
+        has_failed = row.type is not Type.OK and row.invoked >= begin and row.value != ABANDONED
         until = end if has_failed else max(until, min(end, row.returned))
     yield Gap(since, max(0.0, until - since))
 

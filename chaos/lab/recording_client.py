@@ -16,14 +16,13 @@ from urllib.parse import quote
 
 import aiohttp
 
-from quorate.chaos.lab.history import Recorder, Row, Type, successor
+from quorate.chaos.lab.history import ABANDONED, Recorder, Row, Type, successor
 
 # A node replies within 5 s, so the client's timeout must be longer than that.
 ANSWER_SECONDS = 8.0
 CONNECT_SECONDS = 2.0
 INDEX_HEADER = "Quorate-Applied-Index"
 UNREACHED = "unreached"
-ABANDONED = "abandoned"  # The client stopped waiting.
 _CERTAINLY_NOT = frozenset({429, 503})
 
 

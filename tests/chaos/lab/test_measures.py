@@ -37,6 +37,18 @@ def test_what_was_refused_or_read_ends_no_gap() -> None:
     assert longest_gap(rows, 0.0, 6.0) == Gap(0.0, 6.0)
 
 
+def test_a_request_that_its_client_abandons_begins_no_outage() -> None:
+    rows = [row(0.5, 1.0), row(2.0, 2.25, type=Type.INFO, value="abandoned"), row(20.0, 20.25)]
+
+    assert longest_outage(rows) == Gap(0.5, 0.5)
+
+
+def test_any_acknowledged_write_ends_an_outage() -> None:
+    rows = [row(1.0, 1.5, type=Type.FAIL), row(3.5, 4.0, f="complete"), row(20.0, 20.25)]
+
+    assert longest_outage(rows) == Gap(1.0, 3.0)
+
+
 def test_the_longest_outage_leaves_out_the_time_in_which_no_client_tried() -> None:
     failed = [row(at, at + 0.1, type=Type.FAIL) for at in (2.0, 2.4, 2.8)]
     rows = [row(0, 1.0), *failed, row(3.0, 3.5), row(9.0, 9.1)]
