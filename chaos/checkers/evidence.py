@@ -40,6 +40,7 @@ class Sight(NamedTuple):
     is_only_member: bool = False
     trouble: str | None = None  # "halted", "diverged" or "disputed".
     heals: int = 0  # How often the node was healed since it started.
+    cluster_id: str | None = None  # A restore makes a cluster with a new id.
 
     @property
     def is_out(self) -> bool:

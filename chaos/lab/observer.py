@@ -19,6 +19,7 @@ import aiohttp
 from quorate.chaos.checkers.evidence import Sight
 from quorate.chaos.lab.history import Row, Type
 from quorate.client.send_once import SentOnce
+from quorate.cluster.raft.disk_copies import SKIPPED_TERMS
 
 Views = Mapping[str, Sight | None]  # The latest answer of each node, None if it does not answer.
 
@@ -33,12 +34,25 @@ def changes(before: Views, after: Views) -> Iterator[str]:
         elif was is None:
             yield f"{name} answers; it {standing(now)}"
         elif (now.role, now.term, now.leader) != (was.role, was.term, was.leader):
+            if now.term - was.term >= SKIPPED_TERMS and now.cluster_id == was.cluster_id:
+                yield f"{name} {term_change(was.term, now.term)}"
             if was.role == "leader" != now.role:
                 yield f"{name} no longer leads; it {standing(now)}"
             else:
                 yield f"{name} {standing(now)}"
         if now is not None:
             yield from _troubles(was, now)
+
+
+def term_change(before: int, after: int) -> str:
+    """A node's change of term in plain English, without its name."""
+    moves = f"moves from term {before} to term {after}"
+    if after - before < SKIPPED_TERMS:
+        return moves
+    return (
+        f"{moves}: nodes that start without hearing from a member skip {SKIPPED_TERMS} terms,"
+        " which that member may have seen"
+    )
 
 
 def _troubles(was: Sight | None, now: Sight) -> Iterator[str]:
@@ -197,6 +211,7 @@ class Observer:
             # Older releases report neither.
             (view.get("trouble") or {}).get("kind"),
             view.get("heals", 0),
+            view.get("cluster_id"),
         )
 
 

@@ -52,8 +52,7 @@ def node_lane(node: str, evidence: Evidence, asked: Sequence[Row], scale: Scale)
     if any(_overlap(reign, fault) for _, _, reign in reigns for _, _, fault in faults):
         # The node still claimed to lead during the fault, so draw the two in separate rows.
         lines = [[*reigns, *absences], faults]
-    if outs:
-        lines.append(outs)
+    lines += filter(None, (outs, list(_clusters(evidence.sights, node))))
     parts = [_states(line, scale, at * _STATE) for at, line in enumerate(lines)]
     y = len(lines) * _STATE
     gap = longest_outage(asked)
@@ -190,6 +189,16 @@ def _outs(sights: Sequence[Sight], node: str) -> Iterator[Span]:
         if is_out:
             times = [sight.at for sight in group]
             yield Span(times[0], times[-1])
+
+
+def _clusters(sights: Sequence[Sight], node: str) -> Iterator[tuple[str, str, Span]]:
+    """If the run had several clusters, yield the periods in which *node* belonged to each."""
+    ids = list(dict.fromkeys(sight.cluster_id for sight in sights if sight.cluster_id))
+    own = (sight for sight in sights if sight.node == node and sight.cluster_id and len(ids) > 1)
+    for cluster_id, group in groupby(own, key=lambda sight: sight.cluster_id):
+        times = [sight.at for sight in group]
+        age = "old" if cluster_id == ids[0] else "new"
+        yield age, f"{age} cluster", Span(times[0], times[-1])
 
 
 def _reigns(sights: Sequence[Sight], node: str) -> list[Span]:

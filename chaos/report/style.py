@@ -59,6 +59,8 @@ svg .onfault { fill: var(--ground); font-weight: 600; font-size: 10px; }
 .state.leads { fill: var(--leads); }
 .state.fault { fill: var(--fault); }
 .state.gap { fill: var(--broken); }
+.state.old { fill: var(--inconclusive); }
+.state.new { fill: var(--held); }
 .state.away { fill: var(--quiet); }
 svg .on { fill: var(--ground); font-weight: 600; font-size: 10px; }
 .mark, .wait { stroke-width: 1.2; fill: var(--ground); }

@@ -25,6 +25,10 @@ def test_nothing_is_told_of_what_is_as_it_was() -> None:
     assert told(sight("node1"), sight("node1", at=1.0, commit_index=11, applied_index=11)) == []
 
 
+def test_a_jump_of_a_hundred_terms_is_explained() -> None:
+    assert "skip 100 terms" in told(sight("node1"), sight("node1", term=103))[0]
+
+
 def test_a_new_leader_is_told_with_its_term() -> None:
     assert told(sight("node1"), sight("node1", role="leader", term=4)) == ["node1 leads term 4"]
 
