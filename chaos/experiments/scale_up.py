@@ -23,19 +23,19 @@ PATIENCE_SECONDS = 60.0
 
 
 async def method(lab: Lab) -> None:
-    process, node = Process("learner"), lab.target.nodes[0]
     lab.say(
         f"steady state: {len(lab.target.workers)} workers, {lab.setting.slots} task(s) at once each"
     )
-    rows: list[Row] = []
-    while len(rows) < TASKS:
-        some = (lab.submit(process, node, type="sleep", data=TASK_SECONDS) for _ in range(AT_ONCE))
-        rows += await asyncio.gather(*some)
-    ids = {row.args["id"] for row in rows if row.type is Type.OK}
+    ids = await _submit(lab, TASKS)
     lab.say(f"{len(ids)} tasks of {TASK_SECONDS:g} s each were submitted")
     before = await _rate(lab, ids)
     lab.say(f"{before:.1f} tasks are completed per second; {MORE_WORKERS} more workers are started")
+    done_before = len(_completed(lab, ids))
     newcomers = await lab.add_workers(MORE_WORKERS)
+    # On a slow host, the first workers would otherwise leave no work for the new ones.
+    if meanwhile := len(_completed(lab, ids)) - done_before:
+        lab.say(f"{meanwhile} tasks were completed while the workers started; as many are added")
+        ids |= await _submit(lab, meanwhile)
     is_work_left = len(_completed(lab, ids)) < len(ids)
     after = await _rate(lab, ids)
     lab.expect(
@@ -48,10 +48,20 @@ async def method(lab: Lab) -> None:
     done = Counter(event.worker_id for event in _completed(lab, ids))
     by_worker = {name: done[lab.target.session_of(name)] for name in lab.target.workers}
     lab.expect(
-        f"the new workers complete some of these {TASKS} tasks",
+        f"the new workers complete some of these {len(ids)} tasks",
         ", ".join(f"{name}: {count}" for name, count in by_worker.items()),
         is_met=all(by_worker[name] for name in newcomers) and sum(by_worker.values()) == len(ids),
     )
+
+
+async def _submit(lab: Lab, count: int) -> set[str]:
+    """Submit *count* tasks, and return the ids of those that were acknowledged."""
+    process, node = Process("learner"), lab.target.nodes[0]
+    rows: list[Row] = []
+    while size := min(AT_ONCE, count - len(rows)):
+        some = (lab.submit(process, node, type="sleep", data=TASK_SECONDS) for _ in range(size))
+        rows += await asyncio.gather(*some)
+    return {row.args["id"] for row in rows if row.type is Type.OK}
 
 
 async def _rate(lab: Lab, ids: set[str]) -> float:

@@ -13,7 +13,11 @@ import pytest
 from quorate.chaos.checkers.verdicts import Status
 from quorate.chaos.experiments import SHEETS
 from quorate.chaos.lab.bug_injection import LESSONS
+from quorate.chaos.lab.history import longest_outage
+from quorate.chaos.lab.lab import Lab
 from quorate.chaos.lab.runner import LOCAL, ClusterSite, Outcome, run
+from quorate.chaos.report import page
+from quorate.chaos.report.record import of_experiment
 from quorate.chaos.simulation.bugs.catalogue import bugs
 from tests.chaos.explanations import explain
 
@@ -84,3 +88,42 @@ def test_the_course_tells_of_every_experiment() -> None:
         assert f"`{sheet.name}` | {sheet.question} |" in index
         assert any(f"quorate chaos run {sheet.name}" in chapter for chapter in chapters)
         assert any(sheet.prediction in " ".join(chapter.split()) for chapter in chapters)
+
+
+@pytest.mark.integration
+async def test_scale_up_holds_if_the_workers_join_after_the_last_task(free_port: int) -> None:
+    sheet = SHEETS["scale-up"]
+
+    async def method(lab: Lab) -> None:
+        add_workers = lab.add_workers
+
+        async def late(count: int) -> list[str]:
+            await lab.seen(
+                lambda _: sum(each.kind == "completed" for each in lab.events) >= 100,
+                timeout_seconds=120,
+            )
+            return await add_workers(count)
+
+        lab.add_workers = late
+        await sheet.method(lab)
+
+    place = ClusterSite(LOCAL, free_port, free_port)
+    outcome = await run(sheet._replace(method=method), lambda _told: None, place=place)
+
+    assert outcome.status is Status.HELD, explain(outcome, sheet.promises)
+
+
+@pytest.mark.integration
+async def test_the_report_of_two_clusters_tells_them_apart(free_port: int) -> None:
+    place = ClusterSite(LOCAL, free_port, free_port)
+    outcome = await concluded("two-clusters", place, is_broken=True)
+
+    report = page(of_experiment(outcome, is_broken=True))
+
+    assert ">old cluster</text>" in report
+    assert ">new cluster</text>" in report
+    assert "skip 100 terms" in report
+    paid_at = next(line.at for line in outcome.story if "invoice through node1" in line.text)
+    assert (
+        longest_outage(row for row in outcome.evidence.rows if row.node == "node1").since > paid_at
+    )
