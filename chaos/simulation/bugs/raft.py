@@ -126,6 +126,7 @@ def _votes_of_another_term(stack: ExitStack) -> None:
 @planted(
     "vote-for-anyone",
     removes="a node does not vote for a candidate with an older log (Raft, §5.4.1)",
+    profile="page-cache",
 )
 def _vote_for_anyone(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
@@ -201,7 +202,11 @@ def _leader_never_falls_back(stack: ExitStack) -> None:
     wrap(stack, Engine, "tick", tick)
 
 
-@planted("no-pre-vote", removes="a candidate runs a pre-vote before it raises its term (§9.6)")
+@planted(
+    "no-pre-vote",
+    removes="a candidate runs a pre-vote before it raises its term (§9.6)",
+    profile="estranged",
+)
 def _no_pre_vote(stack: ExitStack) -> None:
     def mind_the_election(self: Engine) -> None:
         if not self.is_leader and self.election_deadline <= self.clock() and self.is_member:

@@ -21,9 +21,10 @@ from quorate.cluster.replication.proposals import Proposals
 from quorate.cluster.replication.read_index import AppliedWaiters
 from quorate.cluster.replication.sequencer import ForwardedBatch, Sequencer
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import leases
+from quorate.cluster.state_machine.tasks import leases, transitions
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
 
 
@@ -76,7 +77,11 @@ def _batches_of_another_term(stack: ExitStack) -> None:
     wrap(stack, Sequencer, "take", take)
 
 
-@planted("parcels-not-remembered", removes="a leader accepts forwarded proposals at most once")
+@planted(
+    "parcels-not-remembered",
+    removes="a leader accepts forwarded proposals at most once",
+    profile="late-words",
+)
 def _batches_not_remembered(stack: ExitStack) -> None:
     replace(stack, Sequencer, "_was_taken", constant(False))
 
@@ -162,8 +167,10 @@ def _late_completion_accepted(stack: ExitStack) -> None:
 def _submit_ids_forgotten(stack: ExitStack) -> None:
     def submit(original: Any, state: State, command: Submit) -> Any:
         for new in command.tasks:
-            if state.task(new.id) is not None:
-                del state.tables.tasks[new.id]
+            task = state.task(new.id)
+            if task is not None and task.status is TaskStatus.COMPLETED:
+                transitions._remove(state, task, None)
+                state.events.pop()
         return original(state, command)
 
     wrap_command(stack, Submit, submit)

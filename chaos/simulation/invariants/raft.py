@@ -68,7 +68,8 @@ class Outvoting:
         if commit > before.committed and term is not None:
             # Figure 8 needs rare timing to lose such an entry, so do not wait for that.
             if before.committed and before.end[1] == engine.term != term:
-                return f"{name} counted replicas of entry {commit}, of the earlier term {term}"
+                what = f"{name} counted replicas of entry {commit}, of the earlier term {term}"
+                return "; ".join(filter(None, (what, self._undone(commit, term))))
             return self._undone(commit, term)
         return None
 
@@ -158,6 +159,7 @@ class Judge:
         self.preferred = PreferredLeaders(world, self.calm, self.leaders)
         self._slow_leaders = SlowLeaders(world, self.calm, network.usual.latency[1])
         self._committed_in: dict[int, int] = {}  # Index -> the term in which it was first applied.
+        self._leased_at: dict[int | None, int] = {}  # The log index of each lease token.
         self._applied: dict[str, int] = {}  # Last index that each node applied since its start.
         self._leads: dict[str, int] = {}  # Current leaders, with their terms.
         self._serves: dict[str, int] = {}  # Leaders that have served requests, with their terms.
@@ -197,6 +199,7 @@ class Judge:
             self._committed_in[index] = term if engine is None else engine.term
             self._newest = max(self._newest, index)
             self._world.record(b"applied", state_hash)
+            self._check_leases(node, index)
             return
         if known.term != term or known.command != command:
             self.broken(
@@ -209,6 +212,16 @@ class Judge:
                 "nodes have the same state at the same index",
                 f"{node.name} differs from {known.node} after entry {index}",
             )
+
+    def _check_leases(self, node: SimulatedNode, index: int) -> None:
+        """Report a reused token now, because it soon breaks invariants that hide the cause."""
+        events = node.replica.machine.state.ring.of_entry(index) if node.replica else ()
+        for event in (each for each in events if each.kind == "leased"):
+            if event.lease_token in self._leased_at:
+                indexes = [self._leased_at[event.lease_token], index]
+                what = f"lease {event.lease_token} was granted twice, in entries {indexes}"
+                self.broken("lease tokens only increase", what)
+            self._leased_at[event.lease_token] = index
 
     def configured(self, node: SimulatedNode, index: int, configuration: Configuration) -> None:
         if not self.members.agree(index, configuration):
