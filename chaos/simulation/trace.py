@@ -6,14 +6,16 @@ window of the run, because a whole run would be unreadable; `message_diagram.py`
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Callable
 
-from quorate.chaos.simulation.faults.fault import Fault
 from quorate.chaos.simulation.history import Outcome
 from quorate.chaos.simulation.message_diagram import Arrow, Mark, draw
 from quorate.chaos.simulation.runner import Simulation
 from quorate.cluster.errors import QuorateError
 from quorate.cluster.transport.wire import FRAME_BYTES_MAX, FrameReader
+
+LINE_MAX = 110  # The characters that fit into a drawing of three nodes.
 
 
 class Recorder:
@@ -34,11 +36,9 @@ class Recorder:
             self._mark(sentence)
 
         simulation.judge.tell = tell
-        for fault in simulation.plan.faults:
-            simulation.world.at(fault.at, self._mark, f"fault: {in_words(fault)}")
 
     def _mark(self, sentence: str) -> None:
-        self.marks.append(Mark(self._world.now, sentence))
+        self.marks += [Mark(self._world.now, line) for line in textwrap.wrap(sentence, LINE_MAX)]
 
     def _observe(self, source: str, target: str, sent_at: float, content: bytes) -> None:
         now = self._world.now
@@ -48,11 +48,6 @@ class Recorder:
     def svg(self) -> str:
         """The drawing."""
         return draw(self.names, self.arrows, self.marks, since=self.since, until=self.until)
-
-
-def in_words(fault: Fault) -> str:
-    """Format a fault as a string, such as `cut node2 node3`."""
-    return " ".join([fault.kind.replace("_", " "), *map(str, fault.args)])
 
 
 def kind_of(content: bytes) -> str:
@@ -82,15 +77,10 @@ class Narrator:
         judge = simulation.judge
         judge.tell = self.say
         simulation.world.after(QUIET_SECONDS, self._summarize)
-        for fault in simulation.plan.faults:
-            simulation.world.at(fault.at, self._fault, fault)
 
     def say(self, sentence: str) -> None:
         """Write one line, with the simulated time."""
         self._tell(f"+{self._simulation.world.now:.2f} s {sentence}")
-
-    def _fault(self, fault: Fault) -> None:
-        self.say(f"  ~ {in_words(fault)}")
 
     def _summarize(self) -> None:
         attempts = self._simulation.history.attempts
@@ -99,5 +89,5 @@ class Narrator:
         if fresh:
             known = sum(attempt.outcome is Outcome.OK for attempt in fresh)
             open_ = sum(attempt.outcome is Outcome.OPEN for attempt in fresh)
-            self.say(f"    {len(fresh)} requests: {known} answered, {open_} waiting")
+            self.say(f"    requests of clients: {len(fresh)} new, {known} done, {open_} waiting")
         self._simulation.world.after(QUIET_SECONDS, self._summarize)

@@ -37,7 +37,10 @@ class Order:
     outcome: Outcome = Outcome.OPEN
 
     def __str__(self) -> str:
-        return f"{self.what} {self.name}: {self.outcome}"
+        what = "hand over to" if self.what == "lead" else self.what
+        name = self.name or "another node"
+        ends = {Outcome.OK: "has succeeded", Outcome.FAIL: "has failed"}
+        return f"the request to {what} {name} {ends.get(self.outcome, 'has no answer')}"
 
 
 class Operator(Caller):
@@ -135,4 +138,4 @@ class Operator(Caller):
         else:
             order.outcome = Outcome.OK
         self.world.record(str(order).encode())
-        self._cluster.judge.tell(f"operator request: {order}")
+        self._cluster.judge.tell(str(order))

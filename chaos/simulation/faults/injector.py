@@ -17,6 +17,7 @@ from quorate.chaos.simulation.faults.distant_follower import return_from_afar
 from quorate.chaos.simulation.faults.fault import Argument
 from quorate.chaos.simulation.faults.late_damage import damage_then_replace, damage_then_restart
 from quorate.chaos.simulation.faults.upkeep import fail_upkeep
+from quorate.chaos.simulation.faults.wording import ENDINGS, moment_of
 from quorate.chaos.simulation.hosts.network import Link
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 
@@ -50,7 +51,7 @@ def crash(
 
     def die(reached: str) -> None:
         cluster.judge.happened[CRASH + reached] += 1
-        end(f"{how} at {reached}")
+        end(f"{ENDINGS[str(how)]}, just as it {moment_of(reached)}")
         cluster.world.after(float(seconds), node.start)
 
     cluster.crashes.arm(node.name, str(point), count=int(count), die=die)

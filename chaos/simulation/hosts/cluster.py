@@ -12,6 +12,7 @@ from quorate.chaos.simulation.clients.cluster_admin import Operator
 from quorate.chaos.simulation.faults import injector
 from quorate.chaos.simulation.faults.crash_points import Crashes
 from quorate.chaos.simulation.faults.fault import LEADER, Fault
+from quorate.chaos.simulation.faults.wording import REPAIRS, in_words
 from quorate.chaos.simulation.hosts.clock import World, dice
 from quorate.chaos.simulation.hosts.disk import Disk
 from quorate.chaos.simulation.hosts.network import BYTES_PER_SECOND, Link, Network
@@ -121,14 +122,16 @@ class Cluster:
     @property
     def leader(self) -> SimulatedNode:
         """The leader of the latest term. If no node leads now, the last known leader."""
+        self._leader = self._newest_leader()
+        return self._leader
+
+    def _newest_leader(self) -> SimulatedNode:
         leading = [
             (engine.term, node)
             for node in self.nodes
             if (engine := engine_of(node)) is not None and engine.is_leader
         ]
-        if leading:
-            self._leader = max(leading, key=lambda pair: pair[0])[1]
-        return self._leader
+        return max(leading, key=lambda pair: pair[0])[1] if leading else self._leader
 
     def named(self, name: str) -> SimulatedNode:
         """Return the node called *name*, or the leader if *name* is `LEADER`."""
@@ -181,10 +184,14 @@ class Cluster:
         """Inject *fault* now, unless it targets a host that was removed."""
         self.world.record(str(fault).encode())
         if self.retired.isdisjoint(fault.args):
+            sentence = in_words(fault, leader=self._newest_leader().name)
+            self.judge.tell(f"{'repair' if fault.kind in REPAIRS else 'fault'}: {sentence}")
             injector.KINDS[fault.kind](self, *fault.args)
 
     def heal(self) -> None:
         """Undo all faults that can be undone, and keep all nodes running from now on."""
+        if not self.world.is_halted:
+            self.judge.tell("repair: all faults end, and the cluster must accept writes again")
         self._is_healed = True
         self.crashes.disarm()
         injector.heal(self)

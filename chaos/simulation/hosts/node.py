@@ -282,7 +282,7 @@ class SimulatedNode:
         await replica.stop()
         self._end("stop")
 
-    def kill(self, why: str = "kill") -> None:
+    def kill(self, why: str = "killed") -> None:
         """Kill the process as SIGKILL does: all written data is kept, synced or not."""
         self._end(why)
 
