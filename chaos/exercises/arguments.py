@@ -1,0 +1,58 @@
+"""What a student's function is given. The files in `starters/` explain each field."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+
+@dataclass(frozen=True, slots=True)
+class Voter:
+    """A node that is asked for its vote."""
+
+    voted_for: str | None
+    last_index: int
+    last_term: int
+
+
+@dataclass(frozen=True, slots=True)
+class Candidate:
+    """A node that asks for a vote."""
+
+    name: str
+    last_index: int
+    last_term: int
+
+
+@dataclass(frozen=True, slots=True)
+class Follower:
+    """A node that is asked to append entries."""
+
+    term: int
+    last_index: int
+    term_at: Callable[[int], int | None] = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """A request to append entries. One without any serves as a heartbeat."""
+
+    term: int
+    previous_index: int
+    previous_term: int
+
+
+@dataclass(frozen=True, slots=True)
+class Leader:
+    """A leader, and what it knows about the logs of all members."""
+
+    term: int
+    stored: dict[str, int]
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """An entry of the leader's log that is not committed yet."""
+
+    index: int
+    term: int

@@ -1,0 +1,148 @@
+"""The runs that grade an answer: kept ones with as few faults as possible, and random ones.
+
+Each kept run ends with some seconds in which a majority is connected, and must commit entries.
+Some need a race, which their seed decides. If a change of the nodes lets a wrong answer of
+`tests/chaos/exercises` pass, find another seed for the run: about every second one will do.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from quorate.chaos.simulation.faults import generators, sequences
+from quorate.chaos.simulation.faults.fault import Fault
+from quorate.chaos.simulation.hosts.clock import dice
+from quorate.chaos.simulation.plan import Plan, schedule
+
+# Few writes keep the logs short enough to read, and no node takes a snapshot.
+_QUIET = Plan(
+    seed=0,
+    nodes=3,
+    seconds=10.0,
+    submitters=3,
+    workers=0,
+    readers=0,
+    pause_seconds=0.3,
+    burst=1,
+    payload_bytes=16,
+    latency=(0.005, 0.01),
+    split=0.0,
+    sync_seconds=(0.0005, 0.001),
+    lease_seconds=15.0,
+    segment_bytes=1 << 24,
+    snapshot_bytes=1 << 26,
+    batch_entries=50,
+    tail_entries=10_000,
+    faults=(),
+)
+_GENERATORS = (
+    generators.kill,
+    generators.power_cut,
+    generators.pause,
+    generators.isolate,
+    generators.halve,
+    generators.one_way,
+    generators.slow_link,
+    sequences.usurp,
+    sequences.strand,
+)
+RECOVERY_SECONDS = 4.0  # How long a kept run goes on after its last fault.
+
+
+class Run(NamedTuple):
+    """A plan, and what it is about."""
+
+    title: str
+    plan: Plan
+    ends_with_majority: bool = True
+
+
+def random_run(seed: int) -> Run:
+    """The run with the random faults of *seed*."""
+    roll = dice(seed, "exercise")
+    plan = _QUIET.changed(seed=seed, nodes=roll.choice((3, 5)), batch_entries=roll.choice((1, 50)))
+    plan = plan.changed(faults=schedule(plan, _GENERATORS, 1.5, roll))
+    return Run(f"random faults, seed {seed}", plan, ends_with_majority=False)
+
+
+def _kept(title: str, *script: tuple[Any, ...], **settings: Any) -> Run:
+    faults = tuple(Fault(at, kind, tuple(args)) for at, kind, *args in script)
+    seconds = max((each.at for each in faults), default=0.0) + RECOVERY_SECONDS
+    return Run(title, _QUIET.changed(faults=faults, seconds=seconds, **settings))
+
+
+_NODE1_LEADS = (0.7, "change_leader", "node1")
+
+NO_FAULT = _kept("nothing fails")
+LEADER_DIES = _kept("the leader dies", (1.5, "kill", "leader"))
+TWO_OF_FIVE_DIE = _kept(
+    "two of five nodes die", (1.5, "kill", "node4"), (1.5, "kill", "node5"), nodes=5
+)
+LAGGING_NODE = _kept(
+    "a node misses entries, and then the leader dies",
+    _NODE1_LEADS,
+    (1.2, "cut", "node1", "node2"),
+    (2.5, "kill", "node1"),
+)
+# node1 appends many entries alone, while the new leader appends few.
+_NODE1_IS_STRANDED = (
+    _NODE1_LEADS,
+    (1.5, "cut_clients", "node2"),
+    (1.5, "cut_clients", "node3"),
+    (1.5, "isolate", "node1"),
+)
+LONG_OLD_LOG = _kept(
+    "a former leader with a long but old log asks for votes",
+    *_NODE1_IS_STRANDED,
+    (1.5, "cut", "node2", "node1"),
+    (2.4, "heal", "isolate"),
+    (3.0, "cut_power", "node2"),
+    submitters=24,
+    pause_seconds=1.0,
+    seed=8,
+)
+TWO_CANDIDATES = _kept(
+    "two candidates ask for votes in the same term",
+    _NODE1_LEADS,
+    (1.2, "cut", "node2", "node3"),
+    (1.2, "cut", "node3", "node2"),
+    (1.5, "kill", "node1"),
+    (3.0, "heal", "cut"),
+    nodes=5,
+    latency=(0.03, 0.04),
+)
+CONFLICTING_LOG = _kept(
+    "a former leader returns with entries that no other node has",
+    *_NODE1_IS_STRANDED,
+    (3.0, "kill", "node1"),
+    (3.3, "heal"),
+    (3.3, "start_all"),
+    submitters=24,
+    pause_seconds=1.0,
+)
+LATE_ENTRIES = _kept(
+    "the entries of a former leader arrive late",
+    _NODE1_LEADS,
+    (1.5, "isolate", "node1"),
+    (3.0, "heal", "isolate"),
+)
+LEADER_IN_MINORITY = _kept(
+    "the leader reaches only one of four followers",
+    _NODE1_LEADS,
+    (1.5, "part", "node1", "node2"),
+    nodes=5,
+)
+FIGURE_8 = _kept(
+    "Figure 8: two leaders die, each with entries that no other node has",
+    _NODE1_LEADS,
+    (1.5, "isolate", "node1"),
+    # node2 first stores its vote, and then the first entry of its term.
+    (1.7, "crash", "node2", "driver.after_durable", 2, 5.0, "kill"),
+    (2.6, "cut_power", "node1"),
+    (2.7, "heal"),
+    (2.7, "start_all"),
+    (2.71, "isolate", "node2"),
+    batch_entries=1,
+    submitters=6,
+    seed=2,
+)
