@@ -9,26 +9,35 @@ from __future__ import annotations
 import json
 import time
 from collections import Counter
+from difflib import get_close_matches
+from functools import partial
+from itertools import count
 from pathlib import Path
 from typing import Any, BinaryIO
 
 import click
 
-from quorate.chaos.commands import heal_runs, list_experiments, run_experiment
+from quorate.chaos.commands import heal_runs, list_experiments, place_for, run_experiment
+from quorate.chaos.exercises.commands import grade, hand_out
 from quorate.chaos.simulation.bugs.catalogue import bugs, plant
 from quorate.chaos.simulation.campaign import Tally, Terms, reports, seeds_until_caught
 from quorate.chaos.simulation.campaign import shrink as smaller
 from quorate.chaos.simulation.faults.crash_points import CRASH
+from quorate.chaos.simulation.faults.wording import in_words
 from quorate.chaos.simulation.plan import ORDINARY, Plan
 from quorate.chaos.simulation.profiles.catalogue import PROFILES
+from quorate.chaos.simulation.replay.page import last_logs, page
+from quorate.chaos.simulation.replay.recording import Recording
 from quorate.chaos.simulation.runner import Report, Simulation, Verdict, simulate
 from quorate.chaos.simulation.trace import Narrator, Recorder
 from quorate.chaos.soak.commands import soak_command
 from quorate.node.commands.options import FILE, SECONDS_MAX, Number
-from quorate.runtime.terminal import echo, echo_text
+from quorate.runtime.terminal import echo, echo_heading, echo_progress, echo_text
 
 BROKEN, INCONCLUSIVE = 1, 2
 MINUTES_MAX = SECONDS_MAX // 60
+SEARCHED_SEEDS = 100  # So many find every planted bug.
+COURSE_GROUPS = ("raft", "replica")  # These planted bugs are listed first.
 DRAWN_SECONDS = 1.0  # Without --since, `replay --svg` draws the run's last second.
 
 _nodes = click.option(
@@ -38,12 +47,13 @@ _nodes = click.option(
 )
 _profile = click.option(
     "--profile", "--theme", "profile", type=click.Choice([ORDINARY, *sorted(PROFILES)]),
-    help="Kind of workload and faults; by default the seed chooses, usually `ordinary`.",
+    help="Kind of workload and faults; by default the planted bug or the seed chooses.",
 )  # fmt: skip
 _bug = click.option(
     "--bug",
     metavar="NAME",
-    help="Run with this planted bug; `chaos simulate --bug list` lists all bugs.",
+    help="Run with this planted bug. `chaos simulate --bug list` lists all bugs in groups, and "
+    "`--bug list:raft` one group.",
 )
 _plan = click.option(
     "--plan", "plan_file", type=click.File("rb"),
@@ -63,6 +73,8 @@ chaos.add_command(list_experiments)
 chaos.add_command(run_experiment)
 chaos.add_command(heal_runs)
 chaos.add_command(soak_command)
+chaos.add_command(hand_out)
+chaos.add_command(grade)
 
 
 @chaos.command("simulate")
@@ -91,40 +103,59 @@ def simulate_seeds(
 
     The clock, the network and the disks are simulated, so that a seed always gives the same run. If
     a run breaks a promise, the command prints the `replay` and `shrink` commands for its seed.
+
+    With --bug, but without --seeds and --minutes, it stops at the first seed that finds the bug. If
+    no seed finds it, the result is inconclusive, and the exit status is 2.
     """
-    if bug == "list":
-        return _list_bugs()
-    if (seeds is None) == (minutes is None):
+    if bug is not None and bug.partition(":")[0] == "list":
+        return _list_bugs(bug.partition(":")[2])
+    is_search = bug is not None and seeds is None and minutes is None
+    if (seeds is None) == (minutes is None) and not is_search:
         raise click.UsageError("give either --seeds N or --minutes M")
     _check_bug(bug)
     terms = Terms(nodes, profile, bug)
     began = time.monotonic()
     until = float("inf") if minutes is None else began + minutes * 60
     tally = Tally()
-    for report in reports(
-        first_seed, seeds, terms, jobs=jobs,
-        is_time_up=lambda: time.monotonic() >= until,
-    ):  # fmt: skip
-        tally.add(report)
-        if report.verdict is not Verdict.HELD and not as_json:
-            _tell(report, terms)
-    summary = tally.as_json(wall_seconds=time.monotonic() - began)
-    if as_json:
-        echo(json.dumps(summary))
-    else:
-        echo_text(
-            "all promises held in {held} of {seeds} runs; {simulated_hours} hours were simulated "
-            "in {wall_seconds} s ({simulated_hours_per_wall_hour} times as fast as real time), "
-            "with {acknowledged} acknowledged requests and {terms} Raft terms".format(**summary)
-        )
-        echo_text(_bites(tally.happened))
+    try:
+        for report in reports(
+            first_seed, SEARCHED_SEEDS if is_search else seeds, terms, jobs=jobs,
+            is_time_up=lambda: time.monotonic() >= until or (is_search and bool(tally.broken)),
+        ):  # fmt: skip
+            tally.add(report)
+            if not as_json:
+                _tell(report, terms)
+    except KeyboardInterrupt:
+        _sum_up(tally, terms, time.monotonic() - began, as_json=as_json)
+        raise
+    _sum_up(tally, terms, time.monotonic() - began, as_json=as_json)
     if tally.broken:
         return BROKEN
-    return 0 if tally.held else INCONCLUSIVE
+    return 0 if tally.held and bug is None else INCONCLUSIVE
+
+
+def _sum_up(tally: Tally, terms: Terms, wall_seconds: float, *, as_json: bool) -> None:
+    summary = tally.as_json(wall_seconds=wall_seconds)
+    if as_json:
+        echo(json.dumps(summary))
+        return
+    verdict = f"all promises held in {tally.held}"
+    if tally.broken:
+        verdict = f"a promise was broken in {len(tally.broken)}"
+    elif terms.bug is not None:
+        verdict = "inconclusive, so try more seeds: the planted bug showed in none"
+    echo_text(
+        "{} of {seeds} runs; {simulated_hours} hours were simulated "
+        "in {wall_seconds} s ({simulated_hours_per_wall_hour} times as fast as real time), "
+        "with {acknowledged} acknowledged requests and {terms} Raft terms".format(
+            verdict, **summary
+        )
+    )
+    echo_text(_bites(tally.happened))
 
 
 @chaos.command("bugs", short_help="Count how many seeds it takes to find each planted bug.")
-@click.option("--seeds", type=click.IntRange(min=1), default=100, show_default=True,
+@click.option("--seeds", type=click.IntRange(min=1), default=SEARCHED_SEEDS, show_default=True,
               help="Maximum number of seeds per bug.")  # fmt: skip
 @click.option("--first-seed", type=int, default=0, show_default=True, help="The first seed.")
 @click.argument("names", nargs=-1)
@@ -137,10 +168,17 @@ def hunt(seeds: int, first_seed: int, names: tuple[str, ...]) -> int:
         _check_bug(name)
     missed = 0
     for name in names or sorted(bugs()):
-        caught = seeds_until_caught(name, first_seed=first_seed, seeds_max=seeds)
+        caught = seeds_until_caught(
+            name, first_seed=first_seed, seeds_max=seeds, on_seed=partial(_show_seed, name)
+        )
+        echo_progress("", is_last=True)
         echo(json.dumps(caught | {"removes": bugs()[name].removes}))
         missed += caught["seeds"] is None
     return BROKEN if missed else 0
+
+
+def _show_seed(bug: str, seed: int) -> None:
+    echo_progress(f"{bug}: seed {seed}", is_last=False)
 
 
 @chaos.command(short_help="Simulate one seed again and print what happens.")
@@ -149,6 +187,8 @@ def hunt(seeds: int, first_seed: int, names: tuple[str, ...]) -> int:
 @_profile
 @_bug
 @_plan
+@click.option("--html", type=FILE,
+              help="Write a page in which you step through the nodes' logs.")  # fmt: skip
 @click.option("--svg", type=FILE,
               help="Draw the messages between nodes into this SVG file.")  # fmt: skip
 @click.option("--since", type=Number(0, SECONDS_MAX),
@@ -161,6 +201,7 @@ def replay(
     profile: str | None,
     bug: str | None,
     plan_file: BinaryIO | None,
+    html: Path | None,
     svg: Path | None,
     since: float | None,
     until: float | None,
@@ -169,6 +210,9 @@ def replay(
     _check_bug(bug)
     terms = Terms(nodes, profile, bug)
     plan = _plan_of(seed, terms, plan_file)
+    for option, file in (("--html", html), ("--svg", svg)):
+        if file is not None:
+            place_for(file, usual="", option=option)
     with plant(bug):
         simulation = Simulation(plan)
         Narrator(simulation, echo_text)
@@ -177,12 +221,18 @@ def replay(
             end = until if until is not None else simulate(plan, bug=bug).seconds
             begin = since if since is not None else max(0.0, end - DRAWN_SECONDS)
             recorder = Recorder(simulation, since=begin, until=end)
-        report = simulation.run_quietly()
+        recording = Recording(simulation)
+        report = recording.run()
+    echo("", "The logs at the end:", *last_logs(recording), "")
+    if html is not None:
+        content = page(recording, report, title=f"Replay of seed {plan.seed}")
+        html.write_text(content, encoding="utf-8")
+        echo(f"Replay: {html}")
     if recorder is not None and svg is not None:
         svg.write_text(recorder.svg())
         echo(f"{len(recorder.arrows)} messages drawn in {svg}")
-    echo(f"{report.verdict} after {report.seconds:.2f} s, trace {report.trace_hash}")
-    return _status(report)
+    echo(f"{_verdict(report, terms)} after {report.seconds:.2f} s, trace {report.trace_hash}")
+    return _status(report, terms)
 
 
 @chaos.command(short_help="Find a smaller run that breaks the same promise.")
@@ -212,23 +262,33 @@ def shrink(
     _check_bug(bug)
     terms = Terms(nodes, profile, bug)
     plan = _plan_of(seed, terms, plan_file)
+    target = place_for(out, usual=f"seed-{seed}.json", option="--out")
     first = simulate(plan, bug=bug)
     if first.verdict is not Verdict.BROKEN:
-        echo(f"seed {seed} breaks no promise: {first.verdict}")
+        echo(f"seed {seed} breaks no promise: {_verdict(first, terms)}")
         return INCONCLUSIVE
     rule = first.violations[0].rule
+    tried = count(1)
 
     def fails(candidate: Plan) -> bool:
-        return any(violation.rule == rule for violation in simulate(candidate, bug=bug).violations)
+        is_kept = any(each.rule == rule for each in simulate(candidate, bug=bug).violations)
+        if is_kept:  # After Ctrl-C, the file has the smallest plan so far.
+            _save(candidate, target)
+        outcome = f"still broken, saved in {target}" if is_kept else "not broken"
+        echo(f"try {next(tried)}, with {len(candidate.faults)} faults: {outcome}", err=True)
+        return is_kept
 
+    _save(plan, target)
     found = smaller(plan, fails, tries=tries)
     echo(f"reduced {len(plan.faults)} faults to {len(found.faults)}; still broken: {rule}")
     for fault in found.faults:
-        echo(f"  {fault}")
-    target = out or Path(f"seed-{seed}.json")
-    target.write_text(json.dumps(found.as_json()) + "\n")
+        echo(f"  {fault.at:.3f} s {in_words(fault, leader='the leader')}")
     echo(f"  {_command('replay', seed, Terms(bug=bug))} --plan {target}")
     return BROKEN
+
+
+def _save(plan: Plan, file: Path) -> None:
+    file.write_text(json.dumps(plan.as_json()) + "\n")
 
 
 def _plan_of(seed: int, terms: Terms, plan_file: BinaryIO | None) -> Plan:
@@ -244,12 +304,21 @@ def _plan_of(seed: int, terms: Terms, plan_file: BinaryIO | None) -> Plan:
 
 def _check_bug(name: str | None) -> None:
     if name is not None and name not in bugs():
-        raise click.UsageError(f"unknown bug {name!r}; choose from: {', '.join(sorted(bugs()))}")
+        similar = "".join(f" Did you mean {each}?" for each in get_close_matches(name, bugs(), 1))
+        raise click.UsageError(
+            f"unknown bug {name!r}; `chaos simulate --bug list` lists all.{similar}"
+        )
 
 
-def _list_bugs() -> int:
-    for bug in bugs().values():
-        echo(f"{bug.name:30} removes the rule: {bug.removes}")
+def _list_bugs(wanted: str) -> int:
+    groups = dict.fromkeys([*COURSE_GROUPS, *sorted(bug.group for bug in bugs().values())])
+    if wanted and wanted not in groups:
+        raise click.UsageError(f"--bug: unknown group {wanted!r}; choose from {', '.join(groups)}")
+    for group in [wanted] if wanted else groups:
+        members = [bug for bug in bugs().values() if bug.group == group]
+        echo_heading(f"{group}:")
+        echo(*(f"{bug.name:30} removes the rule: {bug.removes}" for bug in members), "")
+    echo(f"`--bug list:GROUP` shows one of these groups: {', '.join(groups)}", err=True)
     return 0
 
 
@@ -262,7 +331,9 @@ def _bites(happened: Counter[str]) -> str:
 
 
 def _tell(report: Report, terms: Terms) -> None:
-    echo(f"seed {report.plan.seed}: {report.verdict}")
+    echo(f"seed {report.plan.seed}: {_verdict(report, terms)}")
+    if report.verdict is Verdict.HELD:
+        return
     for violation in report.violations:
         echo_text(f"  {violation}")
     for verb in ("replay", "shrink"):
@@ -277,5 +348,11 @@ def _command(verb: str, seed: int, terms: Terms) -> str:
     return " ".join(map(str, ["quorate chaos", verb, seed, *options]))
 
 
-def _status(report: Report) -> int:
-    return {Verdict.HELD: 0, Verdict.BROKEN: BROKEN}.get(report.verdict, INCONCLUSIVE)
+def _verdict(report: Report, terms: Terms) -> str:
+    is_missed = report.verdict is Verdict.HELD and terms.bug is not None
+    return "the planted bug has not shown" if is_missed else report.verdict
+
+
+def _status(report: Report, terms: Terms) -> int:
+    held = 0 if terms.bug is None else INCONCLUSIVE
+    return {Verdict.HELD: held, Verdict.BROKEN: BROKEN}.get(report.verdict, INCONCLUSIVE)

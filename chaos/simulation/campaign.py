@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import gc
 import multiprocessing
+import signal
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
@@ -92,7 +93,8 @@ SEEDS_A_PROCESS = 100
 class Terms(NamedTuple):
     """Settings that all runs of a campaign share.
 
-    If `nodes` or `profile` is None, each run chooses a random value from its seed.
+    If `nodes` or `profile` is None, each run chooses a random value from its seed. But a `bug`
+    that needs a certain profile brings it along.
     """
 
     nodes: int | None = None
@@ -101,7 +103,8 @@ class Terms(NamedTuple):
 
     def plan(self, seed: int) -> Plan:
         """Generate the plan for *seed* with these settings."""
-        return draw(seed, nodes=self.nodes, profile=self.profile)
+        needed = None if self.bug is None else bugs()[self.bug].profile
+        return draw(seed, nodes=self.nodes, profile=self.profile or needed)
 
 
 @dataclass(slots=True)
@@ -172,7 +175,8 @@ def reports(
         return
     # Spawned, not forked: a forked process would share the parent's open files.
     context = multiprocessing.get_context("spawn")
-    with context.Pool(jobs, maxtasksperchild=SEEDS_A_PROCESS) as pool:
+    ignore_ctrl_c = (signal.SIGINT, signal.SIG_IGN)  # This process reports it, and ends the others.
+    with context.Pool(jobs, signal.signal, ignore_ctrl_c, SEEDS_A_PROCESS) as pool:
         window: list[Any] = []
         for seed in numbers:
             if is_time_up():
@@ -194,7 +198,13 @@ def _run(seed: int, terms: Terms) -> Report:
     return report
 
 
-def seeds_until_caught(bug: str, *, first_seed: int, seeds_max: int) -> dict[str, Any]:
+def seeds_until_caught(
+    bug: str,
+    *,
+    first_seed: int,
+    seeds_max: int,
+    on_seed: Callable[[int], None] = lambda _seed: None,
+) -> dict[str, Any]:
     """Run seeds until one detects *bug*; return the number of seeds and the violated rule.
 
     If no seed detects the bug, `seeds` in the result is None. A seed that also fails without the
@@ -204,6 +214,7 @@ def seeds_until_caught(bug: str, *, first_seed: int, seeds_max: int) -> dict[str
     caught: dict[str, Any] = {"bug": bug, "theme": terms.profile}
     for number in range(seeds_max):
         seed = first_seed + number
+        on_seed(seed)
         report = _run(seed, terms)
         is_broken = report.verdict is Verdict.BROKEN
         if is_broken and _run(seed, terms._replace(bug=None)).verdict is not Verdict.BROKEN:

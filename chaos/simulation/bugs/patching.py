@@ -28,6 +28,13 @@ class Planted(NamedTuple):
     # A workload profile that exposes the bug quickly, or None if runs without a profile find it.
     profile: str | None
 
+    @property
+    def group(self) -> str:
+        """The name of its file in `bugs`, or of its folder in `workloads`."""
+        if isinstance(self.patch, partial):  # It does not know the module that has made it.
+            return str(self.profile)
+        return self.patch.__module__.split(".")[4].replace("_", "-")
+
 
 PLANTED: dict[str, Planted] = {}
 
