@@ -1,0 +1,173 @@
+"""Runs the commands of the course in a shell, as its pages give them."""
+
+import os
+import re
+import runpy
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from quorate.chaos.checkers.verdicts import Status
+from quorate.chaos.lab.runner import run_locally
+from quorate.chaos.lab.undo_journal import STATE_VARIABLE
+from tests.manual.pages import PAGES, ROOT, block, code, prose
+from tests.ports import next_base
+
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
+
+LESSONS = [page for page in PAGES if page.startswith("docs/exercises/")]
+FIND, REPAIR = "docs/exercises/8-find-the-bug.md", "docs/exercises/10-repair-raft.md"
+# Words from the hint that leads to each bug.
+HINTS = {
+    "clock-read-in-apply": "What else could the state depend on?",
+    "lease-token-reused": "two leases",
+    "no-pre-vote": "whether it could win",
+    "parcels-not-remembered": "passes writes on",
+    "serve-before-the-no-op": "in its own term",
+    "skip-the-fsync": "lost power",
+    "submit-ids-forgotten": "the same task again",
+    "vote-for-anyone": "Who voted",
+}
+# The lessons with steps by hand, and something that these steps print.
+BY_HAND = {
+    "1-watching": "Hello, log",
+    "2-workers": "worker_lost",
+    "3-leaders": "reserve#1",
+    "4-partitions": "cut off",
+    "5-disks": "damaged",
+    "6-load": "200 201",
+}
+# The lessons ask for these in order to show a failure.
+MAY_FAIL = re.compile(r"--patience 0|curl -s -m 0.005|lab restart node3")
+TERMINALS = """
+trap 'echo "$BASH_COMMAND" >> failed' ERR
+trap 'quorate lab down' EXIT
+lab_up() {
+    exec 3< <(quorate lab up --port $PORT "$@")
+    eval "$(grep -m 1 -o 'export .*' <&3)"
+    cat <&3 &
+    [[ $# != 0 || $QUORATE_URL = *:$PORT,* ]] || exit 1
+}
+until_ctrl_c() { timeout --foreground --signal INT 8 "$@" || [ $? = 124 ]; }
+lab_up
+"""
+EDITS = {
+    r"^quorate (chaos run .*|lab up|lab partition)$": "",
+    r"^quorate lab up": "lab_up",
+    r"^quorate events .*worker_lost.*": r"grep -m 1 worker_lost <(\g<0>); kill $! || :",
+    r"^(quorate (monitor|events|worker \S+$)|watch)": r"until_ctrl_c \1",
+    r"grep -v heartbeat": r"\g<0> &",  # It has a terminal of its own.
+    r"^(.*--steps) +# .* until `(.*)` has .*": r"until \1 | grep '\2.*completed'; do :; done",
+    r"task ID": "task $(quorate tasks --json | grep -oE '[0-9a-f-]{36}' | sed -n 1p)",
+    r"^mv .*": "(cd $TMPDIR/quorate-lab-*/ && mv node3 node3-damaged); quorate lab restart node3",
+    r"500\$\(\(": "$((PORT + ",
+    r"\b500([012])\b": r"$((PORT + \1))",
+    r"'(http:.*?)'": r'"\1"',
+}
+
+
+@pytest.fixture
+def shell(command_line):
+    def run(script):
+        path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+        output = command_line.directory / "output"
+        with TemporaryDirectory() as state, output.open("w") as file:  # A socket's path is short.
+            variables = {"PATH": path, "PORT": str(next_base()), "TERM": "xterm", "TMPDIR": state}
+            process = subprocess.Popen(
+                ["bash", "-c", script],
+                cwd=command_line.directory,
+                env=command_line.environment | variables | {STATE_VARIABLE: state},
+                stdin=subprocess.DEVNULL,
+                stdout=file,
+                stderr=file,
+                start_new_session=True,
+            )
+            try:
+                return process.wait(), output.read_text()
+            finally:
+                with suppress(ProcessLookupError):
+                    os.killpg(process.pid, signal.SIGTERM)
+
+    return run
+
+
+def experiments():
+    """`tests/docker` runs those in containers."""
+    scripts = "".join(script for page in LESSONS for script in code(page, "sh"))
+    found = re.findall(r"^quorate chaos run [^#\n]*", scripts, re.MULTILINE)
+    return sorted({each.strip() for each in found if "docker" not in each})
+
+
+@pytest.mark.parametrize("command", experiments())
+def test_an_experiment_runs_to_its_report(shell, command):
+    """Some verdicts need an idle host, so `test_experiments.py` checks those."""
+    status, said = shell(f"quorate chaos list && {command} --http-port $PORT")
+
+    assert f"\n{Status(status).name}: " in said
+    assert "\nReport: quorate-chaos-" in said
+
+
+@pytest.mark.parametrize("lesson", BY_HAND)
+def test_the_steps_by_hand_work(shell, command_line, lesson):
+    text = (ROOT / f"docs/exercises/{lesson}.md").read_text()
+    found = re.findall(r"```sh\n(.*?)```|`((?:quorate|mv) [^`]*)`", text, re.DOTALL)
+    script = "\n".join(fenced or " ".join(inline.split()) for fenced, inline in found)
+    for pattern, replacement in EDITS.items():
+        script = re.sub(pattern, replacement, script, flags=re.MULTILINE)
+    (failed := command_line.directory / "failed").touch()
+
+    status, said = shell(TERMINALS + script)
+
+    assert not [each for each in failed.read_text().splitlines() if not MAY_FAIL.search(each)], said
+    assert status == 0
+    assert BY_HAND[lesson] in said
+
+
+@pytest.mark.parametrize("status", [Status.HELD, Status.BROKEN])
+async def test_the_students_own_experiment_holds_and_breaks(tmp_path, free_port, status):
+    (file := tmp_path / "own.py").write_text(block("docs/exercises/7-your-own.md", "SHEET"))
+    sheet = runpy.run_path(str(file))["SHEET"]
+
+    outcome = await run_locally(
+        sheet, print, is_broken=status is Status.BROKEN, http_port=free_port, raft_port=free_port
+    )
+
+    assert outcome.status is status
+
+
+def test_a_chosen_bug_is_found_shrunk_and_replayed(shell, command_line):
+    listing, search, *others = (each for each in code(FIND, "sh") if ".bug" not in each)
+
+    assert "wiped-disk-votes" in shell(listing)[1]
+    seed = re.search(r"seed (\d+): broken", shell(search)[1])[1]
+    assert [shell(each.replace("SEED", seed))[0] for each in others] == [1, 1, 0]
+    assert "gets an empty disk" in (command_line.directory / "found.html").read_text()
+
+
+@pytest.mark.parametrize("bug", block(FIND, "<<END", "sh").splitlines()[1:-2])
+def test_an_unknown_bug_is_found_stays_secret_and_has_a_hint(shell, command_line, bug):
+    search, replay = (each for each in code(FIND, "sh") if ".bug" in each)
+    first, *_, end, last = search.splitlines()
+
+    _, said = shell(f"{first}\n{bug}\n{end}\n{last}")
+
+    found = re.search(r"seed (\d+): broken\n +\S+ s (.*?):", said)
+    assert found, said
+    assert re.search(f"`{found[2]}`.*{re.escape(HINTS[bug])}", prose(FIND)), said
+    status, replayed = shell(replay.replace("SEED", found[1]))
+    assert status == 1
+    assert bug not in said + replayed + (command_line.directory / "secret.html").read_text()
+
+
+@pytest.mark.parametrize("name", ["vote", "append", "commit"])
+def test_a_rule_fails_as_handed_out_and_passes_with_the_lessons_answer(shell, command_line, name):
+    script = block(REPAIR, f"exercise {name}", "sh")
+
+    assert f"Replay: quorate-replay-{name}.html" in shell(script)[1]
+    (command_line.directory / f"{name}.py").write_text(block(REPAIR, "def grants_vote"))
+    assert shell(script.splitlines()[-1])[0] == 0
