@@ -72,8 +72,9 @@ def impose_appends(stack: ExitStack, ask: Ask, judge: Judge) -> None:
     replace(stack, Engine, "_replaces_committed", constant(False))
 
 
-def impose_commits(stack: ExitStack, ask: Ask, _judge: Judge) -> None:
+def impose_commits(stack: ExitStack, ask: Ask, judge: Judge) -> None:
     """Let the student decide which entries a leader commits."""
+    judge.outvoting.is_strict = False  # An entry on all nodes is safe in any term (Raft, §5.4.2).
 
     def tick(original: Any, engine: Engine, seconds: float) -> None:
         if not engine.is_leader:

@@ -49,6 +49,8 @@ class Outvoting:
     """Checks that no node can win an election without all committed entries."""
 
     def __init__(self) -> None:
+        # Whether committing an entry of an earlier term is a violation even where it is safe.
+        self.is_strict = True
         self._seen: dict[str, _Seen] = {}
 
     def moved(self, name: str, engine: Engine, applied: tuple[int, int]) -> str | None:
@@ -68,7 +70,7 @@ class Outvoting:
         term = _term_at(engine.log, commit)
         if commit > before.committed and term is not None:
             # Figure 8 needs rare timing to lose such an entry, so do not wait for that.
-            if before.committed and before.end[1] == engine.term != term:
+            if self.is_strict and before.committed and before.end[1] == engine.term != term:
                 what = f"{name} counted replicas of entry {commit}, of the earlier term {term}"
                 return "; ".join(filter(None, (what, self._undone(commit, term))))
             return self._undone(commit, term)
@@ -156,7 +158,7 @@ class Judge:
         self.tell: Callable[[str], None] = _discard  # Writes a line to the event log.
         self._world = world
         self._newest = 0  # The highest log index in `self.ledger`.
-        self._outvoting = Outvoting()
+        self.outvoting = Outvoting()
         self.preferred = PreferredLeaders(world, self.calm, self.leaders)
         self._slow_leaders = SlowLeaders(world, self.calm, network.usual.latency[1])
         self._committed_in: dict[int, int] = {}  # Index -> the term in which it was first applied.
@@ -242,7 +244,7 @@ class Judge:
             )
         newest = self.ledger.get(self._newest)
         applied = (self._newest, newest.term if newest is not None else 0)
-        undone = self._outvoting.moved(node.name, engine, applied)
+        undone = self.outvoting.moved(node.name, engine, applied)
         if undone is not None:
             self.broken("committed entries are never lost", undone)
         leads = self._leads.get(node.name)

@@ -27,6 +27,7 @@ RIGHT = {
     "commit": [
         f"{OWN} and {COPIES} > len(a.stored) / 2",
         "b.term >= a.term and sorted(a.stored.values())[(len(a.stored) - 1) // 2] >= b.index",
+        f"{COPIES} == len(a.stored) or ({OWN} and {COPIES} > len(a.stored) / 2)",
     ],
 }
 WRONG = {

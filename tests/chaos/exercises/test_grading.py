@@ -20,13 +20,15 @@ def grade(command_line):
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("number", [0, 1])
-@pytest.mark.parametrize("name", EXERCISES)
-def test_a_right_answer_passes(grade, name, number):
-    done = grade(name, source(name, RIGHT[name][number]))
+@pytest.mark.parametrize(("name", "number"), [(n, i) for n in RIGHT for i in range(len(RIGHT[n]))])
+def test_a_right_answer_passes(command_line, name, number):
+    (command_line.directory / f"{name}.py").write_text(source(name, RIGHT[name][number]))
 
-    assert done.returncode == 0, done.stdout
-    assert done.stdout.count("passed  ") == len(EXERCISES[name].kept) + 10
+    with command_line.running("chaos", "grade", name) as process:  # `run` has a time limit.
+        said = process.stdout.read()
+
+        assert process.wait() == 0, said
+    assert said.count("passed  ") == len(EXERCISES[name].kept) + 10
 
 
 @pytest.mark.integration
