@@ -58,12 +58,14 @@ def on_windows(tmp_path_factory):
         "WINEDEBUG": "-all",
         "WINEPATH": f"Z:{PYTHON}".replace("/", "\\"),
         "PIP_NO_INDEX": "1",
+        "PIP_REQUIRE_VIRTUALENV": "1",
         "PIP_NO_BUILD_ISOLATION": "0",  # pip inverts these two.
         "PIP_NO_COMPILE": "0",
     }
 
     def cmd(*lines, **variables):
-        script = "".join(f"call {line}\r\nif errorlevel 1 exit 1\r\n" for line in lines)
+        # Only the last status counts, because Python's `activate` always leaves a 1.
+        script = "".join(f"call {line}\r\n" for line in lines) + "exit %errorlevel%\r\n"
         (clone / "typed.bat").write_text(script)
         command = [*IN_WINES_SYSTEM, "/usr/lib/wine/wine64", "cmd", "/c", "typed.bat"]
         done = subprocess.run(
