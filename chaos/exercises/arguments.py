@@ -1,4 +1,7 @@
-"""What a student's function is given. The files in `starters/` explain each field."""
+"""What a student's function is given. The files in `starters/` explain each field.
+
+These are copies. A function may assign to them, as the paper's rules do, but that changes no node.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Voter:
     """A node that is asked for its vote."""
 
@@ -15,7 +18,7 @@ class Voter:
     last_term: int
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Candidate:
     """A node that asks for a vote."""
 
@@ -24,7 +27,7 @@ class Candidate:
     last_term: int
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Follower:
     """A node that is asked to append entries."""
 
@@ -33,7 +36,7 @@ class Follower:
     term_at: Callable[[int], int | None] = field(repr=False)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Request:
     """A request to append entries. One without any serves as a heartbeat."""
 
@@ -42,7 +45,7 @@ class Request:
     previous_term: int
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Leader:
     """A leader, and what it knows about the logs of all members."""
 
@@ -50,7 +53,7 @@ class Leader:
     stored: dict[str, int]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Entry:
     """An entry of the leader's log that is not committed yet."""
 

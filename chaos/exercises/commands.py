@@ -46,7 +46,7 @@ def hand_out(name: str, file: Path | None) -> int:
 @click.command(short_help="Test your version of one of Raft's rules in simulated clusters.")
 @_name
 @_file
-@click.option("--seeds", type=click.IntRange(min=0), default=10, show_default=True,
+@click.option("--seeds", type=click.IntRange(min=0), default=5, show_default=True,
               help="Number of runs with random faults, after the prepared runs.")  # fmt: skip
 @click.option("--html", type=FILE,
               help="File for a failure's replay; by default quorate-replay-NAME.html.")  # fmt: skip
@@ -69,12 +69,14 @@ def grade(
     except UnusableAnswer as error:
         echo_text(error, err=True)
         return Status.INCONCLUSIVE
-    for run in chain(exercise.kept, map(random_run, range(seeds))):
+    total = len(exercise.kept) + seeds
+    for number, run in enumerate(chain(exercise.kept, map(random_run, range(seeds))), start=1):
         trial = Trial(exercise, rule, run)
         report = trial.run()
-        echo(f"{'FAILED' if report.violations else 'passed'}  {run.title}")
+        echo(f"{'FAILED' if report.violations else 'passed'}  run {number} of {total}: {run.title}")
         if report.violations:
-            echo_text(f"\nBroken at {report.violations[0]}\n{trial.traceback}".rstrip())
+            at, promise, what = report.violations[0]
+            echo_text(f"\nBroken promise: {promise}\nAt {at:.2f} s: {what}\n{trial.traceback}")
             content = page(trial.recording, report, title=f"Replay of {file.name}: {run.title}")
             html.write_text(content, encoding="utf-8")
             echo(f"Replay: {html}")
@@ -82,7 +84,5 @@ def grade(
                 webbrowser.open(html.resolve().as_uri())
             return Status.BROKEN
         gc.collect()
-    echo_text(
-        f"\nPASSED: {exercise.function} kept all promises in {len(exercise.kept) + seeds} runs."
-    )
+    echo_text(f"\nPASSED: {exercise.function} kept all promises in {total} runs.")
     return Status.HELD

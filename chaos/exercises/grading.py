@@ -20,7 +20,7 @@ from quorate.cluster.errors import QuorateError
 
 Rule = Callable[[Any, Any], object]
 PROGRESS = "a connected majority commits entries"
-ANSWERS = "your function returns True or False"
+ANSWERS = "your function must return True or False"
 
 
 class Exercise(NamedTuple):
@@ -36,7 +36,13 @@ EXERCISES = {
     "vote": Exercise(
         "grants_vote",
         adapters.impose_votes,
-        (*_BASICS, runs.LAGGING_NODE, runs.LONG_OLD_LOG, runs.TWO_CANDIDATES),
+        (
+            *_BASICS,
+            runs.LAGGING_NODE,
+            runs.LONG_OLD_LOG,
+            runs.TWO_CANDIDATES,
+            runs.TWO_NEWER_CANDIDATES,
+        ),
     ),
     "append": Exercise(
         "accepts_entries",

@@ -73,7 +73,7 @@ def _kept(title: str, *script: tuple[Any, ...], **settings: Any) -> Run:
 
 _NODE1_LEADS = (0.7, "change_leader", "node1")
 
-NO_FAULT = _kept("nothing fails")
+NO_FAULT = _kept("a cluster without faults")
 LEADER_DIES = _kept("the leader dies", (1.5, "kill", "leader"))
 TWO_OF_FIVE_DIE = _kept(
     "two of five nodes die", (1.5, "kill", "node4"), (1.5, "kill", "node5"), nodes=5
@@ -108,6 +108,21 @@ TWO_CANDIDATES = _kept(
     (1.2, "cut", "node3", "node2"),
     (1.5, "kill", "node1"),
     (3.0, "heal", "cut"),
+    nodes=5,
+    latency=(0.03, 0.04),
+)
+TWO_NEWER_CANDIDATES = _kept(
+    "two candidates ask nodes that have missed a whole term",
+    (0.7, "change_leader", "node2"),
+    (1.5, "part", "node4", "node5"),
+    (1.6, "change_leader", "node1"),
+    (2.5, "cut", "node2", "node3"),
+    (2.5, "cut", "node3", "node2"),
+    (2.8, "cut", "node1", "node4"),
+    (2.8, "cut", "node1", "node5"),
+    (2.8, "heal", "part"),
+    (4.5, "kill", "node1"),
+    (6.0, "heal", "cut"),
     nodes=5,
     latency=(0.03, 0.04),
 )

@@ -35,8 +35,13 @@ class View(NamedTuple):
     def summary(self) -> str:
         """The term, the vote and the end of the log, in words."""
         vote = f"a vote for {self.voted_for}" if self.voted_for else "no vote"
+        return f"term {self.term}, {vote}, and a log up to {self.last_entry}"
+
+    @property
+    def last_entry(self) -> str:
+        """The end of the log, in words."""
         _, index, term = self.log[-1]
-        return f"term {self.term}, {vote}, and a log up to entry {index} of term {term}"
+        return f"entry {index} of term {term}"
 
 
 class Change(NamedTuple):
@@ -78,7 +83,8 @@ def changes(before: View, after: View) -> Iterator[Change]:
     if before.role == DOWN:
         yield Change(f"starts with {after.summary}. It must learn the commit index again")
         if before.summary != after.summary:
-            yield Change(f"had gone down with {before.summary}")
+            harm = "A node may lose only what it has not yet confirmed to another"
+            yield Change(f"had gone down with {before.summary}. {harm}")
         return
     if before.is_frozen and not after.is_frozen:
         yield Change("is no longer frozen")
@@ -93,7 +99,8 @@ def _election_changes(before: View, after: View) -> Iterator[str]:
     if after.term != before.term and after.role == "candidate":
         yield f"becomes a candidate in term {after.term}, and votes for itself"
     elif after.voted_for and (after.term, after.voted_for) != (before.term, before.voted_for):
-        yield f"votes for {after.voted_for} in term {after.term}"
+        own = f"Its own log ends with {after.last_entry}"
+        yield f"votes for {after.voted_for} in term {after.term}. {own}"
     elif after.term != before.term:
         yield term_change(before.term, after.term)
     if after.role == "leader" != before.role:

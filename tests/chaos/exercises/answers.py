@@ -36,6 +36,7 @@ WRONG = {
         "always": "True",
         "any log": FREE,
         "votes twice": NEWER,
+        "votes twice for a later term": f"b.last_term > a.last_term or {FREE} and {NEWER}",
         "only the index": f"{FREE} and b.last_index >= a.last_index",
         "only the term": f"{FREE} and b.last_term >= a.last_term",
         "index first": f"{FREE} and (b.last_index, b.last_term) >= (a.last_index, a.last_term)",

@@ -28,7 +28,7 @@ def test_a_right_answer_passes(command_line, name, number):
         said = process.stdout.read()
 
         assert process.wait() == 0, said
-    assert said.count("passed  ") == len(EXERCISES[name].kept) + 10
+    assert said.count("passed  ") == len(EXERCISES[name].kept) + 5
 
 
 @pytest.mark.integration
@@ -75,6 +75,14 @@ def test_a_mistake_in_python_is_shown_without_our_frames(grade, text, status, sa
     assert done.returncode == status
     assert said in done.stdout + done.stderr
     assert "grading.py" not in done.stdout + done.stderr
+
+
+def test_a_rule_may_record_its_vote_as_the_paper_does():
+    def grants_vote(voter, candidate):
+        voter.voted_for = voter.voted_for or candidate.name
+        return voter.voted_for == candidate.name
+
+    assert not Trial(EXERCISES["vote"], grants_vote, runs.NO_FAULT).run().violations
 
 
 def test_the_first_failure_is_opened_in_the_browser(grade):
