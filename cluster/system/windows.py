@@ -90,6 +90,7 @@ _lock_file = _declared(_kernel.LockFileEx, BOOL, HANDLE, DWORD, DWORD, DWORD, DW
 _host_memory = _declared(_kernel.GlobalMemoryStatusEx, BOOL, LPVOID)
 _process_memory = _declared(_kernel.K32GetProcessMemoryInfo, BOOL, HANDLE, LPVOID, DWORD)
 _process_times = _declared(_kernel.GetProcessTimes, BOOL, HANDLE, *[LPVOID] * 4)
+_set_standard_handle = _declared(_kernel.SetStdHandle, BOOL, DWORD, HANDLE)
 command_line: Callable[[], str] = _declared(_kernel.GetCommandLineW, LPCWSTR)
 
 
@@ -168,6 +169,12 @@ def lock(descriptor: int, *, is_shared: bool, waits: bool) -> None:
         if error.winerror == _ERROR_LOCK_VIOLATION:
             raise BlockingIOError(errno.EAGAIN, error.strerror) from None
         raise
+
+
+def set_standard_handle(number: int, descriptor: int) -> None:
+    """Let child processes inherit this file as their output 1 or 2."""
+    kind = _winapi.STD_OUTPUT_HANDLE if number == 1 else _winapi.STD_ERROR_HANDLE
+    _set_standard_handle(kind, msvcrt.get_osfhandle(descriptor))
 
 
 def split_command_line(line: str) -> list[str]:

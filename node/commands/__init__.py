@@ -24,7 +24,7 @@ from quorate.cluster.system.support import IS_POSIX, require_posix
 from quorate.node.cli import INTERRUPTED
 from quorate.node.commands.repeats import check_repeats
 from quorate.node.tracebacks import traceback_text
-from quorate.runtime.terminal import echo, echo_text, escape_unencodable, escaped
+from quorate.runtime.terminal import echo, echo_text, escaped, prepare_command_output
 
 # Other packages, such as `chaos`, add commands through this entry point group.
 ENTRY_POINTS = "quorate.commands"
@@ -270,12 +270,7 @@ def run() -> int:
 
 
 def _prepare_output() -> None:
-    if sys.stdout is None:
-        # Standard output is closed. Open /dev/null read-only to occupy its file descriptor, so that
-        # writes fail. Otherwise another file could get this descriptor later, and receive the
-        # output.
-        sys.stdout = os.fdopen(os.open(os.devnull, os.O_RDONLY), "w")
-    escape_unencodable()
+    prepare_command_output()
     # Python itself prints tracebacks, and the warnings of commands that keep no log.
     sys.excepthook = _print_traceback
     if logging.lastResort is not None:

@@ -241,7 +241,8 @@ def _target(file: places.Place | None) -> Path | BinaryIO | targets.Target:
         return target
     output = sys.stdout.fileno()
     with suppress(OSError):
-        if file is not None and os.path.samestat(file.stat(), os.fstat(output)):
+        status = os.fstat(output)  # On Windows, all pipes and devices have the inode 0.
+        if file is not None and status.st_ino and os.path.samestat(file.stat(), status):
             file = None
     return file or _standard(output, "wb", "standard output")
 

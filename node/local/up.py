@@ -196,10 +196,9 @@ async def _start(
     _tell_who_is_missing(cluster, narrator)
     nodes = len(cluster.places) - len(cluster.given_up)
     workers = sum(map(cluster.is_running, cluster.worker_names))
-    are = "is" if nodes + workers == 1 else "are"
     narrator.say(
         "ready",
-        f"{_counted(nodes, 'node')} and {_counted(workers, 'worker')} {are} ready"
+        f"{_counted(nodes, 'node')} and {_counted(workers, 'worker')} are ready"
         f" after {seconds:.1f} s; {leader} is the leader.",
         leader=leader,
         seconds=round(seconds, 3),

@@ -14,6 +14,7 @@ import sys
 from collections.abc import Callable
 from typing import Any, TextIO
 
+from quorate.cluster.system import outputs
 from quorate.cluster.system.support import IS_POSIX
 
 # The control characters except line feeds and tabs; the characters that reorder or break lines of
@@ -67,8 +68,7 @@ def echo_progress(text: str, *, is_last: bool) -> None:
 
 def _write(stream: TextIO | None, text: str) -> None:
     if stream is not None:  # The process may have been started with the stream closed.
-        stream.write(text)  # One write, because several threads may print at once.
-        stream.flush()
+        outputs.write(stream, text)
 
 
 def _escape(found: re.Match[str]) -> str:
@@ -76,15 +76,32 @@ def _escape(found: re.Match[str]) -> str:
     return repr(character)[1:-1] if character < " " else f"\\u{ord(character):04x}"
 
 
-def escape_unencodable() -> None:
+def _escape_unencodable() -> None:
     """Let standard output escape the characters that its encoding lacks, as standard error does."""
     if isinstance(sys.stdout, io.TextIOWrapper) and "utf" not in sys.stdout.encoding.lower():
         sys.stdout.reconfigure(errors="backslashreplace")
 
 
+class _Unwritable(io.TextIOWrapper):
+    """Occupies the descriptor of a closed standard output, so that no other file gets it."""
+
+
+def prepare_command_output() -> None:
+    """Let a command print any text, and let it fail if its standard output is closed."""
+    if sys.stdout is None:
+        sys.stdout = _Unwritable(os.fdopen(os.open(os.devnull, os.O_RDONLY), "wb"))
+    _escape_unencodable()
+
+
 def prepare_log_output() -> None:
     """Let a node or a worker print any text. Windows uses UTF-8 only for a console."""
+    if isinstance(sys.stdout, _Unwritable):
+        sys.stdout.close()
+    if sys.stdout is None or isinstance(sys.stdout, _Unwritable):  # As with `pythonw`, or `>&-`.
+        sys.stdout = outputs.open_null(1)
+    if sys.stderr is None:
+        sys.stderr = outputs.open_null(2)
     for stream in () if IS_POSIX else (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
             stream.reconfigure(encoding="utf-8", errors="backslashreplace")
-    escape_unencodable()
+    _escape_unencodable()

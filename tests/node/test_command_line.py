@@ -91,6 +91,33 @@ def test_a_reader_that_has_seen_enough_is_no_failure(
     assert (done.returncode, done.stderr) == (0, b"")
 
 
+PRINTING = """
+from quorate import task
+@task(queue="printing", max_attempts=1)
+def on_thread(): print("said", flush=True)
+@task(queue="printing", max_attempts=1, process=True)
+def in_process(): on_thread()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("output", [">&-", "<&- >&- 2>&-"])
+def test_handlers_can_print_in_a_worker_without_output(command_line, small_cluster, output):
+    (command_line.directory / "printing.py").write_text(PRINTING)
+    worker = shlex.join(command_line.command("worker", "printing", "--url", small_cluster[0]))
+    place = {"cwd": command_line.directory, "env": command_line.environment}
+
+    with (
+        quorate.BlockingClient(small_cluster) as client,
+        subprocess.Popen(["sh", "-c", f"exec {worker} {output}"], **place) as process,
+    ):
+        try:
+            for name in ("printing.on_thread", "printing.in_process"):
+                assert client.submit(name, queue="printing").result(timeout=120) is None
+        finally:
+            process.terminate()
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("output", "why"), [(">/dev/full", "No space left on device"), (">&-", "Bad file descriptor")]

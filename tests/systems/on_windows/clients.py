@@ -174,3 +174,18 @@ def test_json_arrives_from_cmd_in_both_kinds_of_quotes(typed):
     output = run(f"quorate submit my_tasks.greet {typed} --wait --json")
 
     assert json.loads(output)["data"] == 'a  "b" ł'
+
+
+def test_a_reader_that_stops_early_is_no_error():
+    read_end, write_end = os.pipe()
+    os.close(read_end)
+
+    with os.fdopen(write_end, "wb") as pipe:
+        command = [*QUORATE, "cluster", "--json"]
+        done = subprocess.run(command, stdout=pipe, stderr=subprocess.PIPE, check=False)
+
+    assert (done.returncode, done.stderr) == (0, b"")
+
+
+def test_a_backup_to_nul_is_not_printed():
+    assert quorate("backup", "NUL").startswith("NUL: ")

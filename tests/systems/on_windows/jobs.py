@@ -91,3 +91,15 @@ def use_children() -> list[object]:
 @task(process=True)
 def use_children_in_process() -> list[object]:
     return use_children()
+
+
+@task
+def say(text: str) -> str:
+    for stream in (sys.stdout, sys.stderr):
+        print(text, file=stream, flush=True)
+    return "said"
+
+
+@task(process=True)
+def say_in_process(text: str) -> str:
+    return say(text)

@@ -1,13 +1,15 @@
 """`quorate worker`, with its processes, its options and Ctrl-C."""
 
 import shutil
+import subprocess
 import sys
 import uuid
 from functools import partial
+from pathlib import Path
 
 import psutil
 import pytest
-from console import Console, have_ended, until
+from console import PATIENCE_SECONDS, Console, have_ended, until
 
 from quorate import BlockingClient, TaskFailed
 
@@ -218,3 +220,14 @@ def test_a_worker_in_a_program_drains_at_ctrl_c(submit, queue, tmp_path):
         (tmp_path / "go").touch()
 
         assert (console.status(), running.result(timeout=1)) == (0, "done")
+
+
+@pytest.mark.parametrize("options", ["", "--workers 2"])
+def test_handlers_can_print_in_a_worker_without_a_window(submit, queue, options):
+    line = f'"{Path(sys.executable).with_stem("pythonw")}" -m quorate worker jobs --queues {queue}'
+    process = psutil.Popen(f"{line} {options}", creationflags=subprocess.DETACHED_PROCESS)
+    try:
+        for name in ("jobs.say", "jobs.say_in_process"):
+            assert submit(name, "zażółć").result(timeout=PATIENCE_SECONDS) == "said"
+    finally:
+        process.kill()
