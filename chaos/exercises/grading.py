@@ -39,6 +39,7 @@ EXERCISES = {
         (
             *_BASICS,
             runs.LAGGING_NODE,
+            runs.ONE_ENTRY_BEHIND,
             runs.LONG_OLD_LOG,
             runs.TWO_CANDIDATES,
             runs.TWO_NEWER_CANDIDATES,
@@ -106,7 +107,7 @@ class Trial:
         def check() -> None:
             if len(judge.ledger) == count:
                 what = f"nothing was committed from {since:.1f} s to {world.now:.1f} s"
-                judge.broken(PROGRESS, f"{what}. Does your function refuse too much?")
+                judge.broken(PROGRESS, f"{what}. What did your function refuse, and why?")
 
         world.at(self._run.plan.seconds, check)
 

@@ -84,6 +84,14 @@ LAGGING_NODE = _kept(
     (1.2, "cut", "node1", "node2"),
     (2.5, "kill", "node1"),
 )
+ONE_ENTRY_BEHIND = _kept(
+    "a node misses a single entry, and then the leader dies",
+    _NODE1_LEADS,
+    (1.5, "cut", "node1", "node2"),
+    (2.2, "cut_power", "node1"),
+    submitters=1,
+    pause_seconds=0.6,
+)
 # node1 appends many entries alone, while the new leader appends few.
 _NODE1_IS_STRANDED = (
     _NODE1_LEADS,

@@ -43,6 +43,7 @@ WRONG = {
         "both": f"{FREE} and b.last_term >= a.last_term and b.last_index >= a.last_index",
         "either": f"{FREE} and (b.last_term > a.last_term or b.last_index >= a.last_index)",
         "strictly newer": f"{FREE} and {NEWER.replace('>=', '>')}",
+        "off by one": f"{FREE} and {NEWER.replace('b.last_index', 'b.last_index + 1')}",
         "only equal": f"{FREE} and {NEWER.replace('>=', '==')}",
     },
     "append": {
