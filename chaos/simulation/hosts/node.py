@@ -26,7 +26,6 @@ from quorate.cluster.replication.sequencer import Duty
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots.recovery import Recovered
 from quorate.cluster.state_machine.commands import Command
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 
 RAFT_PORT = 7000
@@ -66,9 +65,6 @@ class Witness(Protocol):
     ) -> None:
         """*node* applied one entry."""
 
-    def leased(self, event: Event) -> None:
-        """A node applied an entry that grants this lease."""
-
     def configured(self, node: SimulatedNode, index: int, configuration: Configuration) -> None:
         """*node* applied an entry that changes the members."""
 
@@ -106,9 +102,6 @@ class WatchedHooks(Hooks):
             return
         witness = self.node.witness
         witness.applied(self.node, index, term, command, self.parts.machine.state_hash)
-        for event in self.parts.machine.state.ring.of_entry(index):
-            if event.kind == "leased":
-                witness.leased(event)
         if command is None:
             for content, at, _ in self.parts.engine.log.configurations:
                 if at == index:

@@ -32,7 +32,6 @@ from quorate.cluster.raft.log import EVICTED, Log
 from quorate.cluster.raft.membership import Configuration
 from quorate.cluster.state_machine import invariants
 from quorate.cluster.state_machine.archive.records import Archive
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.operations.records import Operations
 
@@ -162,7 +161,7 @@ class Judge:
         self.preferred = PreferredLeaders(world, self.calm, self.leaders)
         self._slow_leaders = SlowLeaders(world, self.calm, network.usual.latency[1])
         self._committed_in: dict[int, int] = {}  # Index -> the term in which it was first applied.
-        self._leases: dict[int | None, Event] = {}  # By token.
+        self._leased_at: dict[int | None, int] = {}  # The log index of each lease token.
         self._applied: dict[str, int] = {}  # Last index that each node applied since its start.
         self._leads: dict[str, int] = {}  # Current leaders, with their terms.
         self._serves: dict[str, int] = {}  # Leaders that have served requests, with their terms.
@@ -202,6 +201,7 @@ class Judge:
             self._committed_in[index] = term if engine is None else engine.term
             self._newest = max(self._newest, index)
             self._world.record(b"applied", state_hash)
+            self._check_leases(node, index)
             return
         if known.term != term or known.command != command:
             self.broken(
@@ -215,12 +215,15 @@ class Judge:
                 f"{node.name} differs from {known.node} after entry {index}",
             )
 
-    def leased(self, event: Event) -> None:
+    def _check_leases(self, node: SimulatedNode, index: int) -> None:
         """Report a reused token now, because it soon breaks invariants that hide the cause."""
-        first = self._leases.setdefault(event.lease_token, event)
-        if (first.index, first.offset) != (event.index, event.offset):
-            what = f"was granted twice, in entries {[first.index, event.index]}"
-            self.broken("lease tokens only increase", f"lease {event.lease_token} {what}")
+        events = node.replica.machine.state.ring.of_entry(index) if node.replica else ()
+        for event in (each for each in events if each.kind == "leased"):
+            if event.lease_token in self._leased_at:
+                indexes = [self._leased_at[event.lease_token], index]
+                what = f"lease {event.lease_token} was granted twice, in entries {indexes}"
+                self.broken("lease tokens only increase", what)
+            self._leased_at[event.lease_token] = index
 
     def configured(self, node: SimulatedNode, index: int, configuration: Configuration) -> None:
         if not self.members.agree(index, configuration):

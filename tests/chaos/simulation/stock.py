@@ -29,6 +29,7 @@ from quorate.chaos.simulation.hosts.host import SimulatedHost
 from quorate.chaos.simulation.hosts.network import Link, Network
 from quorate.chaos.simulation.invariants.raft import Judge
 from quorate.cluster.raft.membership import unformed
+from quorate.cluster.state_machine.machine import StateMachine
 
 PORT = 4321
 TICK_SECONDS = 0.01
@@ -226,6 +227,7 @@ class StockNode:
         self.process: SimulatedLoop | None = None
         self.engine: StockEngine | None = None
         self._defence = defence
+        self.machine = StateMachine()  # It stays empty, so the judge finds no leases in it.
 
     @property
     def replica(self) -> StockNode | None:
