@@ -9,6 +9,7 @@ import sys
 import threading
 import weakref
 from contextlib import suppress
+from functools import partial
 
 import pytest
 from django.db.utils import ConnectionHandler
@@ -16,6 +17,7 @@ from sqlalchemy import create_engine, text
 from sqlalchemy.orm import scoped_session, sessionmaker
 
 from quorate import BlockingClient, Context, RequestRefused, TaskCancelled, task
+from quorate.cluster.settings import ReplicaSettings
 from quorate.worker.runs.handler_threads import SPARE_THREADS
 from tests.waiting import until
 
@@ -218,8 +220,15 @@ def eager_switches():
     sys.setswitchinterval(before)
 
 
+@pytest.fixture
+def long_leases(monkeypatch):
+    """If this process stalls for a heartbeat interval, the leases under way are given out again."""
+    settings = partial(ReplicaSettings, lease_seconds=300)
+    monkeypatch.setattr("quorate.testing.cluster.ReplicaSettings", settings)
+
+
 @pytest.mark.slow
-@pytest.mark.usefixtures("eager_switches")
+@pytest.mark.usefixtures("eager_switches", "long_leases")
 def test_threads_that_start_the_next_task_keep_all_promises(quorate_cluster):
     """Runs that end on their thread are mixed with all that need the loop, cancels and a drain."""
     started, running, crowds = [], set(), set()

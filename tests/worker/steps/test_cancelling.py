@@ -37,7 +37,7 @@ def test_children_compensate_before_their_parent(quorate_cluster, replay):
 
     handle = started(quorate_cluster, tree, replay=replay)
     handle.cancel()
-    quorate_cluster.advance(61)
+    quorate_cluster.advance(600)  # The pauses take a minute, and real time passes between them.
 
     assert (handle.status(), calls) == ("cancelled", ["aaa", "aa", "a"])
 
