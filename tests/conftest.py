@@ -163,6 +163,8 @@ class CommandLine:
         self, *arguments: str, given: str = "", **variables: str
     ) -> subprocess.CompletedProcess[str]:
         """Run a command to its end, with *given* as its standard input."""
+        if arguments[:1] == ("chaos",) and compiled.is_available():
+            return self.run_fresh(*arguments, **variables)  # It cannot patch the server's modules.
         return self._server.run(
             arguments,
             directory=self.directory,
