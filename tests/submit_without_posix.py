@@ -1,7 +1,8 @@
 """A program that submits tasks, after it has removed from Python what Windows lacks.
 
 Usage: submit_without_posix.py URL. It prints the results. The libraries are imported first, because
-they would choose their code for Windows, which cannot run here.
+they would choose their code for Windows, which cannot run here. So would some modules of `system/`,
+which `tests/systems/test_windows.py` runs in Wine.
 """
 
 import asyncio
@@ -17,7 +18,8 @@ from datetime import date
 LIBRARIES = (
     "aiohttp", "msgpack", "msgspec", "multiprocessing", "pydantic.type_adapter", "ssl",
     "subprocess", "tempfile", "uuid", "zoneinfo", "sentry_sdk", "sqlalchemy.orm",
-    "sqlalchemy.ext.asyncio", "opentelemetry.sdk.trace",
+    "sqlalchemy.ext.asyncio", "opentelemetry.sdk.trace", "quorate.cluster.system.files",
+    "quorate.cluster.system.signals", "quorate.cluster.system.outputs",
 )  # fmt: skip
 MODULES = ("fcntl", "grp", "pwd", "resource", "syslog", "termios", "tty", "pty", "uvloop")
 NAMES = {
