@@ -11,11 +11,11 @@ import trustme
 from pyrage import x25519
 
 from quorate import BlockingClient
+from quorate.chaos.exercises.runs import NO_FAULT
 from quorate.client.credentials import Credentials
 from quorate.cluster.errors import ConfigurationError
 from quorate.node.backup_storage.age import read_identities
 from quorate.node.checking.exports import read_export
-from tests.manual.pages import ROOT
 
 FORMS = {
     "notepad": lambda text: text.replace("\n", "\r\n").encode("utf-8-sig"),
@@ -61,7 +61,7 @@ def test_data_on_standard_input(command_line, small_cluster):
 
 @pytest.mark.slow
 def test_a_plan_of_a_simulation(command_line, tmp_path):
-    plan = min((ROOT / "tests/chaos/simulation/plans").glob("*.json")).read_text()
+    plan = json.dumps(NO_FAULT.plan.as_json())
     (tmp_path / "plan").write_bytes(FORMS["powershell"](plan))
     (tmp_path / "cut").write_text(plan[:50])
 
