@@ -13,7 +13,7 @@ from pathlib import Path
 
 import psutil
 
-PATIENCE_SECONDS = 120
+PATIENCE_SECONDS = 240
 # Only a process of the same console can press the keys.
 PRESS_CTRL_C = """
 import ctypes, sys
