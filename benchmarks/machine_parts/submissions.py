@@ -17,6 +17,7 @@ from benchmarks.results import Result, Results
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.commands import Command
 from quorate.gateway.access.roles import OPEN
+from quorate.gateway.server.arrival_order import ArrivalOrder
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting import submissions, submit_groups
@@ -41,6 +42,7 @@ class _Node:
         self.defaults = SubmitDefaults()
         self.rules = self.driver.machine.version
         self.knows_rules = True
+        self.first_writes = ArrivalOrder()
 
     async def propose(self, command: Command[Any]) -> Committed[Any]:
         return Committed(self.driver.do(command).replies[0], self.driver.index, 1)

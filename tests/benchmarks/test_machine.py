@@ -33,6 +33,7 @@ def test_every_key_is_measured() -> None:
     )
 
     assert done.returncode in {0, 1}, done.stderr  # A short run may miss its speed targets.
+    assert done.stdout, done.stderr
     results = json.loads(done.stdout)["results"]["machine"]
     assert set(results) == KEYS
     assert all(result["value"] > 0 for result in results.values())
