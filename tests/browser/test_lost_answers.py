@@ -27,6 +27,7 @@ LOSSES = {
     "no answer": lambda route: route.abort(),
     "a proxy's page": lambda route: route.fulfill(status=502, body="<h1>Bad Gateway</h1>"),
     "a proxy's JSON": lambda route: route.fulfill(status=504, json={"message": "timed out"}),
+    "no confirmation": lambda route: route.fulfill(status=504, json={"code": "outcome_unknown"}),
 }
 
 
@@ -64,7 +65,7 @@ def after_each_change(tab, then):
 
 
 @pytest.mark.parametrize(
-    ("action", "loss"), [(COPY, "no answer"), (ALL, "a proxy's page"), (SELECTED, "a proxy's JSON")]
+    ("action", "loss"), list(zip((COPY, ALL, SELECTED, COPY), LOSSES, strict=True))
 )
 def test_a_change_without_an_answer_may_have_happened(quorate_cluster, teams, visit, action, loss):
     tab = asking(visit(quorate_cluster.url), teams, action)

@@ -176,7 +176,8 @@ async def test_a_restored_node_has_all_bodies(cluster, tmp_path, is_stream):
 
 
 async def test_a_deleted_task_leaves_all_files_of_an_idle_node(cluster):
-    nodes = await filled(cluster, 1, erase_seconds=0.6)
+    # One of nine bodies is too few for an ordinary collection to rewrite a pack.
+    nodes = await filled(cluster, 1, erase_seconds=0.6, pack_bytes=9_000)
     node, others = nodes.replicas["node1"], dict(list(DATA.items())[1:-1])
 
     for id_ in ("t0", "t9"):

@@ -7,7 +7,7 @@ import math
 import pytest
 
 from quorate.cluster.raft.log_replication import BATCH_SECONDS, LAG_ENTRIES, RACE_SECONDS
-from tests.cluster.raft.stands import MakeStand, Stand
+from tests.cluster.raft.stands import TIMING, MakeStand, Stand
 
 
 @pytest.fixture
@@ -163,3 +163,16 @@ def test_a_follower_asks_for_entries_that_it_has_only_after_a_conflict(make_stan
     assert asks_for(1, 0, (b"\0a", 2, 1), (b"\0b", 3, 1)) == 4
 
     assert [asks_for(9, 2), asks_for(3, 2), asks_for(9, 2)] == [4, 2, 2]
+
+
+def test_a_leader_gives_up_a_transfer_after_one_election_timeout(leader: Stand) -> None:
+    """It takes no writes during a transfer."""
+    heirs = []
+    leader.engine.hand_over("node3")
+
+    for _ in range(3):
+        acknowledge(leader, "node2")
+        leader.passes(0.4 * TIMING.election_min)
+        heirs.append(leader.engine.heir)
+
+    assert (heirs, leader.engine.is_leader) == (["node3", "node3", None], True)

@@ -109,6 +109,28 @@ def test_a_running_function_is_interrupted_and_does_not_run_again(quorate_cluste
     assert (handle.status(), calls) == ("cancelled", ["hang", "a"])
 
 
+def test_the_result_of_a_function_that_has_noticed_its_stop_is_not_saved(quorate_cluster):
+    calls = []
+
+    def export(context):
+        calls.append("export")
+        context.cancelled.wait(60)
+        return "the first rows"
+
+    @task("flow")
+    async def flow(context):
+        await context.step("count", int)
+        await context.step("export", export, context)
+
+    quorate_cluster.serve(flow)
+    handle = flow.submit()
+    until(lambda: calls)
+    handle.cancel()
+
+    assert handle.ended(timeout=30)["status"] == "cancelled"
+    assert statuses(handle).get("export#1") != "completed"
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("undo", "status"), [(int, "completed"), (object, "failed")])
 def test_the_compensation_decides_how_the_task_ends(quorate_cluster, undo, status):
