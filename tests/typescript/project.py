@@ -45,7 +45,7 @@ def require(*programs):
 
 class Project:
     def __init__(self, directory):
-        self.directory = directory
+        self.directory, self.root = directory, ROOT
         own = {k: v for k, v in os.environ.items() if not k.startswith("QUORATE_")}
         self.environment = own | OFFLINE | {"PATH": PATH, "QUORATE_ENCRYPTION_KEYS": KEY}
 

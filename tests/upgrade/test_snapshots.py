@@ -5,6 +5,8 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+import pytest
+
 from tests.crash.conftest import SMALL_PACKS, SNAPSHOTS_OFTEN, MakeNodes, Report
 from tests.crash.ledger import Ledger
 from tests.crash.nodes import Nodes
@@ -12,7 +14,7 @@ from tests.upgrade.conftest import with_releases
 from tests.upgrade.released import LAST, RELEASES
 
 # The first releases without and with packs. `tests/fixtures` checks the snapshots of all rules.
-pytestmark = with_releases("0.1.0", "0.3.0", LAST)
+pytestmark = [pytest.mark.integration, with_releases("0.1.0", "0.3.0", LAST)]
 
 ACKNOWLEDGED = 200  # This many submissions and completions precede the replacement of each node.
 INSTALLED = r" installed a snapshot at "

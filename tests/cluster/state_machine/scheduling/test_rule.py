@@ -124,7 +124,8 @@ def test_the_indexes_agree_with_the_rule(seeds):
 @pytest.mark.parametrize(
     "seeds",
     [
-        pytest.param([*range(12), TENANT_AWAITS_REPORTS], id="some", marks=pytest.mark.slow),
+        pytest.param([*range(4), TENANT_AWAITS_REPORTS], id="some", marks=pytest.mark.slow),
+        pytest.param(range(4, 12), id="more", marks=pytest.mark.integration),
         pytest.param(range(SEED, SEED + WORKLOADS), id="new", marks=pytest.mark.search),
     ],
 )
@@ -136,7 +137,8 @@ def test_batches_agree_with_the_rule(seeds):
 @pytest.mark.parametrize(
     "seeds",
     [
-        pytest.param(range(12), id="some", marks=pytest.mark.slow),
+        pytest.param(range(4), id="some", marks=pytest.mark.slow),
+        pytest.param(range(4, 12), id="more", marks=pytest.mark.integration),
         pytest.param(range(SEED, SEED + WORKLOADS), id="new", marks=pytest.mark.search),
     ],
 )
