@@ -51,6 +51,7 @@ from quorate.client.submissions import (
 from quorate.client.topics import Message
 from quorate.protocol import types
 from quorate.protocol.wire.timestamps import Duration
+from quorate.runtime import once
 from quorate.runtime.mistakes import warn
 
 if TYPE_CHECKING:
@@ -447,16 +448,18 @@ def keep_open_at_exit(client: BlockingClient) -> None:
 class _WarningPortal(Portal):
     """Warns when a call first blocks a running event loop, and ends daemon threads at exit."""
 
-    _has_warned = False
     is_exiting = False
+
+    def __init__(self, name: str) -> None:
+        super().__init__(name)
+        self._warned: set[str] = set()
 
     def run(self, work: Coroutine[Any, Any, R]) -> R:
         if (
-            not self._has_warned
-            and asyncio._get_running_loop() is not None
+            asyncio._get_running_loop() is not None
             and not _is_in_notebook()
+            and once.mark(self._warned, _BLOCKS_LOOP)
         ):
-            self._has_warned = True
             try:
                 warn(_BLOCKS_LOOP, RuntimeWarning)
             except RuntimeWarning:  # The program has turned warnings into errors.

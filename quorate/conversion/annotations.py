@@ -95,7 +95,7 @@ class Annotation:
         self._owner = owner
         # `_READING`, the texts of notes, and the owners of changes: steps share their annotations.
         self._warned: set[object] = set()
-        self._read_back: dict[object, int] = {}  # Counts results, by their owner and classes.
+        self._read_back: set[object] = set()  # Numbers results, by their owner and classes.
         self.checked: set[object] = set()  # Those of its keys whose results need no more checks.
         self._is_optional = is_optional  # If true, None fits as well.
         self._is_result = is_result  # If true, its values are not written by `write`.
@@ -210,11 +210,13 @@ class Annotation:
     def _spot_check(self, conversion: Conversion, value: Any, owner: str | None) -> None:
         """Warn if one of the first results of its kind changes. To check all is too slow."""
         key = (owner, conversion.kind_of(value))
-        if (count := self._read_back.get(key, 0)) >= READ_BACK_MAX:
+        if (key, READ_BACK_MAX) in self._read_back:
             if self._losses is None:
-                self.checked.add(key)
+                once.mark(self.checked, key)
             return
-        self._read_back[key] = count + 1
+        number = 1
+        while not once.mark(self._read_back, (key, number)):
+            number += 1
         with suppress(Exception):  # Storing or reading the result reports the same error.
             written = plain(value)
             arrived = self.read_clear(written)

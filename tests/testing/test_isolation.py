@@ -1,9 +1,12 @@
 """A test's cluster leaves nothing in the process for the next test, even on the same port."""
 
+from typing import TypedDict
+
 import pytest
 
 from quorate import BlockingClient, task
 from quorate.client.known_cluster import OtherCluster, known_cluster
+from quorate.conversion.annotations import READ_BACK_MAX
 from quorate.testing import MemoryCluster
 from tests.ports import next_port
 
@@ -73,3 +76,29 @@ def test_a_warning_that_is_logged_once_is_logged_in_each_test(caplog):
             cluster.run_until_idle()
 
     assert sum("gets a value of type str" in each for each in caplog.messages) == 2
+
+
+def test_a_result_that_changes_is_logged_in_each_test(caplog):
+    class Visit(TypedDict):
+        day: int
+
+    @task("visit")
+    def visit() -> Visit:
+        return {"day": 1, "guest": "kim"}
+
+    for _ in range(READ_BACK_MAX + 1):
+        with MemoryCluster() as cluster:
+            cluster.serve(visit)
+            visit.submit().result(timeout=60)
+
+    assert sum("Declare it in Visit" in each for each in caplog.messages) == READ_BACK_MAX + 1
+
+
+async def test_the_default_client_warns_in_each_test_that_it_blocks_the_loop():
+    @task("count")
+    def count():
+        pass
+
+    for _ in range(2):
+        with MemoryCluster(), pytest.warns(RuntimeWarning, match="a blocking call"):
+            count.submit()
