@@ -23,7 +23,7 @@ from quorate.cluster import compiled
 
 # The test process imports the Python sources instead of the compiled modules, so that tests can
 # patch functions and measure coverage. Subprocesses use whichever form is installed, as users do.
-# `.ci/run` runs the tests of the compiled modules with both forms.
+# `make integrations` also runs the tests of the compiled modules in that form, and `.ci/run` some.
 if os.environ.get("QUORATE_TEST_COMPILED"):
     assert compiled.is_compiled(), "nothing was compiled of these sources"
 else:

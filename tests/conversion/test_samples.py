@@ -41,7 +41,8 @@ AS_DOCUMENTED = {
     # Values are "converted to the handler's annotations", and this one is a subclass of `float`.
     "extra.coordinate.Longitude": "13.4",
 }
-IN_GATE = ("alone", "model")  # The places in which the gate tries the standard library's types.
+IN_GATE = ("alone", "model")  # The places in which the gate tries the types that begin as these do.
+TYPES_IN_GATE = ("standard.", "sqlmodel.", "pydantic.Alias", "pydantic.Secret", "extra.coordinate.")
 numbers = count()
 
 
@@ -146,7 +147,7 @@ def fault_of(case, send, caplog):
 @pytest.mark.parametrize(
     ("name", "places"),
     [
-        *(pytest.param(name, IN_GATE, id=name) for name in SAMPLES if name.startswith("standard.")),
+        *(pytest.param(n, IN_GATE, id=n) for n in SAMPLES if n.startswith(TYPES_IN_GATE)),
         *(pytest.param(n, "", id=f"all-{n}", marks=pytest.mark.integration) for n in SAMPLES),
     ],
 )

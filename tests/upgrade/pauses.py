@@ -2,8 +2,8 @@
 
 import asyncio
 
-from quorate.node.local.cluster import wait_until
 from tests.upgrade.workflows_of_0_3_0 import LETTERS
+from tests.waiting import wait_until
 
 ENDS = ("completed", "failed", "cancelled", "expired")
 LOOPS = ("set_of_strings", "set_of_numbers", "set_in_data", "branches", "changing_arguments")
@@ -21,7 +21,7 @@ async def reach(handle, *statuses):
         status = await handle.status()
         return status if status in statuses else None
 
-    return await wait_until(reached, what=f"{handle.id} to be {statuses}", timeout_seconds=60)
+    return await wait_until(reached, what=f"{handle.id} to be {statuses}")
 
 
 async def advance(handles):
@@ -56,7 +56,7 @@ async def advance_tree(client, handle):
         return None if (found := await pausing(handle.id)) is None else [found]
 
     async def await_rest():
-        return (await wait_until(rest, what=f"{handle.id} to pause", timeout_seconds=60))[0]
+        return (await wait_until(rest, what=f"{handle.id} to pause"))[0]
 
     for task_id in await await_rest():
         await client.signal(task_id, "go")

@@ -19,7 +19,6 @@ from quorate.client.declarations import Limit
 from quorate.client.errors import RequestRefused, TaskFailed
 from quorate.gateway import Client
 from quorate.node.applying import ApplyOptions, applied
-from quorate.node.local.cluster import wait_until
 from quorate.runtime.child_process import QUORATE, Child
 from quorate.tracing import active
 from quorate.tracing.spans import Spans
@@ -29,6 +28,7 @@ from tests.conftest import StartCluster
 from tests.node.working import working
 from tests.upgrade.conftest import with_releases
 from tests.upgrade.released import LAST, REPOSITORY, program
+from tests.waiting import wait_until
 from tests.worker.emitting_handlers import tell_async
 from tests.worker.test_doubts import SHIFTED, garbled
 
@@ -333,7 +333,7 @@ async def test_a_released_client_waits_for_maintenance_and_reports_a_refused_typ
         await client.refuse_type("bad", "a bug")
         waiting = asyncio.create_task(submit("good"))
         status, said = await submit("bad")
-        await wait_until(was_refused, what="a refused submission", timeout_seconds=30)
+        await wait_until(was_refused, what="a refused submission")
         await client.end_maintenance()
 
         assert (status, "refused tasks of the type bad (a bug)" in said) == (1, True)

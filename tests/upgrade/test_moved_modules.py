@@ -6,10 +6,10 @@ import pytest
 from celery import Celery
 
 from quorate import Client, GiveUp
-from quorate.node.local.cluster import wait_until
 from tests.upgrade import own_exceptions
 from tests.upgrade.conftest import with_releases
 from tests.upgrade.released import LAST, program
+from tests.waiting import wait_until
 
 STORED = [
     "quorate.node.worker.context.GiveUp",
@@ -32,7 +32,7 @@ async def test_a_workflow_with_failed_steps_goes_on_with_the_other_worker(
         async def is_halfway():
             return "where#1" in [each["name"] for each in await handle.steps()]
 
-        await wait_until(is_halfway, timeout_seconds=60, what="the steps before the signal")
+        await wait_until(is_halfway, what="the steps before the signal")
         await cluster.stop_workers()
         await cluster.start_worker(second)
         await handle.signal("go")

@@ -4,9 +4,10 @@ import pytest
 import trustme
 
 from quorate import Client
-from quorate.node.local.cluster import QUORATE, wait_until
+from quorate.node.local.cluster import QUORATE
 from tests.upgrade.conftest import with_releases
 from tests.upgrade.released import LAST, program
+from tests.waiting import wait_until
 
 
 @pytest.mark.integration
@@ -43,4 +44,4 @@ async def connected(url):
             found = await client.cluster()
         return all(member["reachable"] for member in found["members"]) and found
 
-    return await wait_until(view, what="connections to all members", timeout_seconds=60)
+    return await wait_until(view, what="connections to all members")

@@ -7,10 +7,11 @@ import sys
 import pytest
 
 from quorate.gateway import Client, RequestRefused
-from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
+from quorate.node.local.cluster import LocalCluster, LocalSettings
 from quorate.runtime.child_process import QUORATE
 from tests.upgrade.conftest import with_releases
 from tests.upgrade.released import LAST, REPOSITORY, program
+from tests.waiting import wait_until
 from tests.worker.steps import exposed_flows
 from tests.worker.steps.trail import noted
 
@@ -114,7 +115,7 @@ async def test_workflows_wait_for_the_upgrade_and_then_reach_the_workers_from_be
                 True,
             ]
 
-        await wait_until(all_run_steps, what="the workers to run steps", timeout_seconds=30)
+        await wait_until(all_run_steps, what="the workers to run steps")
         await client.suspend(handle.id, token, [[]])
         assert (await leased(client, oldest))[0] == handle.id
         assert (await (await client.submit("t")).task())["notify"]["type"] == "hook"
@@ -139,7 +140,7 @@ async def test_a_handler_starts_no_step_and_uses_no_attempt_before_the_upgrade(
         async def was_refused():
             return "cluster upgrade" in ((await handle.task())["error"] or "")
 
-        await wait_until(was_refused, what="the first run", timeout_seconds=30)
+        await wait_until(was_refused, what="the first run")
         assert not noted(trail)
         await client.call("upgrade_cluster")
 

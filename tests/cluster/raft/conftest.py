@@ -27,6 +27,7 @@ from quorate.cluster.transport.wire import WIRE_VERSION, Channel, Greeting
 from tests.cluster.raft.stands import MakeStand, Stand
 from tests.ports import next_port
 from tests.stalls import stalls_hidden
+from tests.waiting import TIMEOUT_SECONDS
 
 
 class Member:
@@ -93,7 +94,7 @@ class Member:
         self.driver.wake()
         return position
 
-    async def until(self, holds: Callable[[], Any], seconds: float = 10) -> None:
+    async def until(self, holds: Callable[[], Any], seconds: float = TIMEOUT_SECONDS) -> None:
         """Wait until *holds()* is true after a turn of the event loop."""
         async with asyncio.timeout(seconds):
             while not holds():

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.upgrade.released import LAST, REPOSITORY
+from tests.upgrade.released import LAST, REPOSITORY, NotInHistory, unpack
 
 RECORDED = Path(__file__).with_name("recorded.txt")
 
@@ -19,17 +19,25 @@ def digests(first, last, *options):
     return printed.splitlines()
 
 
+def released_digests(first, last, directory):
+    try:
+        unpack(LAST, directory, ("pyproject.toml",))
+    except NotInHistory as error:
+        pytest.skip(str(error))
+    return digests(first, last, "--released", LAST)
+
+
 @pytest.mark.parametrize(
     ("first", "last"),
     [pytest.param(1, 40, marks=pytest.mark.slow), pytest.param(41, 300, marks=pytest.mark.search)],
 )
-def test_generated_workflows_start_and_save_what_they_did_in_the_release(first, last):
+def test_generated_workflows_start_and_save_what_they_did_in_the_release(first, last, tmp_path):
     """The recording is from Python 3.11. Later ones have another `wait_for` and `TaskGroup`.
 
     So there, the last release runs the same programs on the same Python.
     """
     recorded = RECORDED.read_text().splitlines()[first - 1 : last]
-    expected = recorded if sys.version_info < (3, 12) else digests(first, last, "--released", LAST)
+    expected = recorded if sys.version_info < (3, 12) else released_digests(first, last, tmp_path)
 
     assert digests(first, last) == expected
     # A player that is broken on this Python would give both sides the same useless transcripts.
