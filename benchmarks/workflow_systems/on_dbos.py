@@ -92,7 +92,8 @@ async def measure_signal(client: DBOSClient) -> None:
 
         return send
 
-    await (await start())()  # Waits until the worker has started.
+    async with asyncio.timeout(120):  # The worker may fail at its start.
+        await (await start())()
     await measures.signal(QUEUED, start)
 
 
