@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.resubmitting import exporting
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry
@@ -199,7 +200,7 @@ def test_an_interrupted_workflow_is_not_retried_and_can_be_completed(driver, sen
     driver.left_after(3_000_000)
 
     assert "repeat `quorate resubmit" in driver.do(Retry("run")).detail
-    driver.act("retry", status="failed")
+    driver.act("retry", status=TaskStatus.FAILED)
     for part in parts:
         driver.do(part)
     driver.left_after(3_000_000)

@@ -20,6 +20,7 @@ from quorate.cluster.state_machine.workflows import resuming
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
 from quorate.cluster.state_machine.workflows.queries import GetNewKeys, GetStrangers
 from tests.cluster.state_machine.archive.archiving import TINY
+from tests.cluster.state_machine.forms import sources_only
 from tests.cluster.state_machine.workflows.conftest import (
     DAY_MS,
     LargeDriver,
@@ -205,7 +206,7 @@ def test_a_task_that_has_reused_the_id_of_a_child_is_not_resumed(driver):
     assert (driver.status("b"), "is gone" in driver.task("a").error) == ("failed", True)
 
 
-@pytest.mark.slow  # Compiled code would ignore the patched limit.
+@sources_only
 def test_a_child_whose_result_did_not_fit_does_not_run_again(driver, monkeypatch):
     monkeypatch.setattr(dependencies, "STEPS_BYTES_MAX", 100)
     driver.block("a", new("b"))
