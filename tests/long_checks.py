@@ -174,13 +174,13 @@ def _say(line: str) -> None:
 
 
 def _choose(parts: list[Part], words: list[str]) -> list[Part]:
-    """The parts that *words* name. `newest` stands for all whose names begin with `newest-`."""
-    chosen = []
+    """The parts that *words* name, in that order. `newest` stands for each part `newest-…`."""
+    chosen = {}
     for word in words:
         if not (named := [part for part in parts if f"{part.name}-".startswith(f"{word}-")]):
             sys.exit(f"unknown part {word!r}; choose from {', '.join(part.name for part in parts)}")
-        chosen += named
-    return [part for part in parts if part in chosen or not words]
+        chosen |= {part.name: part for part in named}
+    return list(chosen.values()) or parts
 
 
 def main(checks: dict[str, list[Part]]) -> int:

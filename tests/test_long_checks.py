@@ -107,7 +107,7 @@ def test_no_part_runs_beside_one_that_must_be_alone(checkout, names):
 def test_parts_are_chosen_by_their_names_or_first_words(checkout):
     scripts = dict.fromkeys(["a-1", "a-2", "ab", "c"], "true")
 
-    assert run(checkout, scripts, "c", "a") == (0, ["a-1 passed", "a-2 passed", "c passed"])
+    assert run(checkout, scripts, "c", "a") == (0, ["c passed", "a-1 passed", "a-2 passed"])
 
 
 def test_an_unknown_part_is_refused(checkout):
