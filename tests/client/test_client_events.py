@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from contextlib import aclosing
 from typing import Any
 
 import pytest
@@ -81,6 +82,29 @@ async def test_patience_begins_when_the_silence_is_noticed(frozen: Frozen) -> No
         await first_of(source)
 
     assert frozen.asked == (2 if frozen.said else 1)
+
+
+async def test_a_stream_that_outlasts_the_patience_renews_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    responses = [HEAD + b"data: 1\n\n", b"HTTP/1.1 503 Busy\r\n\r\n", HEAD + b"data: 2\n\n"]
+
+    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(responses.pop(0))
+        writer.close()
+
+    monkeypatch.setattr(events, "SILENCE_SECONDS", WAIT_SECONDS)
+    monkeypatch.setattr(events, "ANSWER_SECONDS", WAIT_SECONDS)
+    monkeypatch.setattr(events, "PAUSE_SECONDS", 0)
+    async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
+        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        source = EventSource([url], patience_seconds=0)
+        async with aclosing(aiter(source)) as stream:
+            assert await anext(stream) == 1
+            source._patience_seconds = 60  # The first period is over, and only a new one is long.
+
+            assert await anext(stream) == 2
 
 
 async def test_without_patience_each_is_asked_once(url: str, free_port: int) -> None:
