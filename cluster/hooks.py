@@ -131,6 +131,9 @@ class Hooks:
     def entries_contradicted(self, first_index: int) -> None:
         self.parts.snapshots.save_lost_entries(first_index)
 
+    def peer_reached(self) -> None:
+        self.parts.topics.peer_reached()
+
     def peer_disconnected(self, peer: str) -> None:
         parts = self.parts
         parts.snapshots.peer_disconnected(peer)

@@ -65,6 +65,9 @@ class DriverHooks(Protocol):
     def entries_contradicted(self, first_index: int) -> None:
         """See `EngineHooks`."""
 
+    def peer_reached(self) -> None:
+        """The first frame of a new connection has arrived, so its peer too uses that connection."""
+
     def peer_disconnected(self, peer: str) -> None:
         """The connection to *peer* broke; messages in flight are lost."""
 
@@ -267,6 +270,9 @@ class Driver:
     def frame_received(self, connection: PeerConnection, channel: Channel, content: Any) -> None:
         if self.is_stopped:
             return
+        if not connection.is_used_by_peer:
+            connection.is_used_by_peer = True
+            self._hooks.peer_reached()
         if channel is Channel.DISKS:
             self.disks.received(connection, content)
             return

@@ -77,6 +77,13 @@ class Topics:
             case _:
                 raise WireError(f"invalid message about topics: {content!r:.80}")
 
+    def peer_reached(self) -> None:
+        """Tell the subscribers, because they have missed what the peer published without a link.
+
+        A gap at the end of this node's handshake would be too early: the peer's may end later.
+        """
+        self.buffer.add(GAP)
+
     def peer_disconnected(self, peer: str) -> None:
         """Forget both streams, and tell the subscribers."""
         self._outgoing.pop(peer, None)

@@ -116,6 +116,7 @@ class PeerConnection(asyncio.Protocol):
         self.opened_at = self.heard_at = 0.0
         self.clock = PeerClock()
         self.copied_bytes = 0  # How much of snapshots and bodies this node has sent to the peer.
+        self.is_used_by_peer = False  # Whether a frame has come since the handshake.
         # Whether this node has refused the connection. If so, it ignores further frames, and the
         # peer must close the connection.
         self._is_refused = False

@@ -82,6 +82,9 @@ class Member:
     def needs_snapshot(self, peer: str) -> None:
         raise AssertionError(f"nothing is compacted here, so {peer} lacks nothing")
 
+    def peer_reached(self) -> None:
+        pass
+
     def peer_disconnected(self, peer: str) -> None:
         self.heard.append((peer, None, None))
 
