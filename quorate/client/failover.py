@@ -45,9 +45,10 @@ LATE_SECONDS = 1.0  # How much later than requested a node may answer.
 # How long to wait for an answer. This is longer than the 5 s after which a node gives up on a call
 # and reports whether it was executed.
 ANSWER_SECONDS = 10.0
-# Maximum number of concurrent long polls. Together with `CALLING_MAX`, it stays below the 1,000
-# calls that a node accepts on one connection.
+# Maximum number of concurrent long polls on one connection. Together with `CALLING_MAX`, it stays
+# below the 1,000 calls that a node accepts there.
 WAITING_MAX = 500
+LANES = 12  # Maximum number of connections to a node. All but the first have only long polls.
 CALLING_MAX = 400  # Maximum number of other concurrent calls. Further calls wait in the client.
 TRANSFERS_MAX = 4  # Maximum number of concurrent uploads and downloads.
 CROWDED_WAIT_SECONDS = 1.0
@@ -80,6 +81,7 @@ class _Call(Struct):
     may_upload: bool = False
     sent: DirectCall | None = None  # The first attempt, if the caller's thread has begun it.
     url: str = ""  # Of the latest attempt.
+    lane: int = 0  # Which of the connections to a node it uses.
     failures: int = 0
     may_have_happened: bool = False
 
@@ -138,7 +140,7 @@ class Caller:
         self._connections = Connections(nodes, credentials)
         self._route = LeaderRoute(urls, self._connections)
         self._routed = WRITES if len(urls) > 1 else frozenset()
-        self._waiting = _Places(WAITING_MAX)
+        self._waiting = [_Places(WAITING_MAX) for _ in range(LANES)]
         self._calling = _Places(CALLING_MAX)
         self.transfers = asyncio.Semaphore(TRANSFERS_MAX)
         self._answered_at = float("-inf")  # When a call was last answered.
@@ -197,7 +199,8 @@ class Caller:
         patience = self.patience_seconds if patience_seconds is None else patience_seconds
         clock = self._loop
         began = now = clock.time()
-        places = self._waiting if wait else self._calling
+        lane = self._free_lane() if wait else 0
+        places = self._waiting[lane] if wait else self._calling
         if sent is not None:
             places = _Places(0)  # It is on its way, so it must not wait for a place.
         elif not places.take():
@@ -208,7 +211,7 @@ class Caller:
             call = _Call(name, body, extras, answer_seconds, began + patience, patience > 0)
             call.may_upload, call.sent = may_upload and name in large_values.CALLS, sent
             if wait:
-                call = self._as_long_poll(call, wait, now + patience)
+                call = self._as_long_poll(call, lane, wait, now + patience)
             while True:
                 answer = await self._attempt(self._nodes.first, call)
                 if 0 < answer.status < 400 or (answer.status == 503 and accepts_503):
@@ -231,14 +234,23 @@ class Caller:
                 call.name, rest, extras=call.extras, patience_seconds=patience, may_upload=False
             )
 
-    def _as_long_poll(self, call: _Call, wait: float, until: float) -> _Call:
+    def _free_lane(self) -> int:
+        """The lane for a long poll. If all are full, the further polls take turns on the first."""
+        for lane, places in enumerate(self._waiting):
+            if places.free > 1:  # A poll that takes a lane's last place is cut short.
+                return lane
+        return 0
+
+    def _as_long_poll(self, call: _Call, lane: int, wait: float, until: float) -> _Call:
         """Return *call* as a long poll, which the node may hold for up to *wait* seconds."""
-        if not self._waiting.free:
+        if not self._waiting[lane].free:
             # Wait for a shorter time, so that other long polls can start soon.
             wait = min(wait, CROWDED_WAIT_SECONDS)
         body = {**call.body, "wait": round(wait, 3)}
         seconds = wait + call.answer_seconds
-        return _Call(call.name, body, call.extras, seconds, until + wait, is_limited=False)
+        return _Call(
+            call.name, body, call.extras, seconds, until + wait, is_limited=False, lane=lane
+        )
 
     async def _acquire(self, places: _Places, began: float, seconds: float) -> None:
         """Wait until another call may be sent. Give up if no call is answered for *seconds*.
@@ -290,7 +302,8 @@ class Caller:
             if sent is not None:
                 connection = routed = self._route.continue_on(sent.beside)
             else:
-                connection = home = connections.get(url) or await connections.open(url)
+                home = connections.get(url, call.lane) or await connections.open(url, call.lane)
+                connection = home
                 if call.is_limited and call.name in self._routed:
                     connection = routed = await self._route.begin(home, call.name, call.body)
             call.url = connection.url

@@ -14,18 +14,23 @@ from quorate.client.repeatable_calls import is_repeatable
 from quorate.client.rotation import Rotation
 from quorate.protocol.wire.frames import Pushed
 
+_Key = tuple[str, int]  # A node's URL, and a lane.
+
 
 class Connections:
-    """One connection to each node, opened by the first call to it and reopened when needed."""
+    """The connections to each node, opened by their first call and reopened when needed.
+
+    They are numbered by their *lane*. Only a client with many long polls uses more than lane 0.
+    """
 
     def __init__(self, nodes: Rotation[str], credentials: Credentials) -> None:
         self._nodes = nodes
         self.cluster = known_cluster(nodes)
         # Opens a connection that is not part of the pool.
         self.connect = partial(Connection.open, credentials=credentials, cluster=self.cluster)
-        self._opened: dict[str, asyncio.Task[Connection]] = {}
+        self._opened: dict[_Key, asyncio.Task[Connection]] = {}
         # The established connections: the results of the asyncio tasks in `_opened`.
-        self._ready: dict[str, Connection] = {}
+        self._ready: dict[_Key, Connection] = {}
         # Connections to stopping or frozen nodes get no new calls, but still receive responses.
         self.leaving: set[Connection] = set()
         self._closing: set[asyncio.Task[None]] = set()
@@ -46,64 +51,66 @@ class Connections:
 
     def retire(self) -> None:
         """Close each connection once its calls are answered. A later call opens a new one."""
-        for url, opening in list(self._opened.items()):
+        for key, opening in list(self._opened.items()):
             if opening.done() and not _has_ended(opening):
-                self._retire(url)
+                self._retire(key)
 
-    def get(self, url: str) -> Connection | None:
+    def get(self, url: str, lane: int = 0) -> Connection | None:
         """The open connection to a node, or None."""
-        connection = self._ready.get(url)
+        connection = self._ready.get((url, lane))
         return None if connection is None or connection.closed.is_set() else connection
 
-    async def open(self, url: str) -> Connection:
+    async def open(self, url: str, lane: int) -> Connection:
         """Return the open connection, or open one. Concurrent callers share the same attempt."""
-        opening = self._opened.get(url)
+        opening = self._opened.get((url, lane))
         if opening is None or _has_ended(opening):
             # The connection outlives this call, so it does not belong to the call's trace.
-            opening = asyncio.create_task(self._open(url), context=Context())
+            opening = asyncio.create_task(self._open(url, lane), context=Context())
             # `_has_ended` retrieves the task's exception, if any. Otherwise asyncio might log that
             # the exception was never retrieved.
             opening.add_done_callback(_has_ended)
-            self._opened[url] = opening
+            self._opened[url, lane] = opening
         return await asyncio.shield(opening)  # Cancelling one caller must not stop the others.
 
-    async def _open(self, url: str) -> Connection:
+    async def _open(self, url: str, lane: int) -> Connection:
         has_others = len(self._nodes) > 1
         find_other = partial(silence.first_to_answer, {*self._nodes} - {url}, self.connect)
         try:
             async with silence.unless_frozen(find_other):
-                connection = self._ready[url] = await self.connect(
+                connection = self._ready[url, lane] = await self.connect(
                     url,
-                    on_pushed=lambda pushed: self._on_pushed(url, pushed),
+                    on_pushed=lambda pushed: self._on_pushed(url, lane, pushed),
                     watches_leader=has_others,
                 )
         except TimeoutError:
             raise Unreachable(url, silence.REASON) from None
         if has_others:
-            connection.run_beside(self._leave_if_frozen(connection, find_other))
+            connection.run_beside(self._leave_if_frozen(connection, lane, find_other))
         return connection
 
-    async def _leave_if_frozen(self, connection: Connection, find_other: silence.FindOther) -> None:
+    async def _leave_if_frozen(
+        self, connection: Connection, lane: int, find_other: silence.FindOther
+    ) -> None:
         """Calls that cannot be repeated keep waiting, because the node may still answer them."""
         other = await silence.until_frozen(connection, find_other)
         if self._nodes.first == connection.url:
             self._nodes.prefer(other)
         connection.time_out(is_repeatable, silence.REASON)
-        if self.get(connection.url) is connection:
-            self._retire(connection.url)
+        if self.get(connection.url, lane) is connection:
+            self._retire((connection.url, lane))
 
-    def _on_pushed(self, url: str, pushed: Pushed) -> None:
-        opening = self._opened.get(url)
+    def _on_pushed(self, url: str, lane: int, pushed: Pushed) -> None:
+        opening = self._opened.get((url, lane))
         if pushed.kind != "leaving" or opening is None or not opening.done():
             # A connection that is still opening can ignore the notice, because the stopping node
             # will refuse its first call anyway.
             return
-        self._retire(url)
+        self._retire((url, lane))
         self._nodes.avoid(url)
 
-    def _retire(self, url: str) -> None:
-        self._ready.pop(url, None)
-        self.phase_out(self._opened.pop(url).result())
+    def _retire(self, key: _Key) -> None:
+        self._ready.pop(key, None)
+        self.phase_out(self._opened.pop(key).result())
 
     def phase_out(self, connection: Connection) -> None:
         """Close a connection that gets no more calls, once its calls are answered."""
@@ -120,9 +127,12 @@ class Connections:
             self.close_soon(connection)
 
     def give_up(self, connection: Connection) -> None:
-        """Close the connection to a node that hangs, and let calls go to another node."""
+        """Close the connections to a node that hangs, and let calls go to another node."""
         self._nodes.avoid(connection.url)
         self.close_soon(connection)
+        for (url, lane), other in self._ready.items():
+            if lane and url == connection.url:
+                self.close_soon(other)
 
     def close_soon(self, connection: Connection) -> None:
         """Close a connection in the background. Its calls lose their answers."""

@@ -240,6 +240,7 @@ async def test_more_may_wait_than_a_node_lets_wait_at_once(
     client: Client, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(failover, "WAITING_MAX", 2)
+    monkeypatch.setattr(failover, "LANES", 2)
     monkeypatch.setattr(failover, "CROWDED_WAIT_SECONDS", 0.05)
     async with Client(client._caller.urls) as crowded:
         handles = [await crowded.submit("a", n, queue=queue, priority=n) for n in range(5)]
