@@ -109,13 +109,13 @@ class BlockingHandle(Generic[R]):
     ) -> Iterator[Any]:
         """Yield the values that the handler emits, as `Handle.output` does.
 
-        The given functions are called on the reader's thread.
+        Plain functions run on the reader's thread, and async ones on the client's event loop.
         """
         for page in self._portal.iterate(
             self._original._output_pages(rewinds=on_rewind is not None)
         ):
             for notice in page.notices(on_restart, on_gap, on_rewind):
-                notice()
+                self._portal.finish(notice())
             yield from page.values
 
     @overload
@@ -346,13 +346,8 @@ class BlockingClient(BlockingSchedules):
     ) -> Iterator[Message]:
         """Return the messages from now on, as `Client.subscribe` does."""
         subscription = self._portal.run(self._original.subscribe(prefix, on_gap=on_gap))
-
-        def next_message() -> Message:
-            while (message := subscription._take()) is None:
-                self._portal.run(subscription._fetch())
-            return message
-
-        return iter(next_message, None)
+        # The iterator refers to this client, which would close when it is freed.
+        return iter(lambda: subscription._next_through(self._portal), None)
 
     call = blocking(Client.call)
     publish = blocking(Client.publish)

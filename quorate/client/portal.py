@@ -7,9 +7,10 @@ starts a new one. While threads are not allowed (`forks.py`), the caller runs th
 from __future__ import annotations
 
 import asyncio
+import inspect
 import threading
 import weakref
-from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator
 from concurrent.futures import CancelledError, Future
 from functools import partial
 from typing import Any, TypeVar
@@ -79,6 +80,11 @@ class Portal:
             # Has an effect only if the wait was interrupted, for example by Ctrl-C.
             future.cancel()
 
+    def finish(self, returned: object) -> None:
+        """Take what a caller's function has *returned*. If the function is async, run it."""
+        if inspect.isawaitable(returned):
+            self.run(_awaited(returned))
+
     def begin(self, work: Coroutine[Any, Any, T]) -> Future[T]:
         """Start *work* on the loop of a portal that is never closed, and do not wait for it."""
         self.start()
@@ -134,6 +140,10 @@ class Portal:
             return asyncio.get_running_loop() is self._loop
         except RuntimeError:
             return False
+
+
+async def _awaited(work: Awaitable[T]) -> T:
+    return await work
 
 
 async def _next(items: AsyncGenerator[T, None]) -> T:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import inspect
 from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
@@ -9,6 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Self
 from quorate.client.calls import Calls
 
 if TYPE_CHECKING:
+    from quorate.client.portal import Portal
     from quorate.client.sendable import Sendable
 
 WAIT_SECONDS = 20.0
@@ -35,11 +38,25 @@ class Subscription:
         return self
 
     async def __anext__(self) -> Message:
-        while (message := self._take()) is None:
-            await self._fetch()
-        return message
+        while not self._unread or self._has_gap:
+            if not self._has_gap:
+                await self._fetch()
+            elif inspect.isawaitable(noticing := self._tell_of_gap()):
+                try:
+                    await noticing
+                except asyncio.CancelledError:  # As by a timeout, after which the reader reads on.
+                    self._has_gap = True
+                    raise
+        return self._unread.popleft()
 
-    # `BlockingClient` uses these steps too, so that `on_gap` runs on the reader's thread.
+    def _next_through(self, portal: Portal) -> Message:
+        """`__anext__` for `BlockingClient`. A plain `on_gap` runs on the reader's thread."""
+        while not self._unread or self._has_gap:
+            if self._has_gap:
+                portal.finish(self._tell_of_gap())
+            else:
+                portal.run(self._fetch())
+        return self._unread.popleft()
 
     async def _fetch(self, wait: float = WAIT_SECONDS) -> None:
         page = await self._calls.call("subscribe", self._query, wait=wait)
@@ -47,11 +64,9 @@ class Subscription:
         self._has_gap |= page["gap"]
         self._unread.extend(Message(each["topic"], each["data"]) for each in page["messages"])
 
-    def _take(self) -> Message | None:
-        had_gap, self._has_gap = self._has_gap, False
-        if had_gap and self._on_gap is not None:
-            self._on_gap()
-        return self._unread.popleft() if self._unread else None
+    def _tell_of_gap(self) -> object:
+        self._has_gap = False
+        return None if self._on_gap is None else self._on_gap()
 
 
 class Topics(Calls):
@@ -77,7 +92,7 @@ class Topics(Calls):
         Args:
             prefix: only the topics that begin with this text.
             on_gap: called where messages may be missing: the reader was too slow, it has moved to
-                another node, or a link between nodes has failed.
+                another node, or a link between nodes has failed or is back. It may be async.
 
         Examples:
             ```python

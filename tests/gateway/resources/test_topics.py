@@ -5,9 +5,12 @@ import asyncio
 import pytest
 
 from quorate import BlockingClient, Client
-from quorate.cluster.topics.buffer import BUFFER_BYTES_MAX, Message
+from quorate.client import failover
+from quorate.cluster.topics.buffer import BUFFER_BYTES_MAX, GAP, Message
+from quorate.gateway import websocket_calls
 from quorate.protocol.wire.encoding import pack
 from tests.gateway.conftest import serve_replica
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -39,6 +42,71 @@ async def test_a_slow_subscriber_is_told_and_uses_no_memory(url, replica):
         await asyncio.to_thread(client.close)
     assert gaps == ["gap"]
     assert replica.topics.size <= BUFFER_BYTES_MAX
+
+
+@pytest.mark.parametrize("is_blocking", [False, True])
+async def test_an_async_on_gap_ends_before_the_next_message(url, replica, is_blocking):
+    reloaded = []
+
+    async def reload():
+        await asyncio.sleep(0)
+        reloaded.append(True)
+
+    with BlockingClient(url) as blocking:
+        async with Client(url) as client:
+            if is_blocking:
+                messages = await asyncio.to_thread(blocking.subscribe, on_gap=reload)
+                reading = asyncio.to_thread(next, messages)
+            else:
+                reading = anext(await client.subscribe(on_gap=reload))
+            replica.topics.buffer.add(GAP)
+            await client.publish("after")
+
+            assert ((await reading).topic, reloaded) == ("after", [True])
+        await asyncio.to_thread(blocking.close)
+
+
+async def test_an_on_gap_that_was_cancelled_runs_again(url, replica):
+    calls = []
+
+    async def reload():
+        calls.append("begun")
+        if len(calls) == 1:
+            asyncio.current_task().cancel()
+        await asyncio.sleep(0)
+        calls.append("ended")
+
+    async with Client(url) as client:
+        messages = await client.subscribe(on_gap=reload)
+        replica.topics.buffer.add(GAP)
+        await client.publish("after")
+        await asyncio.wait([asyncio.ensure_future(anext(messages))])
+
+        assert calls == ["begun"]
+        assert (await anext(messages)).topic == "after"
+        assert calls == ["begun", "begun", "ended"]
+
+
+@pytest.mark.parametrize(
+    ("count", "on_one_connection"),
+    [(8, 3), pytest.param(1_100, None, marks=pytest.mark.integration)],
+)
+async def test_idle_subscriptions_do_not_wait_for_each_other(
+    url, replica, monkeypatch, count, on_one_connection
+):
+    if on_one_connection:
+        monkeypatch.setattr(failover, "WAITING_MAX", on_one_connection)
+        monkeypatch.setattr(websocket_calls, "CALLS_MAX", on_one_connection + 1)
+    async with Client(url) as client:
+        idle = [await client.subscribe(f"browser.{number}.") for number in range(count)]
+        reading = [asyncio.ensure_future(anext(each)) for each in idle]
+        await wait_until(lambda: replica.topics.buffer.waiting == count, timeout_seconds=10)
+        await client.publish(f"browser.{count - 1}.news")
+
+        assert await reading[-1] == (f"browser.{count - 1}.news", None)
+        for each in reading:
+            each.cancel()
+        await asyncio.wait(reading)
 
 
 async def test_a_stream_is_not_affected_by_a_flood_of_other_topics(http, replica):

@@ -212,6 +212,25 @@ async def test_a_blocking_reader_is_told_on_its_own_thread(url):
     assert (got, statuses) == (["attempt 1", thread, "attempt 2"], ["completed"])
 
 
+async def test_a_blocking_reader_may_give_an_async_function(url):
+    handler, may_fail = second_try()
+    got = []
+
+    async def clear():
+        got.clear()
+
+    def read():
+        with BlockingClient(url) as client:
+            for value in client.submit(handler).output(on_restart=clear):
+                got.append(value)
+                may_fail.set()
+
+    async with working(url, handler):
+        await asyncio.to_thread(read)
+
+    assert got == ["attempt 2"]
+
+
 @pytest.mark.slow
 async def test_an_async_handler_that_floods_loses_only_its_oldest_values(url, client):
     count = UNSENT_BYTES_MAX // len(LARGE) + 10
