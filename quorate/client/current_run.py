@@ -27,6 +27,9 @@ class Run(Protocol):
     def _origin_tenant(self) -> str | None:
         """The tenant from which they then derive."""
 
+    def _begin_map(self, name: str) -> None:
+        """Raise or warn if a replay would repeat a map of the task type *name*."""
+
 
 # The worker sets this to the `Context` of each run, in the run's own context variables.
 current_run: ContextVar[Run | None] = ContextVar("quorate.current_run", default=None)

@@ -29,11 +29,8 @@ class _Map:
     """What both kinds of iterators know. It must not refer to them, or none would be dropped."""
 
     def __init__(self, items: Items, window: Window) -> None:
-        if getattr(current_run.get(), "_workflow", None) is not None:
-            raise RuntimeError(
-                f"each replay of this workflow would submit the tasks of {items.name} again: write"
-                ' context.all(context.step("item", handler, each) for each in items) instead of map'
-            )
+        if (run := current_run.get()) is not None:
+            run._begin_map(str(items.name))
         self.items, self.window = items, window
         self.given = 0
         self.is_over = False  # Whether the caller knows that no more will come.

@@ -116,6 +116,10 @@ class WorkflowSource(Protocol):
 
 _EVENT_LOCK = threading.Lock()
 _WORKFLOW_LOCK = threading.RLock()
+_REPEATED_MAP = (
+    "a map outside a step submits the tasks of {} again in each replay: move it into a step's"
+    ' function, or write context.all(context.step("item", handler, each) for each in items)'
+)
 
 
 class Cancellation:
@@ -238,6 +242,7 @@ class Context:
     _timeout_seconds: float | None = field(default=None, repr=False, compare=False)
     _source: WorkflowSource | None = field(default=None, repr=False, compare=False)
     _workflow: Workflow | None = field(default=None, repr=False, compare=False)
+    _mapped: str | None = field(default=None, repr=False, compare=False)  # Before any step.
     _secrets: RunSecrets | None = field(default=None, repr=False, compare=False)
     # See `Around` in steps/running/functions.py.
     _around_step: Callable[..., Any] | None = field(default=None, repr=False, compare=False)
@@ -594,6 +599,12 @@ class Context:
         workflow = self._workflow
         return None if workflow is None else workflow.engine
 
+    def _begin_map(self, name: str) -> None:
+        if self._workflow is None:  # Only a step would show that the handler is a workflow.
+            self._mapped = name
+        elif not self._workflow.is_in_step:
+            raise RuntimeError(_REPEATED_MAP.format(name))
+
     def _open_workflow(self) -> Workflow:
         with _WORKFLOW_LOCK:
             if self._workflow is None and self._source is not None:
@@ -601,6 +612,8 @@ class Context:
                 if self._secrets is not None and (engine := self._engine):
                     for text in self._secrets.warnings:
                         engine.warn(text)
+                if self._mapped is not None and (engine := self._engine):
+                    engine.warn(_REPEATED_MAP.format(self._mapped))
             elif self._workflow is None:
                 self._workflow = _bare_workflow(self, ())
             return self._workflow

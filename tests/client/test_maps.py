@@ -42,6 +42,16 @@ def cluster(quorate_cluster):
     go_on.set()
 
 
+async def until_zero(queue):
+    while number := await queue.get():
+        yield number
+
+
+async def listed(items):
+    for each in items:
+        yield each
+
+
 def statuses():
     with BlockingClient() as client:
         return Counter(each["status"] for each in client.tasks())
@@ -214,6 +224,44 @@ def test_a_workflow_is_pointed_to_its_own_way(quorate_cluster):
 
     with pytest.raises(TaskFailed, match=r"context\.all"):
         flow.submit().result(30)
+
+
+@task("in_step", max_attempts=1)
+def map_in_step(context: Context):
+    return context.step("all", lambda: list(divide.map([1, 2]))).result()
+
+
+@task("in_async_step", max_attempts=1)
+async def amap_in_step(context: Context):
+    async def all_items():
+        return [each async for each in divide.amap(listed([1, 2]))]
+
+    return await context.step("all", all_items)
+
+
+@task("before_step", max_attempts=1)
+def map_before_step(context: Context, has_step: bool):
+    results = list(divide.map([1, 2]))
+    return context.step("copy", list, results).result() if has_step else results
+
+
+@pytest.mark.parametrize("flow", [map_in_step, amap_in_step])
+def test_a_step_may_map(quorate_cluster, flow):
+    quorate_cluster.serve(flow, divide)
+
+    handle = flow.submit()
+
+    assert (handle.result(30), handle.task()["warnings"]) == ([1, 2], [])
+
+
+@pytest.mark.parametrize("has_step", [False, True])
+def test_a_map_before_the_first_step_gives_a_warning(quorate_cluster, has_step):
+    quorate_cluster.serve(map_before_step, divide)
+
+    handle = map_before_step.submit(has_step)
+
+    assert handle.result(30) == [1, 2]
+    assert ("submits the tasks of divide again" in str(handle.task().get("warnings"))) == has_step
 
 
 @pytest.mark.parametrize(

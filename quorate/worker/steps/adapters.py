@@ -60,7 +60,7 @@ def watching_key(watch: Callable[[str], None]) -> Iterator[None]:
 def is_in_step(context: Context) -> bool:
     """Whether the caller is the function of a step, which cannot make further steps."""
     own = context._workflow
-    return own is not None and functions.calling_step(own.replay) is not None
+    return own is not None and own.is_in_step
 
 
 def has_own_loop(context: Context) -> bool:

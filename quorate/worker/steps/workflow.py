@@ -104,6 +104,11 @@ class Workflow:
         if engine is not None:
             context.__class__ = StepContext
 
+    @property
+    def is_in_step(self) -> bool:
+        """Whether the caller is the function of a step, which a replay skips."""
+        return calling_step(self.replay) is not None
+
     def reject(self, mistake: GiveUp) -> NoReturn:
         """Fail the task because of a mistake in the handler's code."""
         if self.engine is None:
