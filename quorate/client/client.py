@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, aclosing
 from copy import copy
 from pathlib import Path
 from types import TracebackType
@@ -18,7 +19,7 @@ from quorate.client.copies import Copies
 from quorate.client.defaults import ClientOptions, ClientSettings
 from quorate.client.flow_control import FlowControl
 from quorate.client.handles import Handle
-from quorate.client.items import AnyIterable, Items
+from quorate.client.items import AnyIterable, AsyncItems
 from quorate.client.maintenance import Maintenance
 from quorate.client.map_window import Window
 from quorate.client.maps import AsyncResults, counting
@@ -240,7 +241,7 @@ class Client(
             *iterables: one for each parameter. After a name, one with the data of the tasks.
             **options: those of `Handler.map`.
         """
-        return AsyncResults(Items(task, iterables), Window.of(self, options))
+        return AsyncResults(AsyncItems(task, iterables), Window.of(self, options))
 
     async def submit_each(
         self, task: Submittable[..., R] | str, /, *iterables: AnyIterable
@@ -251,11 +252,14 @@ class Client(
             task: a handler, or the name of a task type.
             *iterables: one for each parameter. After a name, one with the data of the tasks.
         """
-        items = Items(task, iterables)
+        items = AsyncItems(task, iterables)
         handles: list[Handle[R]] = []
         with counting(items, handles):
-            while not items.has_ended:
-                handles += await self.submit_many(await items.atake())
+            async with aclosing(items):
+                while not items.has_ended:
+                    handles += await self.submit_many(await items.atake())
+                    if pause := items.pause:
+                        await asyncio.wait([pause])
         return handles
 
     @overload

@@ -5,6 +5,7 @@ Use it on the caller's thread: an iterable may belong to that thread, as a datab
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterable, AsyncIterator, Iterable, Sequence
 from contextlib import suppress
 from itertools import repeat
@@ -22,6 +23,8 @@ from quorate.conversion.values import simplified
 BATCH_TASKS_MAX = 1_000
 BATCH_BYTES = 512 << 10  # A batch ends with the item that reaches this.
 BATCH_SECONDS = 0.1  # Likewise, so that the items of a slow generator start soon.
+# An async iterable that has not ended its batch after this time has *paused*.
+PAUSE_SECONDS = 2 * BATCH_SECONDS
 _INDEX = "This is the item at index {:,}."
 
 AnyIterable = Iterable[Any] | AsyncIterable[Any]
@@ -46,8 +49,9 @@ class Items:
             check(len(iterables))
         self._task, self._iterables = task, iterables
         self._calls: Any = None
-        self._batch: list[Submission[Any]] = []
-        self._bytes, self._until = 0, 0.0
+        self._batch: list[Submission[Any]] = []  # The one that was taken last.
+        self._next: list[Submission[Any]] = []
+        self._count, self._bytes, self._until = 0, 0, 0.0
         self.taken = 0
         self.has_ended = False
         self._error: Exception | None = None
@@ -62,30 +66,16 @@ class Items:
     def take(self, count: int = BATCH_TASKS_MAX) -> list[Submission[Any]]:
         """Return the next batch. It is empty only at the end."""
         self._calls = self._calls or zip(*self._iterables, strict=False)
-        self._begin()
+        self._begin(count)
         while not self.has_ended:
             try:
                 arguments = next(self._calls)
             except Exception as error:  # noqa: BLE001 - See `check_end`.
                 self._end(error)
             else:
-                if self._fills(arguments, count):
+                if self._fills(arguments):
                     break
-        return self._batch
-
-    async def atake(self, count: int = BATCH_TASKS_MAX) -> list[Submission[Any]]:
-        """Like `take`, and the iterables may be asynchronous."""
-        self._calls = self._calls or [_async_iterator(each) for each in self._iterables]
-        self._begin()
-        while not self.has_ended:
-            try:
-                arguments = [await anext(each) for each in self._calls]
-            except Exception as error:  # noqa: BLE001 - See `check_end`.
-                self._end(error)
-            else:
-                if self._fills(arguments, count):
-                    break
-        return self._batch
+        return self._hand_over()
 
     def check_end(self) -> None:
         """Raise what an iterable has raised. As with Python's `map`, the earlier items go first."""
@@ -108,24 +98,91 @@ class Items:
         if not isinstance(error, StopIteration | StopAsyncIteration):
             self._error = error
 
-    def _begin(self) -> None:
-        self._batch, self._bytes, self._until = [], 0, monotonic_seconds() + BATCH_SECONDS
+    def _begin(self, count: int) -> None:
+        self._count, self._bytes = min(count, BATCH_TASKS_MAX), 0
+        self._until = monotonic_seconds() + BATCH_SECONDS
 
-    def _fills(self, arguments: Sequence[Any], count: int) -> bool:
+    def _hand_over(self) -> list[Submission[Any]]:
+        self._batch, self._next = self._next, []
+        self.taken += len(self._batch)
+        self._count = 0  # An item that comes after a pause is a batch of its own.
+        return self._batch
+
+    def _fills(self, arguments: Sequence[Any]) -> bool:
         try:
             submission = submission_of(self._task, arguments, {})
         except UNSENDABLE as error:
-            error.add_note(_INDEX.format(self.taken))
+            error.add_note(_INDEX.format(self.taken + len(self._next)))
             raise
         with suppress(*UNSENDABLE):  # Sending it gives the better message.
             packed = msgpack.packb(submission.data, default=simplified)
             self._bytes += len(packed)
             # A generator may change one object, and yield it again.
             submission.data = msgpack.unpackb(packed, strict_map_key=False)
-        self._batch.append(submission)
-        self.taken += 1
-        is_full = len(self._batch) >= min(count, BATCH_TASKS_MAX) or self._bytes >= BATCH_BYTES
+        self._next.append(submission)
+        is_full = len(self._next) >= self._count or self._bytes >= BATCH_BYTES
         return is_full or monotonic_seconds() >= self._until
+
+
+class AsyncItems(Items):
+    """Like `Items`, and the iterables may be asynchronous. Close it after use.
+
+    An asyncio task reads these, so that the caller can go on during a pause. It is always the same
+    task, because a generator may keep a task group or a context variable between its items.
+    """
+
+    def __init__(self, task: Submittable[..., Any] | str, iterables: Sequence[Any]) -> None:
+        super().__init__(task, iterables)
+        self._reader: asyncio.Task[None] | None = None
+        self._is_asked = asyncio.Event()
+        self._filled: asyncio.Future[None] | None = None  # Done when the reader ends a batch.
+
+    @property
+    def pause(self) -> asyncio.Future[None] | None:
+        """If an iterable has paused, a future that is done when it goes on or ends."""
+        return None if self._filled is None or self._filled.done() else self._filled
+
+    async def atake(self, count: int = BATCH_TASKS_MAX) -> list[Submission[Any]]:
+        """Return the next batch. It is empty at the end, and during a `pause`."""
+        if not any(isinstance(each, AsyncIterable) for each in self._iterables):
+            return self.take(count)
+        self._reader = self._reader or asyncio.create_task(self._read())
+        if not (self._next or self.pause or self._reader.done()):
+            self._begin(count)
+            self._filled = asyncio.get_running_loop().create_future()
+            self._is_asked.set()
+            await asyncio.wait([self._filled], timeout=PAUSE_SECONDS)
+        if self._reader.done():
+            self._reader.result()  # Raises the error of an invalid item.
+        return self._hand_over()
+
+    async def aclose(self) -> None:
+        """Stop reading. An iterable that has paused is cancelled."""
+        self.has_ended = True
+        if self._reader is not None:
+            self._reader.cancel()
+            await asyncio.gather(self._reader, return_exceptions=True)
+
+    async def _read(self) -> None:
+        calls = [_async_iterator(each) for each in self._iterables]
+        while not self.has_ended:
+            await self._is_asked.wait()
+            self._is_asked.clear()
+            try:
+                await self._fill(calls)
+            finally:
+                assert self._filled is not None
+                self._filled.set_result(None)
+
+    async def _fill(self, calls: list[AsyncIterator[Any]]) -> None:
+        while not self.has_ended:
+            try:
+                arguments = [await anext(each) for each in calls]
+            except Exception as error:  # noqa: BLE001 - See `check_end`.
+                self._end(error)
+            else:
+                if self._fills(arguments):
+                    return
 
 
 def _is_iterable(value: object) -> bool:

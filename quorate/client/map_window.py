@@ -91,7 +91,7 @@ class Window:
 
     async def take(self, *, may_wait: bool) -> list[Ended]:
         """Remove and return the outcomes whose turn has come."""
-        while not (due := self._due()) and may_wait:
+        while not (due := self._due()) and may_wait and self.open:
             self._changed.clear()
             with waits.get()(next(iter(self.open)).id):
                 async with self._time_limit():
@@ -99,6 +99,18 @@ class Window:
         for handle in due:
             del self.open[handle]
         return list(map(self._ended.pop, due))
+
+    async def wait_during(self, pause: asyncio.Future[None]) -> None:
+        """Wait until *pause* is done, or an outcome may be due."""
+        if self._due():
+            return
+        self._changed.clear()
+        changed = asyncio.create_task(self._changed.wait())
+        try:
+            async with self._time_limit():
+                await asyncio.wait((pause, changed), return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            changed.cancel()
 
     async def cancel(self) -> None:
         """Cancel the tasks that wait. Those that run may finish."""

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 import weakref
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator
-from contextlib import contextmanager
+from contextlib import aclosing, contextmanager
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from quorate.client.current_run import current_run
 from quorate.client.errors import RequestRefused
-from quorate.client.items import Items
+from quorate.client.items import AsyncItems, Items
 from quorate.client.map_window import Ended, Window
 from quorate.client.middleware import Outgoing
 from quorate.client.notebooks import stop_if_cell_fails
@@ -129,9 +129,10 @@ class Results(_Sized, Generic[R_co]):
 class AsyncResults(_Sized, Generic[R_co]):
     """The results of `Handler.amap`, for `async for`."""
 
-    def __init__(self, items: Items, window: Window) -> None:
+    def __init__(self, items: AsyncItems, window: Window) -> None:
         self._map = _Map(items, window)
-        self._results = _async_results(self._map)  # If it is dropped, the event loop closes it.
+        # If it is dropped, the event loop closes it.
+        self._results = _async_results(self._map, items)
         weakref.finalize(self, self._map.dropped)
 
     def __aiter__(self) -> Self:
@@ -176,18 +177,19 @@ def _results(own: _Map, client: BlockingClient) -> Generator[Any, None, None]:
         portal.clean_up(window.cancel())
 
 
-async def _async_results(own: _Map) -> AsyncGenerator[Any, None]:
+async def _async_results(own: _Map, items: AsyncItems) -> AsyncGenerator[Any, None]:
     window = own.window
     try:
-        while True:
-            if (room := own.room) and (batch := await own.items.atake(room)):
-                with own.sending(batch) as outgoing:
-                    await window.send(outgoing)
-            if not window.open:
-                own.items.check_end()
-                return
-            for ended in await window.take(may_wait=not own.room):
-                yield own.give(ended)
+        async with aclosing(items):
+            while window.open or not items.has_ended:
+                if (room := own.room) and (batch := await items.atake(room)):
+                    with own.sending(batch) as outgoing:
+                        await window.send(outgoing)
+                if own.room and (pause := items.pause):
+                    await window.wait_during(pause)
+                for ended in await window.take(may_wait=not own.room):
+                    yield own.give(ended)
+            items.check_end()
     except BaseException as error:
         own.note_stop(error)
         raise

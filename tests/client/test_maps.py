@@ -152,9 +152,56 @@ class TestWithWorker:
         assert [each async for each in results] == list(range(30))
         assert [await each for each in await divide.asubmit_each([1, 2])] == [1, 2]
 
+    async def test_items_and_results_do_not_wait_for_a_source_that_pauses(self):
+        queue = asyncio.Queue()
+        queue.put_nowait(8)
+        seen = []
+
+        async with asyncio.timeout(10):
+            async for half in divide.amap(until_zero(queue), itertools.repeat(2)):
+                seen.append(half)
+                queue.put_nowait(half)
+
+        assert seen == [4, 2, 1, 0]
+
 
 @pytest.mark.usefixtures("quorate_cluster")
 class TestWithoutWorker:
+    @pytest.mark.parametrize("items", [[], [1, 2, 3]])
+    async def test_a_timeout_stops_a_map_whose_source_pauses(self, items):
+        queue = asyncio.Queue()
+        for each in items:
+            queue.put_nowait(each)
+        source = until_zero(queue)
+
+        with pytest.raises(TimeoutError, match="the map has not ended"):
+            await asyncio.wait_for(anext(divide.amap(source, timeout=0.001)), 10)
+
+        assert await asyncio.to_thread(statuses) == Counter(cancelled=len(items))
+        assert await anext(source, "closed") == "closed"
+
+    async def test_a_source_that_pauses_is_submitted_meanwhile_and_read_in_one_task(self):
+        readers, resumed = set(), asyncio.Event()
+
+        async def numbers():
+            for number in range(3):
+                readers.add(asyncio.current_task())
+                yield number
+                await resumed.wait()
+
+        submitting = asyncio.ensure_future(divide.asubmit_each(numbers()))
+        await asyncio.to_thread(until, statuses, timeout_seconds=10)
+        resumed.set()
+
+        assert [(await each.task())["data"]["a"] for each in await submitting] == [0, 1, 2]
+        assert len(readers) == 1
+
+    async def test_the_errors_of_an_async_source_reach_the_caller(self):
+        with pytest.raises(ZeroDivisionError, match="The first 2 items were submitted"):
+            await divide.asubmit_each(listed(4 // each for each in (1, 2, 0)))
+        with pytest.raises(TypeError, match="the item at index 1"):
+            await anext(divide.amap(listed([1, object()])))
+
     def test_a_timeout_cancels_the_tasks(self):
         with pytest.raises(TimeoutError, match="the map has not ended"):
             list(divide.map(range(100), timeout=0.001, in_flight=5))
