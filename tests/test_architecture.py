@@ -131,7 +131,6 @@ SEAMS_OF_TIME = {
     "quorate/logs.py": "limits how often a line is repeated",
     "node/backup_storage/s3.py": "a thread repeats failed requests for a limited time",
     "quorate/tracing/spans.py": "spans of the past need the time when they ended",
-    "quorate/worker/session/session_driver.py": "measures runs shorter than a tick of the loop",
     "quorate/worker/session/heartbeat_process.py": "sends heartbeats on time, without a loop",
     "quorate/worker/session/watchdog.py": "watches an event loop from another process",
     "node/queuesync/frames.py": "limits how long a frame and a worker's wait may take",

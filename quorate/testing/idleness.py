@@ -12,7 +12,7 @@ from collections.abc import Collection
 
 from quorate.cluster.errors import NotCaughtUp
 from quorate.cluster.replica import Replica
-from quorate.cluster.state_machine.model import PENDING, PROCESSING
+from quorate.cluster.state_machine.model import PENDING, PROCESSING, WorkerStatus
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.testing.clock import Clock
@@ -84,9 +84,11 @@ class Idleness:
                 continue
             if run := self._run_of(worker, skips_long_runs=skips_long_runs):
                 return run
-            if has_pending and not worker.epoch:
+            has_overruns = state.flow.overruns.of_worker(worker.number)
+            will_ask = worker.status is WorkerStatus.ACTIVE and not has_overruns
+            if has_pending and will_ask and not worker.asked:  # It is new, or has stalled.
                 return f"{worker.name} has not asked for tasks yet"
-            is_held_up = not worker.free_slots or state.flow.overruns.of_worker(worker.number)
+            is_held_up = not worker.free_slots or has_overruns
             if has_pending and is_held_up and not skips_long_runs:
                 return f"tasks wait while {worker.name} has a handler that does not stop"
         return None

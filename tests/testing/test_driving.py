@@ -8,6 +8,7 @@ import pytest
 
 from quorate import BlockingClient, GiveUp, TaskFailed, schedule, task
 from quorate.testing import idleness
+from quorate.worker.session.session import STALL_SECONDS
 
 HOUR = 3600
 
@@ -214,6 +215,21 @@ def test_advance_lets_a_rate_limit_start_more_tasks(quorate_cluster, per):
     quorate_cluster.advance(2 * HOUR)
 
     assert (at_first, statuses(quorate_cluster, note).count("completed")) == (1, 3)
+
+
+@pytest.mark.slow
+def test_the_clock_waits_for_a_worker_that_has_stalled(quorate_cluster):
+    @task("blocking")
+    async def blocking():
+        threading.Event().wait(STALL_SECONDS)
+
+    quorate_cluster.serve(blocking, confirm, slots=1)
+    blocking.submit()
+    handle = confirm.submit(Order(1, date(2030, 1, 1)))
+
+    quorate_cluster.advance(0)
+
+    assert (handle.status(), handle.task()["deliveries"]) == ("completed", 1)
 
 
 def test_a_running_task_keeps_its_lease(quorate_cluster, monkeypatch, caplog):

@@ -31,6 +31,11 @@ def freeze(pipe):
         ctypes.PyDLL(None).read(opened.fileno(), ctypes.create_string_buffer(1), 1)
 
 
+@task("touch")
+def touch(file):
+    Path(file).touch()
+
+
 @task("plain")
 def plain(file):
     subprocess.run(["sh", "-c", SCRIPT.format(file)], check=False)

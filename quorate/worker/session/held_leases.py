@@ -234,6 +234,18 @@ class HeldLeases:
         for held in list(self.waiting.values()):
             self._return(held)
 
+    def return_unstarted(self) -> None:
+        """Like `return_waiting`, but also undo the starts that the worker has not performed yet."""
+        actions, self._calls.actions = self._calls.actions, []
+        for action in actions:
+            if isinstance(action, Start):
+                self._undo_start([action.lease])
+            elif isinstance(action, StartBatch):
+                self._undo_start(action.leases)
+            else:
+                self._calls.actions.append(action)
+        self.return_waiting()
+
     def cancel(self, task_ids: frozenset[str]) -> None:
         """Cancel these tasks: stop the running ones, and give the waiting ones back."""
         for held in self._by_token.values():
@@ -316,6 +328,14 @@ class HeldLeases:
         held.since = now
         self.renewed.add(held.token)
         self._calls.actions.append(Start(held.lease))
+
+    def _undo_start(self, leases: Iterable[Object]) -> None:
+        self._free_slots += 1
+        for lease in leases:
+            held = self._by_token[lease["lease_token"]]
+            log.info("task %s returns to its queue, because the worker has stalled", held.task_id)
+            held.hold = REPORTING
+            self._report(held)
 
     def _cancel(self, held: HeldLease) -> None:
         if held.hold is RUNNING:

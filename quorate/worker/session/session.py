@@ -2,9 +2,15 @@
 
 It is a sans-I/O state machine without sockets or asyncio tasks. `worker.py` calls a method for each
 event, and then performs the resulting actions in order. The session uses its clock only to measure
-how long tasks wait and run. Only the cluster decides that a lease has expired.
+how long tasks wait and run, and to notice stalls. Only the cluster decides that a lease has
+expired.
 
 The worker asks for tasks with an *offer*: a call that says how many slots it has available.
+
+In a *stall*, the worker's loop does not run: it is blocked, or its process or host is suspended.
+The cluster may then revoke or cancel leases that wait in the worker or unread in its socket. So
+after a stall, the worker offers no slots, and gives back every lease instead of starting it. The
+answer to that offer arrives behind all the old leases, and then the worker offers its slots again.
 
 Calls without a response are repeated on the next connection. This is safe because calls are
 idempotent: each one sets an absolute value or carries a lease token.
@@ -28,6 +34,8 @@ from quorate.worker.session.held_leases import LOST, RUNNING, HeldLeases, Hold
 log = logging.getLogger(__name__)
 
 AGAIN_SECONDS = 0.5  # The delay before repeating a call that a busy node rejected.
+TICK_SECONDS = 0.25  # The interval between calls of `Session.tick`.
+STALL_SECONDS = 1.0  # So long without a tick is a stall.
 _INVALID = 422
 _FULL = 429
 _FAILED = 500
@@ -65,6 +73,8 @@ class Session:
         # The last lease that this connection has delivered, and when.
         self._arrived_token, self._arrived_at = 0, -math.inf
         self._may_name_arriving = False  # Whether its node knows the field `arriving_after`.
+        self._stalls_at = math.inf  # When the lack of a tick becomes a stall.
+        self._has_stalled = False  # True until an offer from after the stall is answered.
 
     @property
     def is_draining(self) -> bool:
@@ -101,9 +111,26 @@ class Session:
         return self._arrived_token if is_delivering and self._may_name_arriving else None
 
     def take_actions(self) -> list[Action]:
-        """Return the pending actions in order, and clear the list."""
+        """Return the pending actions in order, and clear the list. None starts after a stall."""
+        if self._clock() >= self._stalls_at:  # The overdue tick may come after the socket's turn.
+            self.tick()
+        if self._has_stalled:
+            self.leases.return_unstarted()
         actions, self.calls.actions = self.calls.actions, []
         return actions
+
+    def tick(self) -> None:
+        """Note that the worker's loop runs. If it has stalled, stop asking for tasks."""
+        now = self._clock()
+        is_late, self._stalls_at = now >= self._stalls_at, now + STALL_SECONDS
+        if not is_late:
+            return
+        self._has_stalled = True
+        if self._offered is not None and not self.is_draining:
+            # The offer goes first, or each outcome would bring a task that must go back.
+            others, self.calls.actions = self.calls.actions, []
+            self._offer()
+            self.calls.actions += others
 
     # The connection.
 
@@ -297,7 +324,9 @@ class Session:
 
         A task whose lease is lost occupies its slot until its handler has stopped.
         """
-        return 0 if self.is_draining else max(0, self._description.slots - len(self.blocked))
+        if self.is_draining or self._has_stalled:
+            return 0
+        return max(0, self._description.slots - len(self.blocked))
 
     def _offer_if_changed(self) -> None:
         if self._offered is not None and self._offered != self._free_slots:
@@ -336,10 +365,15 @@ class Session:
             self.ended(ask.body["id"])
         elif code == "offer_superseded" and self._is_newest(ask):
             self._offer()
-        elif ask.name == "offer" and status < 400 and self._is_newest(ask):
-            self._is_offer_accepted = True
-            self.leases.takes_batches = value.get("complete_batch", False)
-            self._lacks_batches = "batches" in ask.body and "batches" not in value
+        elif ask.name == "offer" and self._is_newest(ask):
+            if status < 400:
+                self._is_offer_accepted = True
+                self.leases.takes_batches = value.get("complete_batch", False)
+                self._lacks_batches = "batches" in ask.body and "batches" not in value
+            if self._has_stalled:
+                self._has_stalled = False
+                self.leases.return_waiting()
+                self._offer_if_changed()
             self._offer_ahead()
 
     def _is_newest(self, offer: Ask) -> bool:

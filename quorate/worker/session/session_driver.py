@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from _thread import RLock  # gevent does not replace this one.
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
@@ -15,6 +14,7 @@ from typing import Any
 
 from quorate.client.credentials import Credentials
 from quorate.client.errors import refusal
+from quorate.cluster.system.clocks import uptime_seconds
 from quorate.protocol.wire.frames import Pushed
 from quorate.protocol.wire.ids import new_id
 from quorate.runtime.child_process import announce
@@ -23,7 +23,7 @@ from quorate.worker.session.actions import Action, Ask, Joined, MoveOn, Start, S
 from quorate.worker.session.connection import WorkerConnection
 from quorate.worker.session.description import Description
 from quorate.worker.session.heartbeat import Beat, HeartbeatSender
-from quorate.worker.session.session import Session
+from quorate.worker.session.session import TICK_SECONDS, Session
 
 LEAVE_TIMEOUT_SECONDS = 5.0
 
@@ -44,7 +44,7 @@ class SessionDriver(ABC):
         self._urls = urls
         self._credentials = credentials
         self._slots = description.slots
-        self._session = Session(description, new_id, time.monotonic)
+        self._session = Session(description, new_id, uptime_seconds)
         self._lock = RLock()
         self._link = WorkerConnection(
             urls, name=description.name, listener=self, credentials=credentials
@@ -81,6 +81,7 @@ class SessionDriver(ABC):
         """Serve until the session has drained. Raises `RequestRefused` if it cannot register."""
         async with HeartbeatSender(self._urls, self, self._credentials) as self._heartbeats:
             self._session.leases.renewed = self._heartbeats.leases
+            self._tick()
             linking = asyncio.create_task(self._link.run())
             serving = asyncio.create_task(self._serve())
             try:
@@ -93,6 +94,7 @@ class SessionDriver(ABC):
                 await self._leave()
                 raise
             finally:
+                self._next_tick.cancel()
                 # Give the waiting tasks back first, so that none of them starts in a slot that a
                 # stopped task frees.
                 with self._lock:
@@ -217,6 +219,12 @@ class SessionDriver(ABC):
         if has_work and not self._is_batch_planned:
             self._is_batch_planned = True
             self._loop.call_soon_threadsafe(self._send_batch)
+
+    def _tick(self) -> None:
+        self._next_tick = self._loop.call_later(TICK_SECONDS, self._tick)
+        with self._lock:
+            self._session.tick()
+            self._act()
 
     def _return_overdue(self) -> None:
         with self._lock:

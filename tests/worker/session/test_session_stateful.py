@@ -261,10 +261,18 @@ class Worker(RuleBasedStateMachine):
                 self.cluster.do(Release(lease.task_id, lease.token))
                 return
 
+    @rule(ms=st.sampled_from([HEARTBEAT_MS, LEASE_MS]))
+    def stall(self, ms: int) -> None:
+        self.cluster.now_ms += ms
+        self.cluster.do(Tick())
+
     @rule(ms=st.sampled_from([20, HEARTBEAT_MS, LEASE_MS]), is_heard=st.booleans())
     def pass_time(self, ms: int, is_heard: bool) -> None:
         """Time passes, and perhaps a heartbeat reaches the cluster."""
-        self.cluster.now_ms += ms
+        for _ in range(10):
+            self.cluster.now_ms += ms // 10
+            self.session.tick()
+        self.act()
         self.cluster.do(Tick())
         worker_id = self.session.worker_id
         if not is_heard or not worker_id or self.session.heartbeat_seconds is None:
