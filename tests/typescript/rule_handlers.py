@@ -35,6 +35,11 @@ def block(seconds: float) -> None:
     time.sleep(seconds)
 
 
+@task("rule.read")
+def read(pipe: str) -> None:
+    Path(pipe).read_bytes()
+
+
 @task("rule.derive")
 def derive() -> str:
     with BlockingClient() as client:

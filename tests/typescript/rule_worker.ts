@@ -1,6 +1,6 @@
 // The handlers of rule_handlers.py. Its argument has further settings, as JSON.
 
-import { existsSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { GiveUp, Worker } from "quorate/worker";
 import { tasks } from "./tasks.js";
 
@@ -27,6 +27,11 @@ const worker = new Worker({
 		},
 		"rule.block": ({ seconds }) => {
 			Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, seconds * 1000);
+		},
+		"rule.read": async ({ pipe }) => {
+			// The worker asks for more tasks only once this one has given up the thread.
+			for (const _ of [1, 2]) await new Promise((resolve) => setTimeout(resolve, 1));
+			readFileSync(pipe, "utf8");
 		},
 		"rule.derive": async (_, context) => (await context.submit("parked")).id,
 		"rule.echo": ({ content }) => content,

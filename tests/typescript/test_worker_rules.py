@@ -173,6 +173,42 @@ def test_no_task_times_out_while_it_waits_for_a_handler_that_blocks(start, submi
     assert [*map(outcome, handles)] == [("completed", 0)] * 12
 
 
+@pytest.mark.parametrize("language", COMMANDS)  # Python has test_stalled_workers.py.
+def test_a_task_that_was_taken_back_from_a_suspended_worker_does_not_start(
+    start, submit, proxy, gate
+):
+    worker = start()
+    until(lambda: proxy.requests("lease"))
+    gate.touch()
+
+    worker.send_signal(signal.SIGSTOP)
+    handle = submit(rules.export, str(gate), False)
+    until(lambda: handle.status() == "processing")
+    handle.cancel()
+    assert outcome(handle) == ("cancelled", 0)
+    worker.send_signal(signal.SIGCONT)
+
+    assert outcome(submit(rules.block, 0)) == ("completed", 0)
+    assert not gate.with_suffix(".ended").exists()
+
+
+@pytest.mark.parametrize("language", COMMANDS)
+def test_a_task_that_was_cancelled_late_in_a_block_does_not_start(start, submit, proxy, gate):
+    start()
+    os.mkfifo(pipe := gate.with_name("pipe"))
+    gate.touch()
+    submit(rules.read, str(pipe))
+
+    with pipe.open("w"):
+        await_heartbeats(proxy, 3)
+        handle = submit(rules.export, str(gate), False)
+        until(lambda: handle.status() == "processing")
+        handle.cancel()
+
+    assert outcome(handle) == ("cancelled", 0)
+    assert not gate.with_suffix(".ended").exists()
+
+
 @also_in_gate
 def test_a_handler_that_leaves_its_loop_after_a_cancel_does_not_complete(start, exporting, submit):
     start()

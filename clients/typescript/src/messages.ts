@@ -12,6 +12,8 @@ export interface Start {
 	webSocket: boolean;
 	/** Shared memory, which the session sets to 1 at its end. An exiting process gets no messages. */
 	hasLeft: Int32Array;
+	/** Shared memory with the number of stalls that the program's thread has noticed. */
+	programStalls: Int32Array;
 	registration: Members & { slots: number };
 }
 
@@ -48,6 +50,9 @@ export function claim(claims: Int32Array, at: number): boolean {
 	return Atomics.exchange(claims, at, 1) === 0;
 }
 
+/** If the thread's count has risen above `stalls`, it hands the leases back. */
+export type ToRun = { kind: "run"; leases: Lease[]; claims: Int32Array; stalls: number };
+
 /** The clusters that one thread has left, so that the other does not use them. */
 type Replaced = { kind: "replaced"; left: string[] };
 
@@ -64,7 +69,7 @@ export type ToSession =
 
 export type FromSession =
 	| Replaced
-	| { kind: "run"; leases: Lease[]; claims: Int32Array }
+	| ToRun
 	| { kind: "abort"; lease: number; reason: string }
 	| { kind: "sent"; lease: number; bytes: number }
 	| { kind: "warning"; message: string }

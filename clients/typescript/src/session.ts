@@ -17,6 +17,7 @@ import {
 } from "./messages.js";
 import { Reports } from "./reports.js";
 import type { Request } from "./requests.js";
+import { Stalls } from "./stalls.js";
 import { messageOf } from "./thrown.js";
 import { nowSeconds, sleep, unlessAborted } from "./waiting.js";
 
@@ -62,8 +63,11 @@ class Session {
 	#olderNodeUntil = 0;
 	#outcomes: [lease: number, Outcome][] = [];
 	#gathering: ReturnType<typeof setTimeout> | undefined;
+	#stalls = new Stalls();
+	#programStalls: Int32Array;
 
-	constructor({ urls, token, webSocket, encryptionKeys, registration }: Start) {
+	constructor({ urls, token, webSocket, encryptionKeys, registration, programStalls }: Start) {
+		this.#programStalls = programStalls;
 		this.#leasesMax = registration.slots;
 		const patienceSeconds = Number.POSITIVE_INFINITY;
 		this.#registration = registration;
@@ -73,6 +77,7 @@ class Session {
 	}
 
 	async run(): Promise<void> {
+		this.#stalls.watch((seconds) => sleep(seconds, this.#leaving.signal));
 		while (!this.#draining.signal.aborted) {
 			const session = await this.#register();
 			if (session === undefined) break;
@@ -213,10 +218,12 @@ class Session {
 			const needsHttp = this.#arrivingUntil !== undefined; // The last poll has failed.
 			if (!needsHttp) onPart();
 			const poll = { parameters, signal, onPart, needsHttp, waitSeconds: POLL_SECONDS };
+			const stalls = this.#stalls.count();
 			const { tasks } = await this.#call<{ tasks: Lease[] }>({ name: "lease", ...poll });
 			this.#arrivingUntil = undefined;
 			this.#leasesMax = Math.min(slots, 2 * this.#leasesMax);
-			this.#take(tasks.filter((lease) => !this.#runs.has(lease.lease_token)));
+			const leases = tasks.filter((lease) => !this.#runs.has(lease.lease_token));
+			this.#take(leases, stalls);
 		});
 		this.#arrivingUntil = undefined;
 	}
@@ -240,7 +247,7 @@ class Session {
 		}
 	}
 
-	#take(leases: Lease[]): void {
+	#take(leases: Lease[], stallsBefore: number): void {
 		for (const given of leases) {
 			const lease = given.lease_token;
 			const run = new Reports(given, this.#caller, this.#keys, {
@@ -249,30 +256,37 @@ class Session {
 				stop: (reason) => tell({ kind: "abort", lease, reason }),
 			});
 			this.#runs.set(lease, run);
-			if (given.data_bytes !== undefined) this.#fetchAndStart(run);
+			if (given.data_bytes !== undefined) this.#fetchAndStart(run, stallsBefore);
 		}
-		this.#start(leases.filter((lease) => lease.data_bytes === undefined));
+		const complete = leases.filter((lease) => lease.data_bytes === undefined);
+		this.#start(complete, stallsBefore);
 	}
 
-	async #fetchAndStart(run: Reports): Promise<void> {
+	async #fetchAndStart(run: Reports, stallsBefore: number): Promise<void> {
 		const { id, lease_token: lease } = run.lease;
 		try {
 			const parameters = { id, of: "data" };
 			run.lease.data = await this.#caller.call({ name: "task_value", parameters });
 			if (run.isLost) this.#forget(lease);
-			else this.#start([run.lease]);
+			else this.#start([run.lease], stallsBefore);
 		} catch (error) {
 			const failure = { error: `the data cannot be read: ${messageOf(error)}`, started: false };
 			this.receive({ kind: "outcome", lease, outcome: { failure } });
 		}
 	}
 
-	#start(leases: Lease[]): void {
+	/** After a stall since their poll began, the leases may have ended while they waited unread. */
+	#start(leases: Lease[], stallsBefore: number): void {
 		if (leases.length === 0) return;
+		const stalls = Atomics.load(this.#programStalls, 0);
+		if (this.#stalls.count() > stallsBefore) {
+			this.#handBack(leases);
+			return;
+		}
 		const claims = new Int32Array(new SharedArrayBuffer(4 * leases.length));
 		const limits = leases.map(({ timeout }) => (timeout ? timeout / 10 : START_SECONDS_MAX));
 		const seconds = Math.max(START_SECONDS_MIN, Math.min(START_SECONDS_MAX, ...limits));
-		tell({ kind: "run", leases, claims });
+		tell({ kind: "run", leases, claims, stalls });
 		this.#starting.push(setTimeout(() => this.#handBackUnstarted(leases, claims), seconds * 1000));
 	}
 
@@ -280,15 +294,19 @@ class Session {
 	#handBackUnstarted(leases: Lease[], claims: Int32Array): void {
 		const unstarted = leases.filter((_, at) => claim(claims, at));
 		this.#leasesMax = Math.max(1, leases.length - unstarted.length);
-		for (const { lease_token: lease } of unstarted) {
-			this.receive({ kind: "outcome", lease, outcome: { isHandedBack: true } });
-		}
+		this.#handBack(unstarted);
 		if (unstarted.length === 0 || this.#wasBlocked) return;
 		this.#wasBlocked = true;
 		warn(
 			"the program's thread was blocked, so tasks returned to their queues: if handlers " +
 				"compute for long, use `slots: 1` and several processes",
 		);
+	}
+
+	#handBack(leases: Lease[]): void {
+		for (const { lease_token: lease } of leases) {
+			this.receive({ kind: "outcome", lease, outcome: { isHandedBack: true } });
+		}
 	}
 
 	#forget(lease: number): void {

@@ -8,11 +8,12 @@ import { type AnyTasks, type Sendable, type TasksOf, TaskType } from "./declarat
 import { Keys } from "./encryption.js";
 import { QuorateError, RequestRefused } from "./errors.js";
 import { knownCluster } from "./known-cluster.js";
-import { claim, type FromSession, type Lease, type Start, type ToSession } from "./messages.js";
+import { claim, type FromSession, type Start, type ToRun, type ToSession } from "./messages.js";
 import type { Members } from "./msgpack.js";
 import { type AnyHandler, type Context, Run } from "./run.js";
 import { source } from "./session-source.js";
 import { currentToken, type Settings, withDefaults } from "./settings.js";
+import { Stalls } from "./stalls.js";
 import { masked, messageOf, nameOf, summary } from "./thrown.js";
 import { plain } from "./values.js";
 import { nowSeconds, sleep } from "./waiting.js";
@@ -80,6 +81,7 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 	#stopping: { since: number; done: Promise<void> } | undefined;
 	#grace = new AbortController();
 	#accounted = new AbortController();
+	#stalls = new Stalls();
 	#endRun = () => {};
 
 	constructor(settings: WorkerSettings<T>) {
@@ -168,10 +170,13 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 			if (this.#stopping) return;
 			process.on("exit", leaveAtExit);
 			if (typeof this.#settings.token === "function") this.#keepTokenFresh();
+			const { signal } = this.#ended;
+			this.#stalls.watch((seconds) => delay(seconds * 1000, null, { signal, ref: false }));
 			await this.#runSession({
 				...this.#settings,
 				token,
 				hasLeft,
+				programStalls: this.#stalls.shared,
 				registration: this.#registration,
 			});
 		} finally {
@@ -208,14 +213,14 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 	}
 
 	#receive(message: FromSession): void {
-		if (message.kind === "run") this.#startAll(message.leases, message.claims);
+		if (message.kind === "run") this.#startAll(message);
 		else if (message.kind === "abort") this.#runs.get(message.lease)?.abort(message.reason);
 		else if (message.kind === "sent") this.#runs.get(message.lease)?.sent(message.bytes);
 		else if (message.kind === "accounted") this.#accounted.abort();
 		else if (message.kind === "warning") this.#log(message.message);
 	}
 
-	async #startAll(leases: Lease[], claims: Int32Array): Promise<void> {
+	async #startAll({ leases, claims, stalls }: ToRun): Promise<void> {
 		const runs = leases.map((lease) => {
 			const [type, handler] = this.#handlers.get(lease.type) as [TaskType, AnyHandler];
 			const run = new Run(lease, type, (message) => this.#tell(message), this.#log);
@@ -224,6 +229,7 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 			return [run, handler] as const;
 		});
 		for (const [at, [run, handler]] of runs.entries()) {
+			if (this.#stalls.count() > stalls) run.handBack();
 			if (claim(claims, at)) await new Promise<void>((begun) => this.#start(run, handler, begun));
 			else this.#runs.delete(run.lease.lease_token);
 			// Let a handler that has returned report it, before the next one can block the thread.
