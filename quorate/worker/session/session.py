@@ -59,6 +59,7 @@ class Session:
         self.worker_id = ""
         self.heartbeat_seconds: float | None = None  # None until registered.
         self.has_left = False
+        self.stalls_at = math.inf  # When the lack of a tick becomes a stall.
         self.refused: tuple[int, Object] | None = None  # Status and body of a failed registration.
         self._description = description
         self._new_id = new_id
@@ -73,7 +74,6 @@ class Session:
         # The last lease that this connection has delivered, and when.
         self._arrived_token, self._arrived_at = 0, -math.inf
         self._may_name_arriving = False  # Whether its node knows the field `arriving_after`.
-        self._stalls_at = math.inf  # When the lack of a tick becomes a stall.
         self._has_stalled = False  # True until an offer from after the stall is answered.
 
     @property
@@ -112,7 +112,7 @@ class Session:
 
     def take_actions(self) -> list[Action]:
         """Return the pending actions in order, and clear the list. None starts after a stall."""
-        if self._clock() >= self._stalls_at:  # The overdue tick may come after the socket's turn.
+        if self._clock() >= self.stalls_at:  # The overdue tick may come after the socket's turn.
             self.tick()
         if self._has_stalled:
             self.leases.return_unstarted()
@@ -122,7 +122,7 @@ class Session:
     def tick(self) -> None:
         """Note that the worker's loop runs. If it has stalled, stop asking for tasks."""
         now = self._clock()
-        is_late, self._stalls_at = now >= self._stalls_at, now + STALL_SECONDS
+        is_late, self.stalls_at = now >= self.stalls_at, now + STALL_SECONDS
         if not is_late:
             return
         self._has_stalled = True

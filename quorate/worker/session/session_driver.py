@@ -264,6 +264,8 @@ class SessionDriver(ABC):
 
     def _do(self, action: Action) -> None:
         match action:
+            case Start() | StartBatch() if uptime_seconds() >= self._session.stalls_at:
+                self._session.calls.actions.append(action)  # `take_actions` undoes it.
             case Start():
                 self._start(action.lease)
             case Ask():

@@ -1,9 +1,15 @@
 """After a stall, a worker starts no task that the cluster may have taken back or cancelled."""
 
+import threading
+
 import pytest
 
+from quorate.client.credentials import Credentials
+from quorate.protocol.wire.frames import Pushed
 from quorate.worker.outcomes import Completed
+from quorate.worker.session.description import Description
 from quorate.worker.session.session import STALL_SECONDS, TICK_SECONDS
+from quorate.worker.session.session_driver import SessionDriver
 from tests.worker.session import test_held_batches
 from tests.worker.session.test_session import OVER, Wire
 
@@ -151,3 +157,29 @@ def test_a_batch_goes_back_and_frees_its_slot():
 
     assert [(each.name, each.token) for each in others] == [("release", 1), ("release", 2)]
     assert worker.started() == [[3]]
+
+
+class StallingDriver(SessionDriver):
+    """A worker without a connection, which stalls while it starts a task."""
+
+    def __init__(self):
+        description = Description(name="w", slots=2, queues=(), types=())
+        super().__init__(description, ("http://127.0.0.1:1",), Credentials.given())
+        self.started = []
+        self._session.tick()
+
+    def _start(self, lease):
+        self.started.append(lease["lease_token"])
+        threading.Event().wait(STALL_SECONDS)
+
+    _stop = _drain = None
+
+
+@pytest.mark.slow
+async def test_a_stall_between_two_starts_prevents_the_second():
+    driver = StallingDriver()
+    leases = [{"id": "t", "lease_token": each, "cancel_requested": False} for each in (1, 2)]
+
+    driver.on_pushed(Pushed("leased", leases))
+
+    assert driver.started == [1]
