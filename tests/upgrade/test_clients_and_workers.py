@@ -6,6 +6,7 @@ import asyncio
 import json
 import re
 import sys
+import threading
 import time
 from pathlib import Path
 from subprocess import PIPE, STDOUT
@@ -23,6 +24,7 @@ from quorate.runtime.child_process import QUORATE, Child
 from quorate.tracing import active
 from quorate.tracing.spans import Spans
 from quorate.worker.context import Context
+from quorate.worker.session.session import STALL_SECONDS
 from quorate.worker.tasks import task
 from tests.conftest import StartCluster
 from tests.node.working import working
@@ -151,6 +153,21 @@ async def test_a_released_node_serves_a_worker_that_would_lease_ahead(
 
     # On a busy host, the worker returns tasks that it has leased ahead, so deliveries may be more.
     assert [(each["result"], each["attempts"]) for each in ended] == [(n, 0) for n in range(100)]
+
+
+@pytest.mark.integration
+@with_releases("0.1.0", LAST)
+async def test_a_released_node_serves_a_worker_that_has_stalled(
+    start_cluster: StartCluster, released_root: Path
+) -> None:
+    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
+    async with Client(cluster.urls) as client, working(cluster.urls[0], echo):
+        await (await client.submit(echo, 0)).result(timeout=20)
+        threading.Event().wait(STALL_SECONDS)
+
+        handle = await client.submit(echo, 1)
+
+        assert await handle.result(timeout=20) == 1
 
 
 @with_releases("0.1.0", "0.6.0", LAST)
