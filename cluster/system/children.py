@@ -68,12 +68,6 @@ if sys.platform != "win32":
             "pass_fds": handles,
         }
 
-    def kill_group(process: Process) -> None:
-        """Kill an isolated child and what it has started, even if the child itself has ended."""
-        # macOS denies the permission if only zombies are left in the group.
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.killpg(process.pid, signal.SIGKILL)
-
     async def _start(options: dict[str, Any]) -> Process:
         return await asyncio.create_subprocess_exec(*options.pop("args"), **options)
 
@@ -108,9 +102,6 @@ else:
             "creationflags": subprocess.CREATE_NEW_PROCESS_GROUP if is_isolated else 0,
             "startupinfo": subprocess.STARTUPINFO(lpAttributeList={"handle_list": list(handles)}),
         }
-
-    def kill_group(process: Process) -> None:
-        signals.send(process.pid, signals.SIGKILL)
 
     async def _start(options: dict[str, Any]) -> Process:
         return _Process(options)

@@ -15,6 +15,7 @@ from quorate.cluster.system import signals
 from quorate.cluster.system.process_status import children_by_parent
 
 _ROUNDS_MAX = 10  # A root that still runs may go on starting processes.
+_SHORT_TURN_SECONDS = 0.000_1
 
 
 def descendants_of(roots: Collection[int], *, spared: Iterable[int] = ()) -> set[int]:
@@ -22,7 +23,8 @@ def descendants_of(roots: Collection[int], *, spared: Iterable[int] = ()) -> set
 
     Orphans are found only if their root leads a session. Then even the root may have ended.
     """
-    children = children_by_parent()
+    searched = {*roots, *map(_session_of, roots)}  # Reading all processes of a host is slow.
+    children = children_by_parent(lambda pid: _session_of(pid) in searched)
     sessions = {pid: _session_of(pid) for pids in children.values() for pid in pids}
 
     def trees_of(tops: Iterable[int]) -> set[int]:
@@ -39,6 +41,9 @@ def descendants_of(roots: Collection[int], *, spared: Iterable[int] = ()) -> set
 def suspend_descendants(roots: Collection[int], *, spared: Collection[int] = ()) -> set[int]:
     """Suspend and return `descendants_of`, so that none can start another before it is killed."""
     suspended: set[int] = set()
+    turn_seconds = sys.getswitchinterval()
+    # The search makes many system calls, and waits for the GIL after each.
+    sys.setswitchinterval(_SHORT_TURN_SECONDS)
     for _ in range(_ROUNDS_MAX):
         new = descendants_of(roots, spared=spared) - suspended
         if not new:
@@ -46,6 +51,7 @@ def suspend_descendants(roots: Collection[int], *, spared: Collection[int] = ())
         for pid in new:
             signals.suspend(pid)
         suspended |= new
+    sys.setswitchinterval(turn_seconds)
     return suspended
 
 
@@ -53,6 +59,11 @@ def kill(pids: Iterable[int]) -> None:
     """Kill the processes in this order, except those that have ended or belong to another user."""
     for pid in pids:
         signals.send(pid, signals.SIGKILL)
+
+
+def kill_with_descendants(pid: int) -> None:
+    """Kill a process that still runs, and its descendants."""
+    kill([pid, *suspend_descendants([pid])])
 
 
 def kill_children(pids: Collection[int]) -> None:

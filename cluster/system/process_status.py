@@ -6,7 +6,7 @@ It imports no library, because a worker's heartbeat process uses it.
 import contextlib
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -58,11 +58,11 @@ def status_of(pid: int) -> Status | None:
         return None
 
 
-def children_by_parent() -> dict[int, list[int]]:
-    """Map process ids to the ids of their children, as far as the system shows them."""
+def children_by_parent(is_wanted: Callable[[int], bool] = bool) -> dict[int, list[int]]:
+    """Map process ids to the ids of their wanted children, as far as the system shows them."""
     children: dict[int, list[int]] = {}
     with contextlib.suppress(OSError):
-        for pid, parent in _parents():
+        for pid, parent in _parents(is_wanted):
             children.setdefault(parent, []).append(pid)
     return children
 
@@ -72,8 +72,9 @@ if sys.platform == "linux":
     def _fields(pid: int) -> list[bytes]:
         return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
 
-    def _parents() -> Iterator[tuple[int, int]]:
-        for pid in (int(each.name) for each in Path("/proc").iterdir() if each.name.isdecimal()):
+    def _parents(is_wanted: Callable[[int], bool]) -> Iterator[tuple[int, int]]:
+        pids = (int(each.name) for each in Path("/proc").iterdir() if each.name.isdecimal())
+        for pid in filter(is_wanted, pids):
             with contextlib.suppress(OSError, IndexError):  # It has ended meanwhile.
                 yield pid, int(_fields(pid)[_PARENT])
 
@@ -85,7 +86,7 @@ if sys.platform == "linux":
 elif sys.platform == "win32":
     from quorate.cluster.system import windows
 
-    def _parents() -> Iterator[tuple[int, int]]:
+    def _parents(_is_wanted: Callable[[int], bool]) -> Iterator[tuple[int, int]]:
         """Nothing needs them here, because jobs keep track of descendants (`children.py`)."""
         return iter(())
 
@@ -97,11 +98,12 @@ else:
     import subprocess
     import zlib
 
-    def _parents() -> Iterator[tuple[int, int]]:
+    def _parents(is_wanted: Callable[[int], bool]) -> Iterator[tuple[int, int]]:
         listed = subprocess.run(_PS_ALL, capture_output=True, check=False)  # noqa: S603 - A fixed command.
         for line in listed.stdout.splitlines():
             pid, parent = map(int, line.split())
-            yield pid, parent
+            if is_wanted(pid):
+                yield pid, parent
 
     def _read(pid: int) -> Status | None:
         listed = subprocess.run(  # noqa: S603 - A fixed command.

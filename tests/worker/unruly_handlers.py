@@ -47,6 +47,12 @@ def in_process(file):
     _run_script(file)
 
 
+@task("in_own_group", process=True)
+def in_own_group(file):
+    """As the program `timeout` does."""
+    subprocess.run(["sh", "-c", SCRIPT.format(file)], process_group=0, check=False)
+
+
 @task("awaiting")
 async def awaiting(file):
     await asyncio.to_thread(_run_script, file)

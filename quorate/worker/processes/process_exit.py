@@ -27,7 +27,6 @@ from quorate.cluster.system.signals import cancel_alarm, set_alarm
 from quorate.worker.session import watch_board
 
 THREADS_SECONDS = 3.0  # How long a worker that has ended waits for its handlers' threads.
-_SHORT_TURN_SECONDS = 0.000_1
 _LAST_TURN_SECONDS = 0.2
 
 log = logging.getLogger(__name__)
@@ -97,8 +96,6 @@ def kill_descendants() -> None:
     """Kill what the handlers of a worker command have started. The process must end right after."""
     if board := watch_board.current:
         _, *handlers = roots = board.roots(os.getpid())
-        # The search makes many system calls, and waits for the GIL after each.
-        sys.setswitchinterval(_SHORT_TURN_SECONDS)
         descendants = suspend_descendants(roots, spared=board.watch.spared)
         # Keep the GIL to the end, so that no handler continues after its subprocess.
         sys.setswitchinterval(_LAST_TURN_SECONDS)

@@ -20,7 +20,8 @@ import msgpack
 
 from quorate.client.defaults import variables_for_child
 from quorate.cluster.errors import ConfigurationError
-from quorate.cluster.system.children import Process, kill_group, start_python
+from quorate.cluster.system.children import Process, start_python
+from quorate.cluster.system.descendants import kill, kill_with_descendants, suspend_descendants
 from quorate.cluster.system.process_status import resident_bytes
 from quorate.cluster.system.signals import name_of
 from quorate.cluster.system.sockets import socket_pair
@@ -340,7 +341,7 @@ class _Process:
     async def kill(self) -> int:
         """Kill the process and its child processes, wait for it, and return its exit status."""
         if self._process.returncode is None:
-            kill_group(self._process)
+            kill_with_descendants(self.pid)
         status = await asyncio.shield(self._exited)
         self._writer.close()
         return status
@@ -370,7 +371,7 @@ class _Process:
             board.handler_processes.discard(self.pid)
         self._answers.close()
         if not self.is_idle or self._preparing:
-            kill_group(self._process)
+            kill(suspend_descendants([self.pid]))
         return status
 
     def _send(self, *message: Any) -> None:

@@ -1,5 +1,6 @@
 """The processes that handlers have started do not outlive a worker that abandons its runs."""
 
+import os
 import signal
 
 import pytest
@@ -24,6 +25,22 @@ def test_they_end_after_the_drain_unless_they_have_a_session_of_their_own(host, 
 
     until_ended(worker.pid, descendant)
     assert (worker.wait(), is_running(daemon)) == (0, True)
+    assert not (host.directory / "continued").exists()
+
+
+@pytest.mark.parametrize("end", [pytest.param("cancel", marks=pytest.mark.slow), "crash"])
+def test_a_process_group_of_their_own_ends_with_the_process_of_their_task(host, end):
+    host.start()
+    handle = host.client.submit("in_own_group", "group", max_attempts=1)
+    descendant = host.pid_in("group")
+
+    if end == "cancel":
+        handle.cancel()
+    else:
+        os.kill(os.getsid(descendant), signal.SIGKILL)
+
+    handle.ended(END_SECONDS)
+    until_ended(descendant)
     assert not (host.directory / "continued").exists()
 
 
