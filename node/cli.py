@@ -1,6 +1,7 @@
 """Entry point of the `quorate` command: set up `sys.path`, then run the command line.
 
-It imports almost nothing at the top, so that Ctrl-C during the imports prints no traceback.
+It imports almost nothing at the top, so that a signal during the imports is not lost, and prints no
+traceback.
 """
 
 from __future__ import annotations
@@ -9,15 +10,18 @@ import importlib
 import sys
 from pathlib import Path
 
+from quorate.cluster.system.init import run_under_init
 from quorate.cluster.system.shells import read_single_quotes
-from quorate.runtime.child_process import hold_on_to_parent
 
 INTERRUPTED = 130  # 128 + SIGINT, as in shells.
+_SERVERS = {"worker", "node", "gateway", "up"}  # Other commands may need their terminal.
 
 
 def main() -> None:
     """Run the command line and exit with its status."""
     try:
+        if _SERVERS.intersection(sys.argv[1:2]):
+            run_under_init()
         prepare_process()
         read_single_quotes()
         sys.exit(importlib.import_module("quorate.node.commands").run())
@@ -27,6 +31,8 @@ def main() -> None:
 
 def prepare_process() -> None:
     """Tie this process to its parent if that asked for it, and let it find the user's modules."""
+    from quorate.runtime.child_process import hold_on_to_parent  # noqa: PLC0415 - A slow import.
+
     hold_on_to_parent()
     _put_working_directory_last()
 

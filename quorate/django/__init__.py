@@ -5,6 +5,14 @@ also a Django app, which adds commands and the outbox's table. The rest of Quora
 this package.
 """
 
+import sys as _sys
+
+from quorate.cluster.system import init as _init
+
+# Django imports this package before any models, and the module of a command only after them.
+if _sys.argv[1:2] == ["quorate_worker"]:
+    _init.run_under_init()
+
 from quorate.django.backend import QuorateBackend
 from quorate.django.context import current_context
 from quorate.django.decorators import options, schedule

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import signal
 import sys
 from pathlib import Path
 
@@ -80,6 +81,18 @@ def test_workers_that_are_still_starting_end_with_a_killed_command(host):
     command.kill()
 
     until_ended(*workers)
+
+
+@pytest.mark.parametrize("module", ["models", "tasks"])
+def test_sigterm_during_the_imports_ends_the_first_process_of_a_container(host, module):
+    with (host.directory / "shop" / f"{module}.py").open("a") as source:
+        source.write("open('pipe').read()\n")
+    container, first = host.start_in_container()
+    host.open()
+
+    os.kill(first, signal.SIGTERM)
+
+    assert container.wait(END_SECONDS) == 128 + signal.SIGTERM
 
 
 def test_workers_that_cannot_start_fail_the_command(host):

@@ -1,19 +1,23 @@
 """A real node with short leases, and a directory in which tests run worker commands."""
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+import pytest
+
 from quorate import BlockingClient
 from tests.ports import next_base
-from tests.processes import is_running
+from tests.processes import children_of, is_running
 from tests.waiting import until
 
 LEASE_SECONDS = 3
 END_SECONDS = 60
+CONTAINER = ("unshare", "--map-root-user", "--pid", "--kill-child", "--mount-proc", "setsid")
 # As in docs/reference/workers.md.
 PROBE = "import fcntl; fcntl.flock(open('liveness', 'a'), fcntl.LOCK_EX | fcntl.LOCK_NB)"
 
@@ -52,6 +56,14 @@ class Host:
         self._stack.enter_context(process)
         self._stack.callback(process.kill)
         return process
+
+    def start_in_container(self, *options, **variables):
+        """Start the command as process 1. Returns the container, and our id for that process."""
+        if not shutil.which("unshare") or subprocess.call([*CONTAINER, "true"]):
+            pytest.skip("needs user namespaces")
+        container = self.start(*options, before=CONTAINER, **variables)
+        (first,) = until(lambda: children_of(container.pid))
+        return container, first
 
     @property
     def log(self):

@@ -77,5 +77,10 @@ def background(has_session):
     return subprocess.Popen(["sleep", "600"], start_new_session=has_session).pid
 
 
+@task("orphans")
+def orphans(count):
+    return subprocess.call(["sh", "-c", "true & " * count + "exit 3"])
+
+
 def _run_script(file):
     subprocess.run(["sh", "-c", SCRIPT.format(file)], check=False)

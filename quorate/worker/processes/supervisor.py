@@ -13,8 +13,6 @@ import signal
 from functools import cache
 
 from quorate.cluster.system.descendants import kill, suspend_descendants
-from quorate.cluster.system.process_status import children_by_parent
-from quorate.cluster.system.processes import reap
 from quorate.runtime import systemd
 from quorate.runtime.child_process import Child, announce, hold_on_to_parent
 from quorate.runtime.event_loop import unless_set
@@ -57,8 +55,6 @@ class _Supervisor:
     def __init__(self, drain_seconds: float) -> None:
         self._stop_seconds = drain_seconds + CLOSE_SECONDS
         self._stopping, self._asked_again = stop_signals()
-        self._children: dict[int, Child] = {}
-        self._starting = asyncio.Lock()
         self._status = 0
 
     async def run(self, workers: int) -> int:
@@ -92,18 +88,9 @@ class _Supervisor:
 
     async def _start(self, number: int) -> Child:
         variables = {_SUPERVISED_VARIABLE: "yes", NUMBER_VARIABLE: str(number)}
-        async with self._starting:  # A worker that is not listed yet would look like an orphan.
-            if os.getpid() == 1:
-                self._reap_orphans()
-            child = self._children[number] = await Child.rerun(f"worker {number}", variables)
+        child = await Child.rerun(f"worker {number}", variables)
         log.info("started worker %d as process %d", number, child.pid)
         return child
-
-    def _reap_orphans(self) -> None:
-        """The first process of a container inherits the processes of dead workers."""
-        workers = {child.pid for child in self._children.values()}
-        for pid in set(children_by_parent().get(os.getpid(), ())) - workers:
-            reap(pid)
 
     async def _stop(self, child: Child) -> None:
         if self._stopping.is_set():

@@ -1,9 +1,7 @@
 """`quorate worker --workers N`."""
 
 import os
-import shutil
 import signal
-import subprocess
 
 import pytest
 
@@ -14,7 +12,6 @@ from tests.worker.hosts import END_SECONDS, until_ended
 pytestmark = pytest.mark.integration
 
 TWO = ("--workers", "2", "--slots", "1")
-CONTAINER = ("unshare", "--map-root-user", "--pid", "--kill-child", "--mount-proc")
 SECOND_FAILS = """
 if os.environ["QUORATE_WORKER_NUMBER"] == "2":
     os.system("sleep 600 & echo $! > left")
@@ -114,20 +111,6 @@ def test_one_frozen_worker_fails_the_liveness_check(host):
 
     until(lambda: not host.is_alive())
     assert host.run("pid") != host.pid_in("frozen")
-
-
-def test_a_frozen_worker_restarts_as_the_first_process_of_a_container(host):
-    if not shutil.which("unshare") or subprocess.call([*CONTAINER, "true"]):
-        pytest.skip("needs user namespaces")
-    container = host.start("--restart-when-blocked", "1", "--name", "packer", before=CONTAINER)
-
-    host.reading("freeze", timeout=2)
-    host.open()
-
-    until(lambda: host.log.count("registered as") == 2)
-    (first,) = children_of(container.pid)
-    until(lambda: len(children_of(first)) == 1)  # No zombie stays.
-    assert {each["name"] for each in host.client.workers()} == {"packer"}
 
 
 def test_a_worker_that_cannot_start_ends_the_command_with_its_status(host):
