@@ -9,6 +9,7 @@ stands for SIGTERM. A process that a signal ends gets its negative number as the
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import signal
 import sys
@@ -35,8 +36,8 @@ def name_of(number: int) -> str:
 
 if sys.platform != "win32":
     import faulthandler
-    import select
 
+    USER_SIGNALS = (signal.SIGUSR1, signal.SIGUSR2)
     ENDING_SIGNALS = (*STOP_SIGNALS, signal.SIGHUP)
     _ours: dict[signal.Signals, object] = {}  # Signal handlers that a forked child must reset.
     _masks = threading.local()  # Each thread has its own mask, and several may fork at once.
@@ -91,22 +92,16 @@ if sys.platform != "win32":
         """Undo `set_alarm`."""
         signal.setitimer(signal.ITIMER_REAL, 0)
 
-    def is_in_foreground() -> bool:
-        """Whether this process gets the Ctrl-C of a terminal."""
-        for descriptor in (0, 1, 2):
-            with contextlib.suppress(OSError):
-                return os.tcgetpgrp(descriptor) == os.getpgrp()
-        return False
-
     def leave_terminal() -> None:
         """Discard further output if the terminal was closed, so that `print` does not fail."""
         for output in (1, 2):
-            state = select.poll()
-            state.register(output, 0)
-            if any(event & select.POLLHUP for _, event in state.poll(0)):
-                nowhere = os.open(os.devnull, os.O_WRONLY)
-                os.dup2(nowhere, output)
-                os.close(nowhere)
+            try:
+                os.write(output, b"")  # The `poll` of macOS does not work on terminals.
+            except OSError as error:
+                if error.errno in {errno.EIO, errno.ENXIO, errno.EPIPE}:
+                    nowhere = os.open(os.devnull, os.O_WRONLY)
+                    os.dup2(nowhere, output)
+                    os.close(nowhere)
 
     def keep_from_forks() -> None:
         """Make sure that forked processes do not inherit the current handlers of the stop signals.
@@ -145,7 +140,7 @@ else:
 
     from quorate.cluster.system import windows
 
-    ENDING_SIGNALS = STOP_SIGNALS
+    USER_SIGNALS: tuple[signal.Signals, ...] = ()
     _SIGTERM_EVENT = "quorate-sigterm-{}"  # With the id of the process.
     _POLL_SECONDS = 0.1
     _alarms: list[threading.Timer] = []
@@ -203,9 +198,6 @@ else:
     def cancel_alarm() -> None:
         while _alarms:
             _alarms.pop().cancel()
-
-    def is_in_foreground() -> bool:
-        return True
 
     def leave_terminal() -> None:
         """No process outlives its console."""

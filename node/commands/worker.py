@@ -65,6 +65,8 @@ from quorate.worker.processes.process_exit import (
 from quorate.worker.processes.supervisor import (
     CLOSE_SECONDS,
     announce_drained,
+    has_reloader,
+    number_single_worker,
     supervise,
     worker_number,
 )
@@ -214,6 +216,7 @@ def worker(*, modules: tuple[str, ...], wants_check: bool, **options: Any) -> in
     settings = settings_of(process, **options)
     configure_logging(settings.name, level=process.log_level)
     mark_all_records()
+    number_single_worker()
     if not wants_check:
         if (status := start_processes(process, settings, lambda: modules)) is not None:
             return status
@@ -328,8 +331,9 @@ async def _work(task_worker: Worker, settings: WorkerSettings, declarations: Dec
     """Run the worker, and return whether this process must restart."""
     status, restarts = 1, False
     is_supervised = worker_number() is not None
-    # A signal to all processes reaches a supervised worker twice, so its supervisor counts them.
-    asked = stop_signals()[0] if is_supervised else stop_signal(end_at_next_signal)
+    # A signal to all processes reaches a child twice, so its parent counts them.
+    is_child = is_supervised or has_reloader()
+    asked = stop_signals()[0] if is_child else stop_signal(end_at_next_signal)
     beside = [
         asyncio.create_task(_stop_when(asked, task_worker, settings.drain_seconds)),
         asyncio.create_task(keep_ticking()),
@@ -352,7 +356,7 @@ async def _work(task_worker: Worker, settings: WorkerSettings, declarations: Dec
 
 async def _stop_when(asked: asyncio.Event, task_worker: Worker, drain_seconds: float) -> None:
     await asked.wait()
-    if worker_number():  # Only the supervisor gets the SIGHUP of a terminal.
+    if worker_number() or has_reloader():  # The parent gets the SIGHUP of a terminal.
         leave_terminal()
     else:
         systemd.ask_for_time(drain_seconds + CLOSE_SECONDS)

@@ -5,6 +5,7 @@ also a Django app, which adds commands and the outbox's table. The rest of Quora
 this package.
 """
 
+import os as _os
 import sys as _sys
 
 from quorate.cluster.system import init as _init
@@ -12,6 +13,7 @@ from quorate.cluster.system import init as _init
 # Django imports this package before any models, and the module of a command only after them.
 if _sys.argv[1:2] == ["quorate_worker"]:
     _init.run_under_init()
+    _os.environ.setdefault("QUORATE_WORKER_NUMBER", "1")
 
 from quorate.django.backend import QuorateBackend
 from quorate.django.context import current_context

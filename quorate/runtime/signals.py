@@ -1,4 +1,4 @@
-"""SIGTERM, SIGINT and SIGHUP, which ask a process to stop."""
+"""The signals that a process handles. SIGTERM, SIGINT and SIGHUP ask it to stop."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import asyncio
 import signal
 import threading
 from collections.abc import Callable
+from functools import partial
 from types import FrameType
 
 from quorate.cluster.system import signals
@@ -50,6 +51,13 @@ def restart_signal() -> asyncio.Event:
     if threading.current_thread() is threading.main_thread():
         signals.handle_user_request(asyncio.get_running_loop(), asked.set)
     return asked
+
+
+def forward_user_signals(send: Callable[[int], None]) -> None:
+    """Pass SIGUSR1 and SIGUSR2 to *send*, for the child processes that run the user's code."""
+    if threading.current_thread() is threading.main_thread():
+        for number in signals.USER_SIGNALS:
+            signals.handle(asyncio.get_running_loop(), number, partial(send, number))
 
 
 def ignore_sigterm() -> None:

@@ -13,12 +13,14 @@ import signal
 from functools import cache
 
 from quorate.cluster.system.descendants import kill, suspend_descendants
+from quorate.cluster.system.process_status import has_parent
 from quorate.runtime import systemd
 from quorate.runtime.child_process import Child, announce, hold_on_to_parent
 from quorate.runtime.event_loop import unless_set
-from quorate.runtime.signals import stop_signals
+from quorate.runtime.signals import forward_user_signals, stop_signals
 
 NUMBER_VARIABLE = "QUORATE_WORKER_NUMBER"  # From 1. The user's code may read it.
+RELOADER_VARIABLE = "QUORATE_RELOADER"  # The process id of the parent that watches the files.
 PAUSE_SECONDS = 1.0  # Before a replacement. It doubles while the replacements fail to start.
 PAUSE_SECONDS_MAX = 30.0
 CLOSE_SECONDS = 30.0  # A worker that needs this long after its drain time is killed.
@@ -35,6 +37,16 @@ def worker_number() -> int | None:
         return None
     hold_on_to_parent()
     return int(os.environ[NUMBER_VARIABLE])
+
+
+def number_single_worker() -> None:
+    """Give a worker without a supervisor its number. Call this before handlers are imported."""
+    os.environ.setdefault(NUMBER_VARIABLE, "1")
+
+
+def has_reloader() -> bool:
+    """Whether `reloading.py` has started this process."""
+    return RELOADER_VARIABLE in os.environ and has_parent(int(os.environ[RELOADER_VARIABLE]))
 
 
 def announce_drained() -> None:
@@ -55,9 +67,13 @@ class _Supervisor:
     def __init__(self, drain_seconds: float) -> None:
         self._stop_seconds = drain_seconds + CLOSE_SECONDS
         self._stopping, self._asked_again = stop_signals()
+        if has_reloader():  # It counts the signals, because this process may get each one twice.
+            self._asked_again = asyncio.Event()
+        self._children: dict[int, Child] = {}
         self._status = 0
 
     async def run(self, workers: int) -> int:
+        forward_user_signals(self._signal_all)
         await asyncio.gather(*map(self._keep_running, range(1, workers + 1)))
         return self._status
 
@@ -88,9 +104,13 @@ class _Supervisor:
 
     async def _start(self, number: int) -> Child:
         variables = {_SUPERVISED_VARIABLE: "yes", NUMBER_VARIABLE: str(number)}
-        child = await Child.rerun(f"worker {number}", variables)
+        child = self._children[number] = await Child.rerun(f"worker {number}", variables)
         log.info("started worker %d as process %d", number, child.pid)
         return child
+
+    def _signal_all(self, number: int) -> None:
+        for child in self._children.values():
+            child.signal(number)
 
     async def _stop(self, child: Child) -> None:
         if self._stopping.is_set():

@@ -17,6 +17,13 @@ if os.environ["QUORATE_WORKER_NUMBER"] == "2":
     os.system("sleep 600 & echo $! > left")
     os._exit(7)
 """
+NOTES_SIGNALS = """
+import signal
+def note(number, _frame, worker=os.environ["QUORATE_WORKER_NUMBER"]):
+    Path(f"got-{signal.Signals(number).name}-{worker}").touch()
+signal.signal(signal.SIGUSR1, note)
+signal.signal(signal.SIGUSR2, note)
+"""
 
 
 def tree_of(pid):
@@ -143,6 +150,48 @@ def test_a_reload_restarts_all_workers(host):
     until(lambda: all("renamed" in each["types"] for each in host.workers(2)))
     command.terminate()
     assert command.wait(END_SECONDS) == 0
+
+
+@pytest.mark.parametrize(
+    ("options", "numbers"), [((), "1"), (TWO, "12"), (("--reload", *TWO), "12")], ids=str
+)
+def test_each_worker_has_a_number_and_gets_the_signals_for_users(host, options, numbers):
+    host.module.write_text(host.module.read_text() + NOTES_SIGNALS)
+    command = host.start(*options)
+    host.workers(len(numbers))
+
+    command.send_signal(signal.SIGUSR1)
+    command.send_signal(signal.SIGUSR2)
+
+    expected = {f"got-{each}-{number}" for each in ("SIGUSR1", "SIGUSR2") for number in numbers}
+    until(lambda: {each.name for each in host.directory.glob("got-*")} == expected)
+    assert command.poll() is None
+
+
+@pytest.mark.parametrize("options", [(), TWO], ids=str)
+def test_a_reloading_worker_drains_even_if_it_gets_the_signal_too(host, options):
+    command = host.start("--reload", *options)
+    handle = host.reading("wait")
+
+    with host.open():
+        (child,) = children_of(command.pid)
+        os.kill(child, signal.SIGTERM)  # A signal to the group may reach it first.
+        until(lambda: "waiting up to" in host.log)
+        command.terminate()
+        os.kill(child, signal.SIGTERM)
+
+    assert (command.wait(END_SECONDS), handle.status()) == (0, "completed")
+
+
+def test_a_second_signal_ends_a_reloading_worker_with_its_subprocesses(host):
+    command = host.start("--reload", "--drain-seconds", "600")
+    descendants = [host.subprocess_of("plain"), host.subprocess_of("in_process")]
+    command.terminate()
+    until(lambda: "waiting up to" in host.log)
+
+    command.terminate()
+
+    until_ended(command.pid, *descendants)
 
 
 def test_the_variable_of_quorate_up_is_ignored(host):
