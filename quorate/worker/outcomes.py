@@ -27,6 +27,7 @@ from quorate.worker.retry import Retry
 from quorate.worker.steps.errors import REJECTED, advice_for, is_saved
 
 ERROR_CHARACTERS_MAX = 10_000
+_UNLISTED = " (not retried: it is not in retry_on)"
 # The exit statuses of a process that SIGTERM or SIGINT ended, both in the form of `subprocess`
 # (such as -15) and in the form of shells (such as 143).
 _STOPPED = frozenset(status for number in (SIGTERM, SIGINT) for status in (-number, 128 + number))
@@ -155,8 +156,9 @@ def failure(error: BaseException, *, advises: bool = False) -> Failed:
     )
     is_interrupted = _is_interruption(error)
     is_final = isinstance(error, GiveUp) or is_saved(error)
-    is_final |= is_unlisted(error) and not is_interrupted
     text += advice_for_attribute(error)
+    if is_unlisted(error) and not (is_final or is_interrupted):
+        is_final, text = True, text[: ERROR_CHARACTERS_MAX - len(_UNLISTED)] + _UNLISTED
     return Failed(
         _bounded(text + advice_for(error) if advises and is_final else text),
         retry=not is_final,

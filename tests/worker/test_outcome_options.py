@@ -59,6 +59,8 @@ def test_only_listed_errors_are_retried_and_no_result_is_kept(quorate_cluster, h
     runs = {what: each.task()["deliveries"] for what, each in handles.items()}
     assert runs == dict.fromkeys(handles, 1) | {"listed": 2, "retry": 2, "group": 2}
     assert handles["other"].task()["exceptions"][0]["type"] == "KeyError"
+    assert handles["other"].task()["error"] == "KeyError:  (not retried: it is not in retry_on)"
+    assert "retry_on" not in handles["listed"].task()["error"]
     assert handles["return"].result() is None
 
 
