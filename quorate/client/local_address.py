@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import os
 import socket
 from collections.abc import Iterator
 from functools import cache
@@ -16,6 +17,7 @@ from http import HTTPStatus
 from pathlib import Path
 
 from quorate.cluster.system import files
+from quorate.cluster.system.process_status import status_of
 
 HOST, PORT = "127.0.0.1", 5000
 DEFAULT_URL = f"http://{HOST}:{PORT}"
@@ -41,25 +43,51 @@ def offered(url: str) -> Iterator[bool]:
     """Offer *url* in place of port 5000. Yields whether clients without an address will use it."""
     with contextlib.ExitStack() as stack:
         is_found = url == DEFAULT_URL
-        if not is_found and _is_port_foreign():
+        if not is_found and _offered_url() is None and _is_port_foreign():
             # Another `quorate up` may hold the lock, or the user may have no home.
             with contextlib.suppress(OSError, RuntimeError):
-                _file().parent.mkdir(parents=True, exist_ok=True)
-                file = stack.enter_context(_file().open("ab", buffering=0))
+                (path := _file()).parent.mkdir(parents=True, exist_ok=True)
+                file = stack.enter_context(path.open("ab", buffering=0))
                 files.lock(file.fileno())
                 file.truncate(0)
                 file.write(url.encode())
+                _holder_file(path).write_text(_identity(os.getpid()))
                 is_found = True
         yield is_found
 
 
 def _offered_url() -> str | None:
-    with contextlib.suppress(OSError, RuntimeError), _file().open(encoding="utf-8") as file:
+    with contextlib.suppress(OSError, RuntimeError):
+        for path in files.state_home().glob("up-*"):
+            if (url := _read_if_locked(path)) and (path == _file() or _is_held_here(path)):
+                return url
+    return None
+
+
+def _read_if_locked(path: Path) -> str | None:
+    with contextlib.suppress(OSError), path.open(encoding="utf-8") as file:
         try:
             files.lock(file.fileno(), is_shared=True)
         except BlockingIOError:
             return file.read()
     return None
+
+
+def _is_held_here(path: Path) -> bool:
+    """Whether the file's process runs on this host. A Mac changes its name with the network."""
+    with contextlib.suppress(OSError, ValueError):
+        holder = _holder_file(path).read_text()
+        return holder == _identity(int(holder.partition(" ")[0]))
+    return False
+
+
+def _identity(pid: int) -> str:
+    status = status_of(pid)
+    return "" if status is None else f"{pid} {status.started}"
+
+
+def _holder_file(path: Path) -> Path:
+    return path.with_name(f"holder-of-{path.name}")  # Released clients expect only a URL in *path*.
 
 
 def _file() -> Path:

@@ -6,11 +6,11 @@ pytestmark = pytest.mark.integration
 
 DEFAULT = "http://127.0.0.1:5000"
 NOT_FOUND = "do not reach this cluster"
+CHOOSING = "from quorate.client.defaults import *; print(*default_settings().urls)"
 
 
-def chosen(laptop):
-    program = "from quorate.client.defaults import *; print(*default_settings().urls)"
-    return laptop.run("python", "-c", program).stdout.strip()
+def chosen(laptop, before=""):
+    return laptop.run("python", "-c", before + CHOOSING).stdout.strip()
 
 
 @pytest.mark.slow
@@ -79,6 +79,22 @@ def test_a_cluster_that_gets_the_port_later_gets_the_clients(laptop):
     _, url, _ = laptop.up()
 
     assert chosen(laptop) == url == DEFAULT
+
+
+def test_clients_find_the_cluster_after_the_host_name_has_changed(laptop):
+    laptop.take_port()
+    _, url, _ = laptop.up()
+
+    assert chosen(laptop, "import socket; socket.gethostname = lambda: 'cafe.local'; ") == url
+
+
+def test_a_cluster_of_another_host_with_the_same_home_does_not_count(laptop):
+    laptop.take_port()
+    laptop.up()
+    elsewhere = ("unshare", "--uts", "--pid", "--fork", "--mount-proc", "python", "-c")
+    program = "import socket; socket.sethostname('other'); " + CHOOSING
+
+    assert laptop.run(*elsewhere, program).stdout.strip() == DEFAULT
 
 
 def test_the_address_of_a_killed_cluster_does_not_count(laptop):
