@@ -7,13 +7,20 @@ import shlex
 import sys
 from subprocess import list2cmdline
 
-# A word in single quotes, or else a word by the rules of Windows.
-_WORD = r"""(--[\w-]+=|)'([^']*)'(?!\S)|(?:\\[\\"]|"(?:\\.|[^"])*"?|\S)+"""
+# A comment, a word in single quotes, or else a word by the rules of Windows. A comment needs two
+# spaces before it, because PowerShell passes the argument '#' without its quotes.
+_WORD = r"""(  +# .*)|(--[\w-]+=|)'([^']*)'(?!\S)|(?:\\[\\"]|"(?:\\.|[^"])*"?|\S)+"""
 
 
 def with_double_quotes(line: str) -> str:
-    """Rewrite the words in single quotes of a Windows command line."""
-    return re.sub(_WORD, lambda w: w[0] if w[2] is None else list2cmdline([w[1] + w[2]]), line)
+    """Rewrite the words in single quotes of a Windows command line, and drop its comment."""
+
+    def rewritten(word: re.Match[str]) -> str:
+        if word[1]:
+            return ""
+        return word[0] if word[3] is None else list2cmdline([word[2] + word[3]])
+
+    return re.sub(_WORD, rewritten, line)
 
 
 if sys.platform != "win32":
@@ -21,7 +28,7 @@ if sys.platform != "win32":
     LOST_QUOTES_HINT = ""
 
     def read_single_quotes() -> None:
-        """Make `sys.argv` respect single quotes. Here, the shell has done so."""
+        """Make `sys.argv` respect single quotes and comments. Here, the shell has done so."""
 
     def setting(variable: str, value: str) -> list[str]:
         """The lines that set an environment variable."""

@@ -54,7 +54,8 @@ def echo_text(text: object, *, err: bool = False, end: str = "\n") -> None:
 
 def echo_heading(text: str) -> None:
     """Print a line, in bold if standard output is a terminal and `NO_COLOR` is not set."""
-    if sys.stdout.isatty() and not os.environ.get("NO_COLOR"):
+    # A console of Windows may show escape codes as text.
+    if IS_POSIX and sys.stdout.isatty() and not os.environ.get("NO_COLOR"):
         _write(sys.stdout, f"\x1b[1m{escaped_line(text)}\x1b[0m\n")
     else:
         echo(text)
