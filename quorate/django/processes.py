@@ -5,6 +5,7 @@ No other process may import it. The settings are named by the environment, as fo
 
 from __future__ import annotations
 
+import logging
 from typing import Any
 
 import django
@@ -13,9 +14,13 @@ from django.utils.module_loading import import_string
 from quorate.django.backend import QuorateBackend
 from quorate.django.handlers import handler_of
 from quorate.django.interface import Task, task_backends
+from quorate.django.log_levels import follow_log_level
 from quorate.worker.handler import Handler
 
+_worker_handlers = list(logging.root.handlers)
 django.setup()
+if logging.root.handlers == _worker_handlers:  # The project's `LOGGING` sets no root handler.
+    follow_log_level()
 
 
 def __getattr__(name: str) -> Handler[..., Any]:

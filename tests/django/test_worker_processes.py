@@ -22,6 +22,18 @@ def plain(): unruly.plain.function("plain")
 
 @task
 def freeze(): unruly.freeze.function("pipe")
+
+def log_as_django():
+    import logging
+    logging.getLogger("django.tasks").info("routine line")  # The logger of Django 6.
+    logging.getLogger("django.tasks").warning("alarming line")
+
+@task
+def logs(): log_as_django()
+
+@options(process=True)
+@task
+def logs_in_process(): log_as_django()
 """
 NO_ARGUMENTS = {"args": [], "kwargs": {}}
 
@@ -93,6 +105,23 @@ def test_sigterm_during_the_imports_ends_the_first_process_of_a_container(host, 
     os.kill(first, signal.SIGTERM)
 
     assert container.wait(END_SECONDS) == 128 + signal.SIGTERM
+
+
+@pytest.mark.parametrize("name", ["logs", "logs_in_process"])
+def test_the_log_level_also_holds_for_django(host, name):
+    host.start("--log-level", "warning")
+
+    host.run(f"shop.tasks.{name}", NO_ARGUMENTS)
+
+    assert ("routine line" in host.log, "alarming line" in host.log) == (False, True)
+
+
+def test_a_single_worker_has_its_number_when_the_models_are_imported(host):
+    with (host.directory / "shop" / "models.py").open("a") as source:
+        source.write("import os\nassert os.environ['QUORATE_WORKER_NUMBER'] == '1'\n")
+    host.start()
+
+    host.workers(1)
 
 
 def test_workers_that_cannot_start_fail_the_command(host):

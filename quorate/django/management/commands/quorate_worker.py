@@ -9,23 +9,22 @@ from dataclasses import replace
 from typing import Any
 
 import click
-from django.conf import settings as project
 from django.core.management.base import BaseCommand, CommandError
 
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.errors import QuorateError
 from quorate.django.any_queue import FurtherQueues
 from quorate.django.backend import QuorateBackend
-from quorate.django.failure_logs import tasks_log
 from quorate.django.handlers import (
     own_connections,
     project_handlers,
     project_modules,
     project_tasks,
 )
+from quorate.django.log_levels import follow_log_level
 from quorate.django.management.backends import add_backend_option, backend_of
 from quorate.django.reuse import begin_reuse
-from quorate.logs import configure_logging, is_on_terminal
+from quorate.logs import configure_logging
 from quorate.node.commands.worker import ProcessOptions, serve, settings_of, start_processes, worker
 from quorate.worker.loading.deferred import Home
 from quorate.worker.loading.handlers import by_type, handlers_in, queue_of, surroundings_in
@@ -74,27 +73,13 @@ class Command(BaseCommand):
             )
             if not logging.root.handlers:  # The project's `LOGGING` sets no root handler.
                 configure_logging(settings.name, level=process.log_level)
-                _omit_lines_of_each_run()
+                follow_log_level()
             status = start_processes(process, settings, project_modules)
             end_process(_serve(chosen, settings) if status is None else status)
             if status:
                 raise SystemExit(status)
         except QuorateError as error:
             raise CommandError(str(error)) from None
-
-
-def _omit_lines_of_each_run() -> None:
-    """Treat Django's two lines for each run like the worker's own, unless the project has a say.
-
-    They take a third of the time of a task with one query.
-    """
-    name = tasks_log.name
-    is_named = not {name, name.partition(".")[0]}.isdisjoint(
-        (project.LOGGING or {}).get("loggers", ())
-    )
-    is_configured = is_named or tasks_log.level or tasks_log.handlers
-    if logging.root.level == logging.INFO and not (is_configured or is_on_terminal()):
-        tasks_log.setLevel(logging.WARNING)
 
 
 def _serve(backend: QuorateBackend, settings: WorkerSettings) -> int:
