@@ -46,3 +46,11 @@ def test_the_unit_limits_what_its_processes_may_do(unit: Path) -> None:
     done = analyze("security", "--offline=true", f"--threshold={EXPOSURES[unit.name]}", unit)
 
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.scan
+def test_each_unit_in_the_manual_survives_sighup() -> None:
+    pages = (DEPLOY.parent / "docs").rglob("*.md")
+    lines = [line for page in pages for line in page.read_text().splitlines()]
+
+    assert not [line for line in lines if line.startswith("ExecStart=/") and "nohup" not in line]

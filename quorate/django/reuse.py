@@ -21,6 +21,7 @@ from django.db import Error, connections
 
 from quorate.cluster.system.support import after_fork
 from quorate.django.leftovers import close_cursors
+from quorate.django.open_transactions import is_in_transaction
 from quorate.django.tenants import forget_tenant_of_connection
 from quorate.worker.context import Context
 from quorate.worker.middleware import RunMiddleware, middleware
@@ -96,6 +97,8 @@ class ConnectionSet:
 def _make_reusable(connection: Any) -> bool:
     """Clean up as Django does after a request. Returns False if a transaction is open."""
     if connection.in_atomic_block or connection.run_on_commit or connection.errors_occurred:
+        return False
+    if is_in_transaction(connection):  # It must stay open until the task has got its warning.
         return False
     close_cursors(connection)
     if connection.health_check_done:

@@ -30,6 +30,7 @@ from quorate.django.interface import (
     task_finished,
     task_started,
 )
+from quorate.django.open_transactions import warn_of_open_transactions
 from quorate.django.threads import DatabaseThread
 from quorate.moved_modules import released_name
 from quorate.runtime import once
@@ -103,7 +104,7 @@ class Run:
         await sync_to_async(self._begin)()
         try:
             value = await self._task.func(*self._positional(), **self._result.kwargs)
-            return await sync_to_async(self._complete)(value)
+            return await sync_to_async(self._complete_async_task)(value)
         except (Exception, SystemExit, asyncio.CancelledError) as error:
             await sync_to_async(self._fail)(error)
             raise
@@ -132,6 +133,10 @@ class Run:
     def _positional(self) -> list[Any]:
         context = [TaskContext(task_result=self._result)] if self._task.takes_context else []
         return [*context, *self._result.args]
+
+    def _complete_async_task(self, value: Any) -> Any:
+        warn_of_open_transactions()  # No middleware sees the connections of this thread.
+        return self._complete(value)
 
     def _complete(self, value: Any) -> Any:
         try:

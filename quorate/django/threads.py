@@ -21,6 +21,7 @@ from django.db import connections
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.django.leftovers import close_broken, close_cursors
+from quorate.django.open_transactions import warn_of_open_transactions
 from quorate.django.reuse import ConnectionSet, is_reusing
 from quorate.django.tenants import forget_tenant_of_connection
 from quorate.worker.context import Context
@@ -125,6 +126,8 @@ def moved_here() -> Iterator[None]:
         del caches[alias]
     try:
         yield
+        if asyncio._get_running_loop() is None:
+            warn_of_open_transactions()
     finally:
         close_caches()
         if asyncio._get_running_loop() is None:  # Async code uses databases on another thread.

@@ -238,6 +238,9 @@ class _NoSteps:
     def open_workflow(self, context: Context) -> NoReturn:
         _refuse(context)
 
+    def warn(self, text: str) -> None:
+        """A batch is no task."""
+
 
 _NO_STEPS = _NoSteps()
 

@@ -113,6 +113,9 @@ class WorkflowSource(Protocol):
     def open_workflow(self, context: Context) -> Workflow:
         """Create the steps of the run, which has just used its first one."""
 
+    def warn(self, text: str) -> None:
+        """Give the task a warning, also if it has no steps or they have ended."""
+
 
 _EVENT_LOCK = threading.Lock()
 _WORKFLOW_LOCK = threading.RLock()

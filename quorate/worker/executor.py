@@ -343,12 +343,18 @@ class HandlerRun:
         doubts.set(texts)
         # Older nodes do not send `argument`.
         arguments = self._handler.bind(self._lease["data"], self._lease.get("argument"))
-        if texts and self._steps is not None:
+        # Only a task that has run before gets a later page of its steps.
+        if texts and (self._lease.get("steps") or {}).get("after") is None:
+            self.warn(*texts)
+        return arguments
+
+    def warn(self, *texts: str) -> None:
+        """Give the task warnings, before its outcome is reported. Any thread may call this."""
+        if self._steps is not None:
             sending = self._steps.warn(self._lease, texts)
             # In the run's context, the call would count as a branch of a workflow.
             outside = contextvars.Context()
             self._warning = outside.run(asyncio.run_coroutine_threadsafe, sending, self._loop)
-        return arguments
 
     def _call_with_steps(self) -> Any:
         return with_steps(self._call, self.context)
@@ -410,6 +416,8 @@ class HandlerRun:
             if self._is_killed and outcome is STOPPED:
                 outcome = Failed(STOPPED.error, is_returned=True)
         if self._link is not None:
+            if "warning" in self._link.news:
+                self.warn(self._link.news["warning"])
             self._link.close()
             self.context._workflow = None
             if isinstance(outcome, Completed):
@@ -552,6 +560,9 @@ class _EndedRun:
 
     def open_workflow(self, context: Context) -> NoReturn:
         raise asyncio.CancelledError(f"the run of task {context.task_id} has ended")
+
+    def warn(self, text: str) -> None:
+        """The lease has ended."""
 
 
 _ENDED = _EndedRun()

@@ -63,6 +63,11 @@ class Ledger:
     def run(self, kind, *actions, **options):
         return self.start(kind, *actions, **options).result(timeout=60)
 
+    def warnings(self, kind, *actions):
+        handle = self.start(kind, *actions)
+        handle.result(timeout=60)
+        return handle.task()["warnings"]
+
     def together(self, count):
         handles = [self.start(("plain", "on_loop")[n % 2], count) for n in range(count)]
         return {each.result(timeout=60)["session"] for each in handles}
@@ -134,6 +139,17 @@ class TestOneSlot:
         assert ledger.run(kind)["rows"] == before + 1
 
     @each_kind
+    @pytest.mark.parametrize("begin", ["atomic", "autocommit", "BEGIN"])
+    def test_a_task_that_returns_without_its_commit_gets_a_warning(self, ledger, kind, begin):
+        (warning,) = ledger.warnings(kind, begin, INSERT)
+
+        assert "open transaction of the database 'default'" in warning
+
+    @each_kind
+    def test_a_task_that_loses_no_change_gets_no_warning(self, ledger, kind):
+        assert ledger.warnings(kind, "autocommit", INSERT, "commit", "SELECT 1") == []
+
+    @each_kind
     def test_a_session_ends_with_a_run_that_raises(self, ledger, kind):
         before = ledger.run(kind)["session"]
 
@@ -166,6 +182,12 @@ class TestOneSlot:
 def test_without_the_option_each_run_has_a_new_thread(server):
     with working(server.settings | KEPT, reuses=False) as ledger:
         assert ledger.run("thread") != ledger.run("thread")
+
+
+def test_without_the_option_a_task_or_a_step_without_its_commit_gets_a_warning(server):
+    with working(server.settings, reuses=False) as ledger:
+        for kind in ("plain", "on_loop", "in_process", "in_step"):
+            assert len(ledger.warnings(kind, "atomic", INSERT)) == 1, kind
 
 
 def test_the_outbox_leaves_the_whole_pool_to_the_tasks(server):

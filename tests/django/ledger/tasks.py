@@ -77,6 +77,7 @@ ACTIONS = {
     "outlast": outlast_a_cancel,
     "atomic": lambda: transaction.atomic().__enter__(),
     "autocommit": lambda: transaction.set_autocommit(False),
+    "commit": transaction.commit,
     "driver": lambda: setattr(connection.connection, "autocommit", False),
     "tenant": enter_tenant,
     "schema": lambda: connection.set_schema("acme"),
@@ -142,3 +143,8 @@ def in_process(*actions):
 @task
 async def on_loop(*actions):
     return await sync_to_async(look_and_do)(actions)
+
+
+@task
+async def in_step(*actions):
+    return await current_context().step("do", look_and_do, actions)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -25,12 +25,11 @@ class WorkerSteps(NamedTuple):
     call: StartCall
     shared: Shared
 
-    async def warn(self, lease: Object, texts: list[str]) -> None:
+    async def warn(self, lease: Object, texts: Iterable[str]) -> None:
         """Give a task warnings, without making it a workflow. Older clusters refuse them."""
         texts = [each[:WARNING_CHARACTERS_MAX] for each in texts]
         page = lease.get("steps") or {}
-        # A later page has no warnings, but only a worker that has run the task before gets one.
-        if page.get("after") is None and not set(texts).issubset(page.get("warnings", ())):
+        if not set(texts).issubset(page.get("warnings", ())):
             body = {"id": lease["id"], "lease_token": lease["lease_token"], "steps": []}
             await answer_to(self.call, "add_steps", {**body, "warnings": texts}, {})
 

@@ -35,7 +35,8 @@ Answer = tuple[int, Object]
 # What a run tells its worker. `use`: the handler starts steps, so a cancellation must not stop it.
 # `spare`: it is compensating, so its process must not be killed either. `retire`: that process must
 # end with the run. `blame`: the run fails because of a function; the value has fields for `fail`.
-News = Literal["use", "spare", "retire", "blame", "read"]
+# `warning`: the value is a warning for the task.
+News = Literal["use", "spare", "retire", "blame", "read", "warning"]
 
 log = logging.getLogger("quorate.worker.steps.saving")
 

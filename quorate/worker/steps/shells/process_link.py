@@ -122,6 +122,10 @@ class ProcessLink:
         """Whether the handler is running, and an earlier run has come to a step."""
         return self.has_called and is_resumed(self._lease.get("steps"))
 
+    def warn(self, text: str) -> None:
+        """Let the worker give the task a warning when the run ends. Only the first one counts."""
+        self.tell("warning", text)
+
     def tell(self, news: News, value: Any = None) -> None:
         """Tell the worker something about the run."""
         if news not in self._told:
