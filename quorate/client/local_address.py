@@ -17,7 +17,6 @@ from http import HTTPStatus
 from pathlib import Path
 
 from quorate.cluster.system import files
-from quorate.cluster.system.process_status import status_of
 
 HOST, PORT = "127.0.0.1", 5000
 DEFAULT_URL = f"http://{HOST}:{PORT}"
@@ -82,7 +81,9 @@ def _is_held_here(path: Path) -> bool:
 
 
 def _identity(pid: int) -> str:
-    status = status_of(pid)
+    from quorate.cluster.system import process_status  # noqa: PLC0415 - Few programs need it.
+
+    status = process_status.status_of(pid)
     return "" if status is None else f"{pid} {status.started}"
 
 
