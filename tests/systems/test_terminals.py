@@ -10,11 +10,11 @@ from quorate.runtime import terminal
 
 # The poll of macOS reports nothing about a terminal.
 PRINTS_AFTER_HANG_UP = """
-import select, sys, types
+import os, select, sys, types
 from quorate.cluster.system.signals import leave_terminal
 select.poll = lambda: types.SimpleNamespace(register=lambda *_: None, poll=lambda _: [])
 leave_terminal()
-print("open", flush=True)
+os.write(1, b"open")
 sys.stdin.read()
 leave_terminal()
 print("closed", flush=True)
@@ -31,7 +31,7 @@ def test_print_works_after_the_terminal_is_closed():
 
         os.close(ours)
 
-    assert (shown[:4], process.returncode) == (b"open", 0)
+    assert (shown, process.returncode) == (b"open", 0)
 
 
 @pytest.mark.parametrize(("is_posix", "shown"), [(True, "\x1b[1mID\x1b[0m\n"), (False, "ID\n")])
