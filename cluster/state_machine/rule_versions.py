@@ -16,7 +16,7 @@ from __future__ import annotations
 from typing import Final
 
 FIRST_VERSION: Final = 1  # That of a new cluster, before its first leader raises it.
-NEWEST_VERSION: Final = 8  # The newest version that this program supports.
+NEWEST_VERSION: Final = 9  # The newest version that this program supports.
 
 # Features. Under earlier rules, their commands and fields are refused or ignored, and their records
 # stay empty. Code that only finds such a record need not ask for the version.

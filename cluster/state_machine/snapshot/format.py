@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-SNAPSHOT_VERSION = 7  # The newest version that this program supports.
+SNAPSHOT_VERSION = 8  # The newest version that this program supports.
 
 NumberedSection = tuple[Any, ...]  # The section's sequence number, its name, and its values.
 
@@ -53,4 +53,6 @@ def format_of(machine_version: int) -> Format:
         return Format(5, HEADER)
     if machine_version == 7:
         return Format(6, HEADER)
+    if machine_version == 8:
+        return Format(7, HEADER)
     return Format(SNAPSHOT_VERSION, HEADER)
