@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 
 import pytest
 
@@ -80,6 +82,28 @@ async def test_only_the_task_that_kills_its_workers_fails(start_cluster: StartCl
     assert (ended["status"], ended["attempts"]) == ("failed", 0)
     assert ended["error"] == "the worker was lost 3 times while it ran only this task"
     assert ended["deliveries"] <= 13  # Two losses, eight that halve 200 suspects, and three alone.
+
+
+async def test_a_long_task_survives_ten_deployments_that_kill_its_worker(
+    start_cluster: StartCluster,
+) -> None:
+    cluster = await start(start_cluster, slots=4)
+    async with Client(cluster.urls) as client, asyncio.timeout(110):
+        long = await client.submit("harmless", 900)
+
+        async def has_status(worker_id: str, status: str) -> bool:
+            return (await client.worker(worker_id))["status"] == status
+
+        for deployment in range(1, 11):
+            worker = await cluster.start_worker("worker1")
+            await until_running(client, long.id, deployment)
+            worker_id = (await client.task(long.id))["worker_id"] or ""
+            worker.signal(signal.SIGINT)
+            await wait_until(partial(has_status, worker_id, "draining"), "the drain")
+            await cluster.kill("worker1")
+            await wait_until(partial(has_status, worker_id, "lost"), "the loss")
+            task = await client.task(long.id)
+            assert (task["status"], task["attempts"], task["error"]) == ("pending", 0, None)
 
 
 async def until_running(client: Client, task_id: str, deliveries: int = 1) -> None:

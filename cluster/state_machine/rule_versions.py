@@ -258,3 +258,7 @@ SYMPTOMS_FROM: Final = 8
 # Actions take the filters `arguments`, `error_group`, `error_variant` and `skips_children`. One
 # ends the backoff of retrying tasks (`tasks/running_now.py`).
 INCIDENTS_FROM: Final = 8
+
+# A worker can announce that it was told to stop. If it is lost afterwards, that counts against no
+# task (`workers.lose`). Any task of a lost worker counts as cut off (`leases.grant`).
+STOPPING_FROM: Final = 9

@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.rule_versions import (
     LARGE_FROM,
     ROUND_ROBIN_FROM,
     STEPS_FROM,
+    STOPPING_FROM,
 )
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
@@ -402,6 +403,22 @@ async def drain(call: Call, worker_id: str) -> Reply[types.Draining]:
     committed = await call.service.propose(Drain(worker_id))
     running = list(committed.reply.task_ids)
     return Reply({"success": True, "current_tasks": running}, headers=write_headers(committed))
+
+
+@resource.route(
+    "POST",
+    "/{id}/stopping",
+    roles=WORK,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    is_audited=False,
+    body=EMPTY_BODY,
+    problems=_SESSION_PROBLEMS,
+)
+async def announce_stop(call: Call, worker_id: str) -> Reply[types.Success]:
+    """Drain a worker that was told to stop. If it is lost from now on, no task is blamed."""
+    is_stopping = call.service.rules >= STOPPING_FROM
+    return succeeded(await call.service.propose(Drain(worker_id, is_stopping=is_stopping)))
 
 
 @resource.route(

@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Any
 
 from celery.concurrency.prefork import TaskPool as PreforkPool
+from celery.signals import worker_shutting_down
 
 from quorate.celery.address import NAME_CHARACTERS_MAX
 from quorate.celery.deliveries import Delivery
@@ -104,6 +105,12 @@ class Leasing:
         )
         self._link.run(session.start)
         self._active.append(session)
+        worker_shutting_down.connect(self._on_stop_signal)
+
+    def _on_stop_signal(self, **_details: object) -> None:
+        """Celery calls this at once, even while a task occupies the main thread."""
+        for session in self._retired + self._active:
+            session.stop_soon()
 
     def _describe(self, queues: tuple[str, ...]) -> Description:
         worker = self.worker

@@ -72,6 +72,16 @@ class ConsumerSession(SessionDriver):
         self._session.drain()
         self._act()
 
+    def stop_soon(self) -> None:
+        """Retire because of a stop signal. It does not block, so a signal handler may call it."""
+        if os.getpid() == self._pid and not self.running.done():
+            self._loop.call_soon_threadsafe(self._stop_for_signal)
+
+    def _stop_for_signal(self) -> None:
+        self._is_retired = True
+        self._session.stop()
+        self._act()
+
     async def close(self) -> None:
         """Wait until a retired session has ended, but not for the end of an outage."""
         await asyncio.wait([self.running], timeout=CLOSE_SECONDS)

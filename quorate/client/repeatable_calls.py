@@ -27,6 +27,7 @@ _ALWAYS = READS | {
     "add_chunk", "drop_upload", "set_audit_retention", "set_encryption_rule", "resubmit",
     "begin_maintenance", "end_maintenance", "refuse_type", "accept_type", "cancel_operation",
     "emit", "keep_logs", "set_type_options", "add_steps", "suspend", "restart", "wake", "run_now",
+    "announce_stop",
 }  # fmt: skip
 _IF_NAMED = (
     "cancel_tasks", "delete_tasks", "register", "retry_tasks", "run_schedule", "signal", "submit",

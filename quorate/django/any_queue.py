@@ -19,7 +19,7 @@ from quorate.protocol.validation.task_options import SECONDS_MAX
 from quorate.worker.handler import Handler
 from quorate.worker.loading.handlers import Surroundings
 from quorate.worker.resources import Resource
-from quorate.worker.worker import Worker, WorkerSettings
+from quorate.worker.worker import Worker, WorkerSettings, told_to_stop
 
 LOOK_SECONDS = 1.0
 QUEUES_MAX = 64  # A worker cannot register more. The queues that were found first are left.
@@ -44,8 +44,7 @@ class FurtherQueues:
         self._surroundings = surroundings
         self._served = set(settings.queues or ())
         self._found: list[str] = []
-        self._worker: Worker | None = None
-        self._running: set[asyncio.Task[None]] = set()  # Replaced workers finish their tasks.
+        self._running: dict[asyncio.Task[None], Worker] = {}  # Replaced workers finish their tasks.
 
     def __quorate_resource__(self) -> Resource[None]:
         return Resource(self._watching, name="further queues")
@@ -53,13 +52,26 @@ class FurtherQueues:
     async def _watching(self) -> AsyncIterator[None]:
         async with asyncio.TaskGroup() as group:
             watch = group.create_task(self._watch(group))
+            stop = group.create_task(self._stop_with_first(watch))
             yield
             watch.cancel()
-            if self._worker is not None and self._running:
-                self._worker.stop()
+            stop.cancel()
+            if self._running:
+                self._retire()
                 await asyncio.wait(self._running, timeout=CLOSE_SECONDS)
             for running in self._running:
                 running.cancel()
+
+    async def _stop_with_first(self, watch: asyncio.Task[None]) -> None:
+        """A kill may follow before the first worker has ended."""
+        await told_to_stop.get().wait()
+        watch.cancel()
+        for worker in self._running.values():
+            worker.stop()
+
+    def _retire(self) -> None:
+        for worker in self._running.values():
+            worker._runner.stop_by_itself()
 
     async def _watch(self, group: asyncio.TaskGroup) -> None:
         async with Client(self._settings.urls, token=self._settings.token) as client:
@@ -91,8 +103,7 @@ class FurtherQueues:
     def _serve(self, names: list[str], group: asyncio.TaskGroup) -> None:
         log.info("also serving the queues %s", ", ".join(names))
         self._found = [*self._found, *names][-QUEUES_MAX:]
-        if self._worker is not None:
-            self._worker.stop()
+        self._retire()
         settings = replace(
             self._settings,
             name=f"{self._settings.name}-further",
@@ -101,9 +112,9 @@ class FurtherQueues:
             restart_when_blocked=None,
         )
         around = self._surroundings
-        self._worker = Worker(
+        worker = Worker(
             self._handlers, settings, resources=around.resources, middleware=around.middleware
         )
-        running = group.create_task(self._worker.run())
-        self._running.add(running)
-        running.add_done_callback(self._running.discard)
+        running = group.create_task(worker.run())
+        self._running[running] = worker
+        running.add_done_callback(self._running.pop)

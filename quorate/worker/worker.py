@@ -65,6 +65,8 @@ from quorate.worker.tasks import options_of, queues_of
 STOP_SIGNAL_SECONDS = 1.0
 
 log = logging.getLogger(__name__)
+# For the resources of a worker: an event that `Worker.stop` sets.
+told_to_stop: contextvars.ContextVar[asyncio.Event] = contextvars.ContextVar("told_to_stop")
 
 
 def default_name() -> str:
@@ -228,7 +230,7 @@ class _Runner(SessionDriver):
             settings.token_file,
         )
         super().__init__(_describe(self._handlers, settings), urls, credentials)
-        self._resources = WorkerResources(resources, on_failure=self.stop)
+        self._resources = WorkerResources(resources, on_failure=self.stop_by_itself)
         self._own_middleware = checked(middleware)
         self._processes = Processes(
             settings.name,
@@ -238,7 +240,7 @@ class _Runner(SessionDriver):
         )
         self._runs: dict[int, HandlerRun] = {}  # The handlers that have not ended, by lease token.
         self._batches: dict[int, BatchRun] = {}  # The same for the items of batch handlers.
-        self._is_stopping = asyncio.Event()
+        self._is_stopping, self._was_told_to_stop = asyncio.Event(), asyncio.Event()
         self._blocked = BlockedRuns(settings.restart_when_blocked)
         self._timed_runs: watch_board.Rows | None = None  # Set by the first run with a timeout.
         self.wants_restart = False  # `run` has ended because too many slots are blocked.
@@ -255,7 +257,14 @@ class _Runner(SessionDriver):
         }
 
     def stop(self) -> None:
-        """Begin to drain."""
+        """Begin to drain, because the program asks for it."""
+        self._was_told_to_stop.set()
+        with self._lock:
+            self._session.stop()
+        self.stop_by_itself()
+
+    def stop_by_itself(self) -> None:
+        """Begin to drain. Nobody is about to kill the worker, so its loss still counts."""
         self._is_stopping.set()
         with self._lock:
             self._session.drain()
@@ -268,6 +277,7 @@ class _Runner(SessionDriver):
 
     async def _run(self) -> None:
         self._loop = asyncio.get_running_loop()
+        told_to_stop.set(self._was_told_to_stop)
         self._log_contents()
         self._end_level = logging.INFO if is_on_terminal() else logging.DEBUG
         # This wraps the wait for a handler's process. The program's middleware runs in the process.
@@ -372,7 +382,7 @@ class _Runner(SessionDriver):
             if self._blocked.is_restart_due and not self._session.is_draining:
                 log.warning("too many slots are blocked: the worker restarts")
                 self.wants_restart = True
-                self.stop()
+                self.stop_by_itself()
             self._changed.set()
             return len(blocked)
 

@@ -56,6 +56,21 @@ def test_a_chord_of_1000_survives_killed_leaders_and_workers(cluster, make_site,
     assert any(each["deliveries"] > 1 for each in tasks)
 
 
+@pytest.mark.parametrize("pool", ["prefork", "solo"])
+def test_a_kill_during_a_warm_shutdown_counts_against_no_task(cluster, make_site, pool):
+    site = make_site(cluster.urls, task_acks_late=True)
+    worker = site.worker(pool)
+    task_id = site.holding("long").id
+    worker_id = site.client.task(task_id)["worker_id"]
+
+    worker.terminate()
+    until(lambda: site.client.worker(worker_id)["status"] == "draining")
+    kill(worker)
+
+    until(lambda: site.client.task(task_id)["status"] == "pending")
+    assert site.client.task(task_id)["error"] is None
+
+
 @pytest.mark.parametrize("is_late", [False, True], ids=["early", "late"])
 def test_the_body_runs_although_the_last_member_dies(cluster, make_site, is_late):
     site = make_site(cluster.urls, task_acks_late=is_late)

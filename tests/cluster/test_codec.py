@@ -219,6 +219,7 @@ WRITTEN = {
     Tick(): "910c",
     BeginTerm("n1", 1, 2, 3): "950da26e31010203",
     Drain("w"): "930ea177a764656661756c74",
+    Drain("w", is_stopping=True): "940ea177a764656661756c74c3",
     PauseQueue("q"): "930fa171a764656661756c74",
     ResumeQueue("q"): "9310a171a764656661756c74",
     PurgeQueue("o", "q"): "9411a16fa171a764656661756c74",

@@ -74,6 +74,35 @@ def test_a_worker_that_freezes_in_a_further_queue_fails_the_liveness_check(host)
     until(lambda: not host.is_alive())
 
 
+def test_a_kill_after_a_stop_signal_counts_against_no_task_of_a_further_queue(host):
+    worker = host.start("--drain-seconds", "600", SHOP_QUEUES="")
+    first = host.client.submit("shop.tasks.plain", NO_ARGUMENTS)
+    further = host.client.submit("shop.tasks.plain", NO_ARGUMENTS, queue="north")
+    until(lambda: {first.status(), further.status()} == {"processing"})
+    worker_id = further.task()["worker_id"]
+
+    worker.terminate()
+    until(lambda: host.client.worker(worker_id)["status"] == "draining")
+    worker.kill()
+
+    until(lambda: further.status() == "pending")
+    assert further.task()["error"] is None
+
+
+def test_a_kill_during_a_drain_that_a_blocked_slot_began_still_counts(host):
+    worker = host.start("--restart-when-blocked", "1", "--drain-seconds", "600")
+    long = host.client.submit("shop.tasks.plain", NO_ARGUMENTS)
+    until(lambda: long.status() == "processing")
+    worker_id = long.task()["worker_id"]
+    host.client.submit("shop.tasks.plain", NO_ARGUMENTS, timeout=0.3, max_attempts=1)
+
+    until(lambda: host.client.worker(worker_id)["status"] == "draining")
+    worker.kill()
+
+    until(lambda: long.status() == "pending")
+    assert long.task()["error"].startswith("the worker was lost once")
+
+
 def test_one_of_two_workers_is_replaced_when_it_freezes(host):
     command = host.start("--workers", "2", "--restart-when-blocked", "1")
     host.workers(2)

@@ -375,6 +375,20 @@ def test_a_stopped_worker_hands_its_tasks_back(start, exporting, proxy, listens)
 
 
 @everywhere
+def test_a_kill_during_the_grace_period_counts_against_no_task(start, exporting, client):
+    worker = start(grace=600)
+    handle = exporting(listens=False)
+    worker_id = handle.task()["worker_id"]
+
+    worker.terminate()
+    until(lambda: client.worker(worker_id)["status"] == "draining")
+    worker.kill()
+
+    until(lambda: state(handle) == ("pending", 0))
+    assert handle.task()["error"] is None
+
+
+@everywhere
 def test_a_second_signal_ends_the_grace_period(start, exporting):
     worker = start(grace=600)
     exporting(listens=False)

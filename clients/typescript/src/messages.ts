@@ -63,6 +63,7 @@ export type ToSession =
 	| { kind: "progress"; lease: number; reported: Reported }
 	| { kind: "outcome"; lease: number; outcome: Outcome }
 	| { kind: "ready" } // The thread has dealt with a message `run`.
+	| { kind: "stop" } // The program was told to stop: drain, and say why.
 	| { kind: "drain" } // Lease no more tasks, and leave when the others are reported.
 	| { kind: "account" } // Warn of the outcomes that are not reported, and answer `accounted`.
 	| { kind: "leave" };

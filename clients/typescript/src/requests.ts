@@ -16,6 +16,7 @@ export const ROUTES = {
 	register: "POST /workers",
 	lease: "POST /workers/{id}/lease",
 	heartbeat: "POST /workers/{id}/heartbeat",
+	announce_stop: "POST /workers/{id}/stopping",
 	leave: "DELETE /workers/{id}",
 	emit: "POST /tasks/{id}/output",
 	progress: "POST /tasks/{id}/progress",

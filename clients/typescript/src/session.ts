@@ -52,6 +52,7 @@ class Session {
 	#runs = new Map<number, Reports>();
 	#draining = new AbortController();
 	#leaving = new AbortController();
+	#session: Registered | undefined;
 	#mayLease = () => {};
 	/** For each message `run` that the program's thread has not dealt with: when to give up. */
 	#starting: ReturnType<typeof setTimeout>[] = [];
@@ -81,6 +82,7 @@ class Session {
 		while (!this.#draining.signal.aborted) {
 			const session = await this.#register();
 			if (session === undefined) break;
+			this.#session = session;
 			const ended = new AbortController();
 			await Promise.all([this.#keepAlive(session, ended), this.#keepLeasing(session, ended)]);
 			if (this.#leaving.signal.aborted) {
@@ -125,7 +127,17 @@ class Session {
 		} else {
 			this.#drain();
 			if (message.kind === "leave") this.#leaving.abort();
+			else if (message.kind === "stop") this.#announceStop();
 		}
+	}
+
+	/** Keep the cluster from blaming the tasks if the platform kills the worker. */
+	#announceStop(): void {
+		const { signal } = this.#leaving;
+		if (this.#session === undefined || signal.aborted) return;
+		const parameters = { id: this.#session.worker_id };
+		// It is repeated until the worker leaves. Older nodes refuse it.
+		this.#caller.call({ name: "announce_stop", parameters, signal }).catch(() => {});
 	}
 
 	/** Outcomes that are reported together share a call, and their slots share the next poll. */

@@ -135,7 +135,7 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 		if (this.#running === undefined) return;
 		const wait = (seconds: number, { signal }: AbortController) =>
 			sleep(seconds, signal).catch(() => {});
-		this.#tell({ kind: "drain" });
+		this.#tell({ kind: "stop" });
 		await wait(this.#graceSeconds, this.#grace);
 		this.#grace.abort();
 		for (const run of this.#runs.values()) run.handBack();

@@ -66,6 +66,7 @@ class Worker:
     replay: int = FIRST_REPLAY  # The newest version by which it can replay.
     is_round_robin: bool = False  # Whether its queues take turns.
     batching: dict[str, Batching] = field(default_factory=dict)  # By type: see `Offer`.
+    is_stopping: bool = False  # If true, its loss counts against no task: see `Drain`.
     # The worker's sort key in its worker group. It is set only while the worker has free slots.
     load_key: tuple[int, int, int] | None = None
     # How many leases of each batch the worker still holds, by `Item.first_token`.

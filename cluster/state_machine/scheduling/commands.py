@@ -140,6 +140,8 @@ class Drain(Command[Draining | Refused]):
     op: ClassVar[str] = "drain"
     worker_id: str
     namespace: str = DEFAULT_NAMESPACE
+    # Whether the worker was told to stop, so that its platform may kill it at any moment.
+    is_stopping: bool = field(default=False, metadata={"since": 9})
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,6 +41,7 @@ from quorate.cluster.state_machine.rule_versions import (
     OPTIONS_KEPT_FROM,
     ROUND_ROBIN_FROM,
     STEPS_FROM,
+    STOPPING_FROM,
     STORED_FROM,
     SUSPECTS_FROM,
     WHOLE_LEASES_FROM,
@@ -249,6 +250,8 @@ def drain(state: State, command: Drain) -> Draining | Refused:
     if worker.status is WorkerStatus.ACTIVE:
         _retire(state, worker, WorkerStatus.DRAINING)
         state.happened_to_worker("worker_draining", worker)
+    if command.is_stopping and state.machine_version >= STOPPING_FROM:
+        worker.is_stopping = True
     return Draining(tuple(worker.leases.values()))
 
 
@@ -321,8 +324,8 @@ def expire_due(state: State) -> bool:
         return True
 
     tasks = state.tables.tasks
-    # Prefetched tasks are not suspected of having crashed the worker.
-    if worker.slots_used > worker.slots:
+    # Prefetched tasks are not suspected of having crashed the worker, nor those of a stopping one.
+    if worker.slots_used > (0 if worker.is_stopping else worker.slots):
         return_from_lost(state, tasks[next(reversed(worker.leases.values()))])
     elif worker.leases:
         lose_delivery(state, tasks[next(iter(worker.leases.values()))])
@@ -373,11 +376,16 @@ def lose(state: State, worker: Worker) -> None:
     _retire(state, worker, WorkerStatus.LOST)
     overruns.end_all(state, worker)
     state.groups.suspects_of.pop(worker.number, None)
+    if not worker.is_stopping:
+        _charge(state, worker)
+    state.happened_to_worker("worker_lost", worker)
+
+
+def _charge(state: State, worker: Worker) -> None:
     if state.machine_version >= HALVING_FROM:
         suspects.charge(state, worker)
     elif state.machine_version >= SUSPECTS_FROM:
         former_isolation.charge(state, worker)
-    state.happened_to_worker("worker_lost", worker)
 
 
 def lose_delivery(state: State, task: Task) -> None:

@@ -39,6 +39,7 @@ from quorate.cluster.state_machine.rule_versions import (
     ORIGIN_TENANTS_FROM,
     PROGRESS_KEPT_FROM,
     REPLAY_FROM,
+    STOPPING_FROM,
     THIRD_REPLAY_FROM,
     WHOLE_LEASES_FROM,
 )
@@ -71,6 +72,8 @@ def grant(state: State, task: Task, worker: Worker, *, is_rider: bool = False) -
     if run.output is not None:
         step_output.pass_on(state, task, run, token)
     was_cut_off = run.losses or (run.steps is not None and run.steps.was_cut_off)
+    if run.late_token is not None and state.machine_version >= STOPPING_FROM:
+        was_cut_off = True  # Its worker was lost, even if that did not count.
     if was_cut_off and state.machine_version >= THIRD_REPLAY_FROM:
         is_same_code = worker.code_version is not None and worker.code_version == run.code_version
         run.other_code_was_cut_off |= not is_same_code

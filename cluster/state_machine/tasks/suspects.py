@@ -4,7 +4,8 @@ It leases no tasks: `scheduling/isolation.py` does.
 
 Workers are lost for many reasons, so after one loss their tasks simply run again. A task becomes a
 suspect when it loses its second worker in a row, or its fifth if the worker runs its handlers in
-child processes. It stays one until a worker reports its result or failure, or returns it.
+child processes. It stays one until a worker reports its result or failure, or returns it. The loss
+of a worker that was told to stop neither counts nor ends a series.
 
 Each further loss halves the number of suspects that may share a worker with the task
 (`Run.suspects_max`). A task that was the only suspect on a lost worker is *on trial*: its next runs

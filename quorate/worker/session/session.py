@@ -64,6 +64,7 @@ class Session:
         self._description = description
         self._new_id = new_id
         self._has_given_up = False  # If true, deregister at once, even while handlers still run.
+        self._was_told_to_stop = False
         self._is_leaving = False  # `leave` was sent on this connection.
         self._epoch = 0  # The sequence number of the latest offer of slots.
         # How many slots the worker last offered to the cluster; None before its first offer.
@@ -144,6 +145,7 @@ class Session:
             self._register()
         else:
             self._offer()
+        self._announce_stop()
         self.leases.report_again()
         self._leave_if_done()
 
@@ -231,6 +233,21 @@ class Session:
         return seconds
 
     # Stopping.
+
+    def stop(self) -> None:
+        """Drain because the program was told to stop, so that a kill may follow.
+
+        A drain for any other reason must not call this: a task may be that reason.
+        """
+        if not self._was_told_to_stop:
+            self._was_told_to_stop = True
+            self._announce_stop()
+        self.drain()
+
+    def _announce_stop(self) -> None:
+        """Keep the cluster from blaming the tasks for a kill. Older nodes answer with 404."""
+        if self._was_told_to_stop and self.heartbeat_seconds is not None and not self.is_idle:
+            self.calls.ask("announce_stop", {"id": self.worker_id})
 
     def drain(self) -> None:
         """Accept no new tasks, and deregister once the last outcome is reported."""

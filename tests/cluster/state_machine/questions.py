@@ -116,7 +116,7 @@ OPTIONS_SET = st.builds(
 )
 OFFERS = st.builds(Offer, WORKERS, st.integers(0, 20), st.integers(0, 4), st.booleans())
 HEARTBEATS = st.builds(Heartbeat, WORKERS, st.lists(TOKENS, max_size=20).map(tuple), NODES)
-PARTINGS = st.builds(Drain, WORKERS) | st.builds(Leave, WORKERS)
+PARTINGS = st.builds(Drain, WORKERS, is_stopping=st.booleans()) | st.builds(Leave, WORKERS)
 OUTCOMES = st.one_of(
     st.builds(Complete, IDS, TOKENS, RESULTS),
     st.builds(Fail, IDS, TOKENS, st.just("broken"), st.booleans(), started=st.booleans()),

@@ -253,6 +253,7 @@ class Reference(Rules):
             worker.status = "draining"
             worker.is_reserved = False
             self.tell("worker_draining", worker.id)
+        worker.is_stopping |= command.is_stopping and self.version >= 9
         return Draining(ids_of(worker))
 
     def leave(self, command):

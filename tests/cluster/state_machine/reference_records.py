@@ -48,6 +48,7 @@ class KnownTask:
     finished_ms: int | None = None
     retry_ms: int | None = None
     is_to_cancel: bool = False
+    was_cut_off: bool = False
     progress: tuple[bytes | None, str | None] = (None, None)
     result: tuple[bytes | None, str | None] = (None, None)
     error: str | None = None
@@ -95,6 +96,7 @@ class KnownWorker:
     is_reserved: bool = False
     reserved_ms: int = 0
     has_child_processes: bool = False
+    is_stopping: bool = False
     blocked: int = 0
     ahead: dict[str, int] = field(default_factory=dict)
 
@@ -211,6 +213,7 @@ class Known:
                     tenant=spec.tenant,
                     key=extras.key,
                     replay=2 if self.version >= 5 else 1,
+                    other_code_was_cut_off=task.was_cut_off,
                     first_attempt=self.first_attempt_of(task, worker),
                 )
 

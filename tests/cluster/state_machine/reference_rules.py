@@ -72,9 +72,10 @@ class Rules(Suspects):
                 worker.is_reserved = False
                 self.tell("worker_lost", worker.id)
                 is_alone = len(worker.held) == 1
-                if self.version >= 4:
+                if self.version >= 4 and not worker.is_stopping:
                     self.blame(worker)
-                for task in reversed(list(worker.held.values())[worker.slots :]):
+                blamed = 0 if worker.is_stopping else worker.slots
+                for task in reversed(list(worker.held.values())[blamed:]):
                     self.give_back(task)
                     task.late = task.token if task.status == "pending" else None
                 self.charge(worker, is_alone)
@@ -305,6 +306,9 @@ class Rules(Suspects):
         task.status = "processing"
         task.worker_id = worker.id
         task.token = worker.newest_token = self.newest_token
+        # No worker of this model has a code version.
+        task.was_cut_off |= bool(task.losses) and self.version >= 6
+        task.was_cut_off |= task.late is not None and self.version >= 9
         task.late = None
         task.leased_ms = self.cluster_ms
         task.started_ms = self.wall_ms

@@ -33,7 +33,7 @@ from quorate.cluster.state_machine.operations.commands import CancelOperation
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.output.commands import Appended, Emit, KeepLogs
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
-from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Heartbeat, Offer
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Drain, Heartbeat, Offer
 from quorate.cluster.state_machine.scheduling.queries import ListQueues, ListWorkers, WorkerLeases
 from quorate.cluster.state_machine.searches.queries import GetTask, ListDead, ListTasks
 from quorate.cluster.state_machine.tasks.commands import (
@@ -127,7 +127,7 @@ class Clients(RuleBasedStateMachine):
 
     @initialize(
         commands=st.lists(REGISTRATIONS, min_size=1, max_size=4),
-        version=st.sampled_from((1, 2, 3, 3, 4, 5, 5)),
+        version=st.sampled_from((1, 2, 3, 3, 4, 5, 5, 9, 9)),
     )
     def begin(self, commands, version):
         self.do(BeginTerm("n1"), RaiseVersion(version), *commands)
@@ -181,12 +181,15 @@ class Clients(RuleBasedStateMachine):
         command=REGISTRATIONS,
         times=st.integers(1, 6),
         seconds=st.sampled_from([0, 0, 31, 61]),
+        stops=st.sets(st.integers(0, 5), max_size=3),
     )
-    def crash_again_and_again(self, some, command, times, seconds):
+    def crash_again_and_again(self, some, command, times, seconds, stops):
         """Replace the worker of one task, each time after the task has run for *seconds*."""
         task = self.reference.tasks[pick(self.running(), some)[0]]
-        for _ in range(times):
+        for turn in range(times):
             self.keep_alive(seconds * 1_000)
+            if turn in stops:
+                self.do(Drain(task.worker_id or "", is_stopping=True))
             self.keep_alive(LEASE_MS, but=task.worker_id)
             self.join(command, 3, is_standing=True)
 

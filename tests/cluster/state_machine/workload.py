@@ -326,7 +326,7 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
         (20, Offer(worker_id, index, rng.randint(0, 4), rng.random() < 0.6, ahead=ahead)),
         (10, Heartbeat(worker_id, tokens, node)),
         (2, Heartbeat(worker_id, (), node, names_leases=False)),
-        (1, Drain(worker_id)),
+        (1, Drain(worker_id, is_stopping=machine.version >= 9 and index % 2 == 0)),
         (2, Signed(Cancel(task_id), "somebody")),
         (1, NoteChange("member added", "node4")),
         (1, Leave(worker_id)),

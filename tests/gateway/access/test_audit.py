@@ -26,7 +26,7 @@ ORDINARY_TRAFFIC = {
     "submit", "submit_batch", "add_chunk", "drop_upload", "put_key", "delete_key", "publish",
     "copy_keys",
     "complete", "complete_batch", "fail", "release", "progress", "add_steps", "suspend", "restart",
-    "emit", "keep_logs", "leave", "lease", "offer", "heartbeat",
+    "emit", "keep_logs", "leave", "lease", "offer", "heartbeat", "announce_stop",
     "task_chunk", "read_keys", "read_results",  # These only read.
     "log_in", "renew_login",  # These change nothing in the cluster.
 }  # fmt: skip

@@ -103,6 +103,7 @@ async def use_a_worker(client):
     await client.task_events(task)
     await client.workers()
     await client.drain(worker)
+    await client.call("announce_stop", {"id": worker})
 
 
 async def use_maintenance(client):

@@ -616,6 +616,28 @@ def test_a_draining_worker_offers_nothing_and_leaves_with_its_last_report(wire: 
     assert wire.session.has_left
 
 
+def test_a_stop_is_announced_even_during_a_drain_and_on_each_connection(wire: Wire) -> None:
+    wire.lease(7)
+    wire.order(drain=True)
+    assert ("announce_stop", "w1") not in wire.said()
+
+    wire.session.stop()
+    assert wire.said() == [("announce_stop", "w1")]
+
+    wire.reconnect()
+    assert ("announce_stop", "w1") in wire.said()
+
+
+def test_a_stop_goes_on_if_the_node_does_not_know_its_announcement(wire: Wire) -> None:
+    wire.lease(7)
+    wire.session.stop()
+    assert ("drain", "w1") in wire.said()
+
+    wire.answer("announce_stop", 404, {"code": "not_found"})
+
+    assert (wire.said(), wire.session.tokens) == ([], (7,))
+
+
 def test_the_cluster_may_ask_for_a_drain(wire: Wire) -> None:
     wire.order(drain=True)
     wire.order(drain=True)

@@ -7,6 +7,7 @@ from quorate.cluster.state_machine.flow_control.commands import SetLimit
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.records.settings import LimitSettings
 from quorate.cluster.state_machine.scheduling.commands import (
+    Drain,
     Heartbeat,
     Offer,
     PauseQueue,
@@ -52,6 +53,14 @@ class Fleet(Driver):
         """Start a worker and kill it, *times* in a row."""
         for _ in range(times):
             self.kill(self.start(slots, **fields))
+
+    def deploy(self, times, **fields):
+        """Start a worker, tell it to stop, and kill it, *times* in a row."""
+        for _ in range(times):
+            worker_id = self.start(**fields)
+            self.do(Drain(worker_id, is_stopping=True))
+            self.reload()
+            self.kill(worker_id)
 
     def set_aside(self, *task_ids, **fields):
         """Let tasks of the queue `q` lose two workers, and pause that queue."""
@@ -444,3 +453,70 @@ def test_the_machine_says_whether_suspects_are_waiting():
     fleet.lose(1)
 
     assert fleet.machine.has_suspects
+
+
+# Workers that were told to stop.
+
+
+def test_a_long_task_survives_ten_deployments():
+    fleet = Fleet(9)
+    fleet.submit("a")
+
+    fleet.deploy(10)
+
+    task = fleet.task("a")
+    assert (task.status, task.deliveries, task.attempts, task.error) == ("pending", 10, 0, None)
+
+
+def test_deployments_between_its_crashes_do_not_save_a_deadly_task():
+    fleet = Fleet(9)
+    fleet.submit("a")
+
+    for _ in range(3):
+        fleet.deploy(1)
+        fleet.lose(1)
+
+    assert (fleet.status("a"), fleet.task("a").deliveries) == ("failed", 6)
+
+
+@pytest.mark.parametrize(("version", "is_stopping"), [(8, True), (9, False)])
+def test_a_loss_during_any_other_drain_counts(version, is_stopping):
+    fleet = Fleet(version)
+    fleet.submit("a")
+
+    for _ in range(3):
+        worker = fleet.start()
+        fleet.do(Drain(worker, is_stopping=is_stopping))
+        fleet.kill(worker)
+
+    assert fleet.status("a") == "failed"
+
+
+def test_the_order_of_an_operators_drain_and_a_stop_does_not_matter():
+    fleet = Fleet(9)
+    fleet.submit("a")
+    worker = fleet.start()
+
+    fleet.entry(Drain(worker), Drain(worker, is_stopping=True), Drain(worker))
+    fleet.kill(worker)
+
+    assert (fleet.status("a"), fleet.task("a").error) == ("pending", None)
+
+
+def test_a_stopping_worker_that_was_only_slow_may_still_deliver_its_result():
+    fleet = Fleet(9)
+    fleet.submit("a")
+    fleet.deploy(1)
+
+    assert fleet.complete("a").status == "completed"
+
+
+@pytest.mark.parametrize(("code", "is_told"), [("v1", False), ("v2", True)])
+def test_the_next_run_learns_that_a_deployment_has_cut_off_other_code(code, is_told):
+    fleet = Fleet(9)
+    fleet.submit("a")
+    fleet.deploy(1, code_version="v1")
+
+    (lease,) = fleet.leases(fleet.start(code_version=code))
+
+    assert lease.other_code_was_cut_off == is_told

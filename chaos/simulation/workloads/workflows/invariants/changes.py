@@ -302,7 +302,7 @@ class _Replay:
             own.keeps_keys,
             task.status is TaskStatus.FAILED and (run.error or "").startswith(STOPPED),
             run.code_version,
-            bool(run.losses or own.was_cut_off),
+            bool(run.losses or own.was_cut_off or (run.late_token and self._machine.version >= 9)),
             run.other_code_was_cut_off,
             own.is_alone,
             frozenset(
