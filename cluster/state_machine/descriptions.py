@@ -21,7 +21,7 @@ def task_fields(task: NewTask) -> dict[str, Any]:
     values = task._asdict()
     spec = values.pop("spec")._asdict()
     del spec["left_out"]  # This field is a bit mask, which people cannot read.
-    del spec["submitted"]  # It only serves to recognize a repeated submission.
+    del spec["submitted"], spec["implicit"]  # They only serve to recognize a repeated submission.
     del spec["replay"]  # No submission has it.
     for name in ("limits", "holds_key", "is_child", "has_steps", "is_large", "is_urgent"):
         if not spec[name]:

@@ -94,6 +94,9 @@ class TaskSpec(NamedTuple):
     is_large: bool = False  # If true, `NewTask.payload` is the ticket of an upload.
     replay: int = FIRST_REPLAY  # The state machine sets it together with `has_steps`.
     is_urgent: bool = False  # Only the state machine sets it: see `tasks/urgency.py`.
+    # The names of the options that the caller did not choose, such as `timeout` or `meta.release`.
+    # None: the submitter has not said.
+    implicit: tuple[str, ...] | None = None
 
     @classmethod
     def of_plain(cls, values: Iterable[Any]) -> TaskSpec:
@@ -159,8 +162,8 @@ def with_urgency(spec: TaskSpec, *, is_urgent: bool) -> TaskSpec:
 
 def replaceable_values(spec: TaskSpec) -> tuple[Any, ...]:
     """The values that the default options of a task type may replace."""
-    if spec.replay != FIRST_REPLAY or spec.is_urgent:  # These are no options.
-        spec = spec._replace(replay=FIRST_REPLAY, is_urgent=False)
+    if spec.replay != FIRST_REPLAY or spec.is_urgent or spec.implicit is not None:
+        spec = spec._replace(replay=FIRST_REPLAY, is_urgent=False, implicit=None)  # No options.
     newer = without_defaults(spec, _BLANK_SPEC, keep=SPEC_FIELDS_V3)[_NOTIFY:]
     return spec.queue, spec.priority, spec.policy, spec.requires, spec.limits, *newer
 
@@ -353,7 +356,19 @@ class Idempotency(NamedTuple):
     """Identifies a repeated submission, even if it has another task id."""
 
     key: str
-    body: bytes  # A digest from the gateway. Equivalent bodies have the same digest.
+    # A digest from the gateway. Equivalent bodies have the same digest. With `TaskSpec.implicit`, a
+    # second digest follows, of the body without those options.
+    body: bytes
+
+
+DIGEST_BYTES: Final[int] = 16  # Enough to rule out accidental collisions.
+
+
+def is_same_body(stored: bytes, given: bytes) -> bool:
+    """Whether two values of `Idempotency.body` agree in one of their digests."""
+    if stored[:DIGEST_BYTES] == given[:DIGEST_BYTES]:
+        return True
+    return len(given) > DIGEST_BYTES and stored[DIGEST_BYTES:] == given[DIGEST_BYTES:]
 
 
 class NewTask(NamedTuple):

@@ -262,3 +262,6 @@ INCIDENTS_FROM: Final = 8
 # A worker can announce that it was told to stop. If it is lost afterwards, that counts against no
 # task (`workers.lose`). Any task of a lost worker counts as cut off (`leases.grant`).
 STOPPING_FROM: Final = 9
+# A submission can mark the options that its caller did not choose. These may differ when it is
+# repeated (`submitting/same_id.py`, `Idempotency`).
+IMPLICIT_OPTIONS_FROM: Final = 9

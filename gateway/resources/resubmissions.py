@@ -76,7 +76,7 @@ _Limits = list[tuple[str, int]]
 _Policy = tuple[int, tuple[int, int, int, int], _Number, _Number, int]
 _Spec = tuple[
     str, str, str, int, _Policy, _Texts, str, int, _Text, _Meta, list[Any] | None, _Text, _Text,
-    _Limits, bool, bool, bool, tuple[str, _Texts, _Text] | None, bool, int, bool,
+    _Limits, bool, bool, bool, tuple[str, _Texts, _Text] | None, bool, int, bool, None,
 ]  # fmt: skip
 _Extras = tuple[
     _Meta, _Text, _Text, _Text, tuple[bytes, str, int, bool] | None, _Text, _Text, _Text, _Texts,

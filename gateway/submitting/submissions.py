@@ -19,6 +19,7 @@ from typing import Any
 
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.new_task import (
+    DIGEST_BYTES,
     EXTRAS_COMPARED_FROM,
     NO_EXTRAS,
     POLICY,
@@ -75,7 +76,11 @@ HEADER = "Idempotency-Key"
 # From this state machine version on, all nodes remove the quotes around an `Idempotency-Key`.
 UNQUOTED_FROM = 3
 _QUOTED = re.compile(r'"((?:[^"\\]|\\["\\])*)"')  # A string of RFC 8941, §3.3.3.
-_DIGEST_BYTES = 16  # Enough to rule out accidental collisions.
+# The options that may differ in any repeated submission, and those that never may.
+_NEVER_COMPARED = frozenset(
+    {"id", "idempotency_key", "argument", "origin", "origin_tenant", "debounce_at", "implicit"}
+)
+_ALWAYS_COMPARED = frozenset({"queue", "tenant", "key", "unique_key"})
 
 REQUEST_DEPENDENCIES_MAX = 10_000  # Of all tasks, which one log entry has to add.
 
@@ -332,7 +337,24 @@ def _read(
             _templates.clear()
         if len(packed) <= TEMPLATE_BYTES_MAX:
             _templates[packed, defaults, written_in, rules] = template
-    return template.task(own, body["data"], key, trace, by)
+    new = template.task(own, body["data"], key, trace, by)
+    if new.idempotency is None or new.spec.implicit is None:
+        return new
+    key, digest = new.idempotency
+    return new._replace(idempotency=Idempotency(key, digest + _chosen_digest(new, body, own)))
+
+
+def _chosen_digest(new: NewTask, body: Mapping[str, Any], own: Mapping[str, Any]) -> bytes:
+    """A digest of the task without its implicit options. *own* has its unshared options."""
+    ignored = _NEVER_COMPARED.union(new.spec.implicit or ()) - _ALWAYS_COMPARED
+    chosen = {
+        name: own[name] if name in own else OPTIONS[name].stored_in(new.spec, NO_EXTRAS)
+        for name in body
+        if name in OPTIONS and ("run_at" if name == "delay" else name) not in ignored
+    }
+    meta = [entry for entry in chosen.pop("meta", ()) if f"meta.{entry[0]}" not in ignored]
+    data = read_ticket(new.payload)[1] if new.spec.is_large else plain(body["data"])
+    return _digest([new.spec.type, data, chosen, meta])
 
 
 def _spec_of(
@@ -432,7 +454,7 @@ def _unique_of(own: Mapping[str, Any], type_: str, data: object) -> Unique:
 
 
 def _digest(value: object) -> bytes:
-    return blake2b(canonical(value).encode(), digest_size=_DIGEST_BYTES).digest()
+    return blake2b(canonical(value).encode(), digest_size=DIGEST_BYTES).digest()
 
 
 def _check_header(value: str, rules: int) -> str:

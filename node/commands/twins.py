@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.archive import blocks, lookups
 from quorate.cluster.state_machine.archive.records import KEYS, Archive
 from quorate.cluster.state_machine.idempotency.records import Keys, Remembered
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.new_task import DIGEST_BYTES, NO_EXTRAS
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.resubmitting.exporting import RECORDS_MAX
 from quorate.cluster.state_machine.resubmitting.keys import SavedKey
@@ -62,7 +62,7 @@ class Twins:
         """Copy the keys that have outlived their tasks in the backup. Returns their tasks here."""
         chosen = set(queues)
         orphans = [
-            SavedKey(task_id, key.queue, key.body, key.slot)
+            SavedKey(task_id, key.queue, _digest_of(key), key.slot)
             for task_id, keys in self._keys.items()
             for key in keys
             if key.queue and key.queue in chosen and self._is_current(key)
@@ -104,7 +104,7 @@ class Twins:
         for task in tasks:
             for key in self._keys.get(task.id, ()):
                 if task.status not in SETTLED or self._is_current(key):
-                    yield SavedKey(task.id, task.spec.queue, key.body, key.slot)
+                    yield SavedKey(task.id, task.spec.queue, _digest_of(key), key.slot)
 
     def _is_current(self, key: Remembered) -> bool:
         return self._left_ms(self._state.of(Keys).expiry_ms(key.created_ms)) > 0
@@ -123,6 +123,11 @@ class Twins:
             if left_ms or not (period_ms or task.status.is_final):
                 options = among.value, period_ms, in_queue, left_ms
                 yield SavedKey(task.id, spec.queue, digest, "", spec.tenant, *options)
+
+
+def _digest_of(key: Remembered) -> bytes:
+    """Only the digest of the whole body, which the rules of any cluster can compare."""
+    return key.body[:DIGEST_BYTES]
 
 
 def _all_keys(state: State) -> Iterator[Remembered]:

@@ -8,7 +8,7 @@ from typing import TypeVar
 from quorate.client.current_run import origin_fields
 from quorate.client.defaults import sources
 from quorate.client.middleware import Outgoing
-from quorate.client.submissions import Submission, without_none
+from quorate.client.submissions import Submission, entries_of, implicit_names, without_none
 
 R = TypeVar("R")
 
@@ -35,6 +35,17 @@ def prepared(submission: Submission[R]) -> Submission[R]:
     if origin := origin_fields():
         submission = _copied(submission)
         submission.options.setdefault("origin", origin["origin"])
+    if sources.before_submit:
+        submission = _changed(submission)
+    if "origin_tenant" in origin and submission.options.get("origin") == origin["origin"]:
+        submission = _copied(submission)
+        submission.options.update(origin)
+    return submission
+
+
+def _changed(submission: Submission[R]) -> Submission[R]:
+    """Apply the functions. What they add is implicit, but not what they change."""
+    chosen = entries_of(submission.options).keys() - implicit_names(submission)
     for function in sources.before_submit:
         submission = _copied(submission)
         result = function(submission)
@@ -45,9 +56,8 @@ def prepared(submission: Submission[R]) -> Submission[R]:
                 f"{function!r} in before_submit returned {result!r}, expected a Submission or None"
             )
         submission.options = without_none(submission.options)
-    if "origin_tenant" in origin and submission.options.get("origin") == origin["origin"]:
-        submission = _copied(submission)
-        submission.options.update(origin)
+    entries = entries_of(submission.options)
+    submission._implicit = {name: each for name, each in entries.items() if name not in chosen}
     return submission
 
 

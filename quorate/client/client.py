@@ -350,6 +350,7 @@ class Client(
 
     async def _send_message(self, outgoing: Outgoing, message: dict[str, Any]) -> Handle[Any]:
         submission, task = outgoing.submissions[0], outgoing.tasks[0]
+        task.pop("implicit", None)
         if "id" not in submission.options:
             del task["id"]  # The message's id identifies a repetition.
         try:

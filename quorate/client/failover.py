@@ -64,7 +64,7 @@ _LEFT_TO_CALLER = ("queue_full", "steps_full")
 # Error codes that concern the whole cluster. If one call gets such an error, others would too.
 _OF_THE_CLUSTER = frozenset({_OVERLOADED, "cluster_full", "in_maintenance"})
 _UNKNOWN_FIELD = ("unknown field", "is not a field that is known here")  # Of 0.2.0 and of 0.1.0.
-_ORIGIN_FIELDS = frozenset({"origin", "origin_tenant"})
+_HINTS = frozenset({"origin", "origin_tenant", "implicit"})
 _NOTHING: Mapping[str, object] = {}
 _RETRIED = frozenset({UNREACHED, _FULL, 503, LOST})
 
@@ -357,7 +357,7 @@ class Caller:
         """Pause if needed before a retry on the next node. Raise if no retry is allowed."""
         status, value = answer.status, answer.value
         if not _is_retried(answer):
-            body = _without_unknown_origin(call, value)
+            body = _without_unknown_hints(call, value)
             if body is None:
                 raise refusal(status, value)
             call.body = body
@@ -403,14 +403,14 @@ def _is_retried(answer: Answer) -> bool:
     return answer.status in _RETRIED and answer.value.get("code") not in _LEFT_TO_CALLER
 
 
-def _without_unknown_origin(call: _Call, problem: Object) -> Mapping[str, object] | None:
-    """The body without the fields of its origin that an old node has refused, if any.
+def _without_unknown_hints(call: _Call, problem: Object) -> Mapping[str, object] | None:
+    """The body without the hints that an old node has refused, if any.
 
     The client adds these fields by itself, so they must not make a submission fail.
     """
     if call.name not in ("submit", "submit_batch"):
         return None
-    unknown = _ORIGIN_FIELDS.intersection(
+    unknown = _HINTS.intersection(
         error["field"].rpartition(".")[2]
         for error in problem.get("errors", ())
         if error["message"] in _UNKNOWN_FIELD

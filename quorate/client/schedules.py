@@ -195,6 +195,7 @@ def _task(submission: Submission[Any]) -> dict[str, Any]:
     """
     body = submission.body()
     body["data"] = deterministic(body["data"])  # Otherwise each `quorate apply` would change it.
+    body.pop("implicit", None)
     if "id" not in submission.options:
         del body["id"]
     return body

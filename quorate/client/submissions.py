@@ -194,9 +194,39 @@ def _notification_of(notify: object) -> dict[str, object]:
     return without_none(members)
 
 
+def entries_of(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return *options* with each entry of `meta` as an option `meta.NAME`."""
+    entries = dict(options)
+    if isinstance(entries.get("meta"), Mapping):
+        entries |= {f"meta.{name}": text for name, text in entries.pop("meta").items()}
+    return entries
+
+
+def implicit_names(submission: Submission[Any]) -> list[str]:
+    """Return the options that a declaration or a middleware has added, and nobody has changed."""
+    if not submission._implicit:
+        return []
+    present, added = entries_of(submission.options), entries_of(submission._implicit)
+    return [name for name, value in added.items() if present.get(name) == value]
+
+
+# An earlier release may read a stored submission, and send it to a node that refuses `implicit`.
+# Such a release drops members that are null, so the list is stored in the name of one.
+_STORED_MARK = "implicit "
+
+
+def stored_text(body: Mapping[str, Any]) -> str:
+    """Return the text of a request body, for `Submission.from_json`."""
+    stored = dict(body)
+    if "implicit" in stored:
+        stored[_STORED_MARK + to_text(stored.pop("implicit"))] = None
+    return to_text(stored)
+
+
 # This value of a submission's `argument` field means that the data maps the handler's parameter
 # names to values.
 ALL_ARGUMENTS = "*"
+_NO_OPTIONS: Mapping[str, Any] = {}
 
 
 class Submission(Generic[R_co]):
@@ -213,7 +243,7 @@ class Submission(Generic[R_co]):
         options: a dict of its options.
     """
 
-    __slots__ = ("argument", "data", "options", "reports", "returns", "type")
+    __slots__ = ("_implicit", "argument", "data", "options", "reports", "returns", "type")
 
     def __init__(
         self: Submission[Any],
@@ -229,6 +259,8 @@ class Submission(Generic[R_co]):
         self.type = type_
         self.data = data
         self.options: Any = options  # As `SubmitOptions`, readers would have to expect None.
+        # The options that the caller did not choose, as they were added. None: this is unknown.
+        self._implicit: Mapping[str, Any] | None = _NO_OPTIONS
         self.argument: str | None = None  # The handler's parameter that gets the data.
         self.returns: Annotation | None = None  # The annotated type of the handler's result.
         self.reports = UNDECLARED  # The types of its output, progress and checkpoint.
@@ -250,7 +282,7 @@ class Submission(Generic[R_co]):
         if "id" not in self.options:
             del body["id"]
         try:
-            return to_text(body)
+            return stored_text(body)
         except Exception as error:
             check_data([self], error)
             raise
@@ -272,6 +304,11 @@ class Submission(Generic[R_co]):
         submission: Submission[Any] = Submission(body.pop("type"), body.pop("data", None))
         submission.options = body  # Its writer was warned of unknown ones.
         submission.argument = argument
+        submission._implicit = None
+        for member in [name for name in body if name.startswith(_STORED_MARK)]:
+            del body[member]
+            names, entries = from_text(member.removeprefix(_STORED_MARK)), entries_of(body)
+            submission._implicit = {name: entries[name] for name in entries if name in names}
         return submission
 
     def body(self) -> dict[str, Any]:
@@ -285,6 +322,8 @@ class Submission(Generic[R_co]):
                 self._add_time(body)
             if self.argument == ALL_ARGUMENTS and is_marked(self.data):
                 body["data"] = comparable(self.data, self.options)
+            if ("id" in self.options or "idempotency_key" in body) and self._implicit is not None:
+                body["implicit"] = implicit_names(self)
         if self.argument is not None:
             body["argument"] = self.argument
         return body

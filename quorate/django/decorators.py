@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import fields, replace
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, cast
 
+from quorate.client.submissions import without_none
 from quorate.django.backend import check_arguments
 from quorate.django.interface import Task
 from quorate.django.task import OPTIONS, QuorateTask, as_stored
@@ -62,7 +63,7 @@ def options(
         )
 
     def decorate(task: T) -> T:
-        return cast("T", _converted(task, "options").using(**own, **given))
+        return cast("T", replace(_converted(task, "options"), **without_none({**own, **given})))
 
     return decorate
 

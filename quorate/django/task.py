@@ -19,6 +19,7 @@ from quorate.client.submissions import (
     Submission,
     SubmitOptions,
     requested,
+    without_none,
 )
 from quorate.cluster.state_machine.new_task import PRIORITY_NORMAL
 from quorate.conversion.encryption.envelopes import ARGUMENT
@@ -79,15 +80,14 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
     checkpoint: object = field(default=None, hash=False)
     require_encryption: bool = False
     schedules: tuple[Any, ...] = field(default=(), hash=False, repr=False)
+    _chosen: tuple[str, ...] = field(default=(), compare=False, repr=False)  # Set by `using`.
 
     def using(self, *, run_after: datetime | timedelta | None = None, **options: Any) -> Self:
         """Return a copy with the given options changed, which may be Django's or Quorate's."""
         if isinstance(run_after, timedelta):
             run_after = timezone.now() + run_after
-        changes = {"run_after": run_after, **options}
-        return replace(
-            self, **{name: value for name, value in changes.items() if value is not None}
-        )
+        changes = without_none({"run_after": run_after, **options})
+        return replace(self, **changes, _chosen=tuple({*self._chosen, *changes}))
 
     @property
     def reports(self) -> ReportTypes:
@@ -167,9 +167,12 @@ def submission_of(
     task: Task[..., Any], data: dict[str, Any], defaults: Mapping[str, Any]
 ) -> Submission[Any]:
     """Return the submission of *task* with the arguments in *data*."""
-    options = options_of(task, defaults)
+    options, chosen = options_of(task, defaults), getattr(task, "_chosen", ())
+    implicit = {name: value for name, value in options.items() if name not in chosen}
     if task.priority:
         options["meta"] = {**(options.get("meta") or {}), PRIORITY_ENTRY: str(int(task.priority))}
+        if "priority" in implicit:
+            implicit[f"meta.{PRIORITY_ENTRY}"] = str(int(task.priority))
     if task.run_after is not None:
         is_aware = timezone.is_aware(task.run_after)
         options["run_at"] = task.run_after if is_aware else timezone.make_aware(task.run_after)
@@ -177,6 +180,7 @@ def submission_of(
         data = {name: annotation.encrypted(each) for name, each in data.items()}
         data[ARGUMENT] = ALL_ARGUMENTS
     submission = Submission(task.module_path, data, **options)
+    submission._implicit = implicit
     submission.returns, submission.reports = of_result(task), getattr(task, "reports", UNDECLARED)
     submission.argument = ALL_ARGUMENTS  # `enqueue` has already validated the arguments.
     return submission

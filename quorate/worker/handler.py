@@ -116,6 +116,7 @@ class Handler(ManyItems[R], Generic[P, R]):
         self.function = function
         self.options: Any = without_none(options)  # Defaults for submissions of this type.
         self._declared_options = self.options
+        self._implicit_options: Any = self.options  # Those that `using` has not replaced.
         self.is_async = inspect.iscoroutinefunction(function)
         self.in_process = in_process
         self.new_thread = new_thread
@@ -207,6 +208,11 @@ class Handler(ManyItems[R], Generic[P, R]):
         warn_of_unknown(self.name, options)
         other = copy(self)
         other.options = self._declared_options | without_none({**self.options, **options})
+        other._implicit_options = {
+            name: value
+            for name, value in self._declared_options.items()
+            if options.get(name) is None and (name in self._implicit_options or name in options)
+        }
         other.schedules = ()
         return other
 
@@ -282,6 +288,7 @@ class Handler(ManyItems[R], Generic[P, R]):
     def _submission(self, data: Any, argument: str) -> Submission[R]:
         submission: Submission[R] = Submission(self.name, data)
         submission.options = self.options.copy()  # `using` has warned of unknown ones.
+        submission._implicit = self._implicit_options
         submission.argument = argument
         if self.takes_encrypted and has_envelope(data):
             members = data if argument == ALL_ARGUMENTS else {argument: data}

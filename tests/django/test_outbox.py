@@ -8,6 +8,7 @@ import socket
 import subprocess
 import sys
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
 
@@ -21,7 +22,7 @@ from shop import tasks
 from benchmarks.postgres import postgres, programs
 from quorate import BlockingClient
 from quorate.client.outbox.relays import flush_relays, stop_relays
-from quorate.django import QuorateBackend
+from quorate.django import QuorateBackend, options
 from quorate.django.interface import InvalidTask, task_enqueued
 from quorate.django.models import OutboxRow
 from tests.fixtures.outboxes import load_outbox
@@ -112,6 +113,17 @@ def test_a_cluster_that_is_down_does_not_fail_the_request():
             stop_relays()
 
     assert OutboxRow.objects.get(refusal=None).id == result.id
+
+
+def test_a_key_can_be_repeated_after_the_definition_of_its_task_has_changed(client):
+    changed = options(timeout=30)(replace(tasks.pack, priority=50))
+
+    for task in (tasks.pack, changed, changed.using(timeout=60)):
+        task.using(idempotency_key="box").enqueue("tea")
+        flush_relays()
+
+    assert items(client) == ["tea"]
+    assert "`timeout` differs" in OutboxRow.objects.get(refusal__isnull=False).refusal
 
 
 def test_a_refused_task_has_failed_with_the_reason(client):

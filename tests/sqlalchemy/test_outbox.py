@@ -211,7 +211,10 @@ def test_a_refused_row_is_kept_with_its_reason_and_can_be_retried(outbox, engine
 
     (row,) = outbox.refused()
     assert orders(client) == [0, 1, 3]
-    assert row.reason == f"task {taken} is known with another body: use another id (id_conflict)"
+    assert row.reason == (
+        f"task {taken} is known with another body, in which `type` differs: use another id"
+        " (id_conflict)"
+    )
     assert Submission.from_json(row.submission).data == 2
 
     client.cancel(taken)

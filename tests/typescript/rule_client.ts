@@ -2,12 +2,18 @@
 
 import { createInterface } from "node:readline";
 import { Client } from "quorate";
+import { tasks } from "./tasks.js";
 
-const client = new Client(JSON.parse(process.argv[2]) as { patienceSeconds: number });
+const settings = JSON.parse(process.argv[2]) as { patienceSeconds: number };
+const client = new Client(settings);
 const CALLS: Record<string, (typeOrQueue: string, id: string) => Promise<unknown>> = {
 	submit: async (queue) => (await client.submit("parked", null, { queue })).isDuplicate,
 	submit_batch: async (queue) =>
 		(await client.submitMany([1, 2].map(() => ({ type: "parked", queue })))).length,
+	async declared(queue, id) {
+		const declaring = new Client({ ...settings, tasks });
+		return (await declaring.submit("rule.throw", { gives_up: true }, { queue, id })).isDuplicate;
+	},
 	task: (type, id) => client.handle(type, id).result(),
 	async task_output(type, id) {
 		const values = [];

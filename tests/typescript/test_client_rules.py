@@ -10,7 +10,7 @@ import pytest
 from quorate import BlockingClient, QuorateError, Submission
 from quorate.client.known_cluster import KnownCluster, OtherCluster
 from quorate.testing import MemoryCluster
-from tests.typescript import handlers
+from tests.typescript import handlers, rule_handlers
 from tests.typescript.faulty_proxy import INTERNAL, PASSING, Fault
 from tests.typescript.project import COMMANDS, Runtime
 
@@ -23,6 +23,11 @@ CALLS = {
     "submit": lambda client, queue: client.submit("parked", queue=queue).is_duplicate,
     "submit_batch": lambda client, queue: len(
         client.submit_many([Submission("parked", queue=queue) for _ in range(2)])
+    ),
+    "declared": lambda client, queue, task_id: (
+        client.submit(
+            rule_handlers.throw.using(queue=queue, id=task_id), gives_up=True
+        ).is_duplicate
     ),
     "task": lambda client, _, task_id: client.handle(task_id).result(),
     "task_output": lambda client, _, task_id: list(client.handle(task_id).output()),
@@ -191,3 +196,15 @@ def test_without_websockets_a_client_uses_http_and_obeys_retry_after(connect, pr
 
     first, second = proxy.requests("submit")
     assert second.at - first.at > 0.9
+
+
+@everywhere
+def test_a_repeated_submission_may_have_other_declared_options(connect, client):
+    queue, task_id = str(uuid4()), str(uuid4())
+    call = connect()
+    call("declared", queue, str(uuid4()))
+    (model,) = client.tasks(queue=queue)
+    client.submit("rule.throw", model["data"], queue=queue, id=task_id)
+
+    assert call("declared", queue, task_id) is True
+    assert call("declared", "other", task_id) == "id_conflict"

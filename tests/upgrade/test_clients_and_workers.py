@@ -18,8 +18,10 @@ from opentelemetry.sdk.trace import TracerProvider
 
 from quorate.client.declarations import Limit
 from quorate.client.errors import RequestRefused, TaskFailed
+from quorate.client.submissions import Submission
 from quorate.gateway import Client
 from quorate.node.applying import ApplyOptions, applied
+from quorate.protocol.wire.ids import new_id
 from quorate.runtime.child_process import QUORATE, Child
 from quorate.tracing import active
 from quorate.tracing.spans import Spans
@@ -88,6 +90,19 @@ async def test_a_handler_submits_to_a_released_node_that_knows_no_origin(
         # As from an outbox, or from a handler whose own task is in a newer cluster.
         derived = await client.submit("t", origin=handle.id, origin_tenant="acme")
         assert await derived.status() == "pending"
+
+
+@with_releases("0.1.0", LAST)
+async def test_a_released_node_takes_a_submission_with_an_id_twice(
+    start_cluster: StartCluster, released_root: Path
+) -> None:
+    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
+    task_id = new_id()
+    async with Client(cluster.urls) as client:
+        await client.submit("t", id=task_id)
+        (again,) = await client.submit_many([Submission("t", id=task_id)])
+
+        assert (again.id, await again.status()) == (task_id, "pending")
 
 
 @with_releases("0.2.0")

@@ -9,7 +9,7 @@ import {
 	TaskType,
 } from "./declarations.js";
 import { Keys, type Method } from "./encryption.js";
-import { InvalidValue, OutcomeUnknown } from "./errors.js";
+import { InvalidValue, OutcomeUnknown, RequestRefused } from "./errors.js";
 import { Caller } from "./failover.js";
 import { type Abortable, Handle } from "./handle.js";
 import { newId, newMoment } from "./ids.js";
@@ -115,6 +115,9 @@ export class Client<T extends TasksOf<T> = AnyTasks> {
 			body.debounce_at = newMoment();
 			if (given.id) body.idempotency_key ??= `debounce:${given.id}`;
 		}
+		if (options.id != null || body.idempotency_key != null) {
+			body.implicit = implicitNames(type.options, options);
+		}
 		return { ...body, ...(await type.submitted(data, methodFor(given))) };
 	}
 
@@ -123,6 +126,10 @@ export class Client<T extends TasksOf<T> = AnyTasks> {
 		try {
 			return await this.#caller.call({ name, parameters: body, signal });
 		} catch (error) {
+			if (refusesImplicit(error) && tasks.some((task) => "implicit" in task)) {
+				for (const task of tasks) delete task.implicit;
+				return this.#send(body, tasks, signal);
+			}
 			if (error instanceof OutcomeUnknown) error.taskIds = tasks.map((task) => String(task.id));
 			throw error;
 		}
@@ -137,6 +144,21 @@ export class Client<T extends TasksOf<T> = AnyTasks> {
 	#typeOf(name: string): TaskType {
 		return new TaskType(name, this.#declarations, this.#keys);
 	}
+}
+
+/** The options that only the declaration sets. A repeated submission may have other values. */
+function implicitNames(declared: Members, chosen: Members): string[] {
+	return Object.keys(declared)
+		.filter((name) => !Object.hasOwn(chosen, name))
+		.flatMap((name) =>
+			name === "meta" ? Object.keys(declared.meta as Members).map((key) => `meta.${key}`) : name,
+		);
+}
+
+/** Nodes up to 0.7 do not know the field. */
+function refusesImplicit(error: unknown): boolean {
+	const errors = error instanceof RequestRefused ? error.errors : [];
+	return errors.some(({ field }) => /(^|\.)implicit$/.test(field));
 }
 
 /** Data that the cluster compares must be encrypted deterministically. */

@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.new_task import (
     Idempotency,
     NewTask,
+    is_same_body,
 )
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.registry import UPKEEP, handles
@@ -52,7 +53,7 @@ def find_key(state: State, idempotency: Idempotency, visible: Patterns) -> Remem
     """The record of an idempotency key. Of several, one with the same body is chosen."""
     found = None
     for remembered in lookups.known_keys(state, slot_of(idempotency.key)):
-        is_same = remembered.body == idempotency.body
+        is_same = is_same_body(remembered.body, idempotency.body)
         if visible is not None:
             queue = remembered.queue or _queue_of(state, remembered.task_id)
             if not (is_same if queue is None else matches(visible, queue)):
@@ -72,15 +73,6 @@ def remember_key(state: State, new: NewTask, task_id: str, idempotency: Idempote
         queue = _queue_of(state, task_id) or spec.queue
     slot = slot_of(idempotency.key)
     state.of(Keys).add(Remembered(slot, idempotency.body, task_id, state.now.wall_ms, queue))
-
-
-def conflict(key: str) -> Refused:
-    """The refusal of a known key with another body."""
-    return Refused(
-        Refusal.IDEMPOTENCY_CONFLICT,
-        f"the idempotency key {key!r} stands for another body: use another key",
-        ("key_conflict", key),
-    )
 
 
 def refuse_more(state: State, count: int) -> Refused | None:

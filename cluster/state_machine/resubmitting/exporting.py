@@ -124,9 +124,8 @@ def _tree(state: State, task: Task, *, is_awaited: bool) -> Iterator[list[_Recor
 def _new_task(state: State, task: Task) -> NewTask:
     extras = task.extras and task.extras._replace(debounce=None)
     payload, run_at_ms = state.answer(whole, task.payload, {}), calendar.run_date_ms(state, task)
-    return NewTask(
-        task.id, payload, task.spec.plain._replace(is_urgent=False), 0, run_at_ms, extras
-    )
+    spec = task.spec.plain._replace(is_urgent=False, implicit=None)
+    return NewTask(task.id, payload, spec, 0, run_at_ms, extras)
 
 
 def _run(state: State, task: Task, own: Steps, *, goes_on: bool) -> SavedRun:

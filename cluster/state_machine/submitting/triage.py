@@ -20,6 +20,7 @@ from quorate.cluster.state_machine.new_task import (
     Extras,
     Idempotency,
     NewTask,
+    is_same_body,
 )
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records.queues import Queue
@@ -78,7 +79,9 @@ class Triage:
         key = new.idempotency
         if key is not None and (body := self._earlier_body(key)) is not None:
             self.are_new.append(False)  # A known key alone decides: the id is ignored.
-            return None if body == key.body else idempotency_keys.conflict(key.key)
+            if is_same_body(body, key.body):
+                return None
+            return same_id.key_conflict(self._state, new, key, self._visible)
 
         state = self._state
         known = state.tables.tasks.get(new.id) or self._added.get(new.id)

@@ -32,6 +32,7 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.rule_versions import (
     DEBOUNCE_FROM,
+    IMPLICIT_OPTIONS_FROM,
     ORIGIN_TENANTS_FROM,
     STEPS_FROM,
 )
@@ -250,6 +251,16 @@ def _check_batching() -> Check[Batching]:
     return Check(read, nested.schema)
 
 
+def _check_implicit() -> Check[tuple[str, ...]]:
+    names = field_types.list_of(text(characters_max=len("meta.") + 256), items_max=128)
+
+    def read(value: object) -> tuple[str, ...]:
+        """A `delay` is stored as `run_at`."""
+        return tuple(sorted({"run_at" if name == "delay" else name for name in names(value)}))
+
+    return Check(read, names.schema)
+
+
 def _show_notify(notify: Notify | None) -> dict[str, object] | None:
     if notify is None:
         return None
@@ -361,13 +372,20 @@ _TABLE: tuple[Option[Any], ...] = (
     Option("notify", _check_notify(), "spec.notify", since=STEPS_FROM, show=_show_notify,
         description="Each time the task ends, the cluster submits a task of the given type, whose "
         "data describes the outcome."),
+    Option("implicit", _check_implicit(), "spec.implicit", since=IMPLICIT_OPTIONS_FROM, show=list,
+        is_returned=False, is_hint=True,
+        description="Names of the options that the caller did not choose, such as those of "
+        "`@task`; `meta.NAME` for an entry of `meta`. They may differ in a repeated submission. "
+        "Type, queue, tenant, key and data must always be equal."),
 )  # fmt: skip
 
 OPTIONS: Mapping[str, Option[Any]] = {option.name: option for option in _TABLE}
 STORED = tuple(option for option in _TABLE if option.record is not None)
 OF_TYPE = tuple(option for option in _TABLE if option.bit)
 # The options that people set. Clients set the others themselves.
-OF_USERS = tuple(option for option in _TABLE if option.name not in ("argument", "origin_tenant"))
+OF_USERS = tuple(
+    option for option in _TABLE if option.name not in ("argument", "origin_tenant", "implicit")
+)
 # The first state machine version that refuses no option.
 ALL_OPTIONS_FROM = max(option.since for option in _TABLE if not option.is_hint)
 _LATER_THAN = [[each for each in STORED if each.since > rules] for rules in range(ALL_OPTIONS_FROM)]
@@ -435,7 +453,7 @@ SUBMISSION = Shape(
     },
 )
 NOT_OF_CHILD = frozenset(
-    {"id", "idempotency_key", "unique", "unique_key", "key_on_failure", "origin_tenant"}
+    {"id", "idempotency_key", "unique", "unique_key", "key_on_failure", "origin_tenant", "implicit"}
 ).union(DEBOUNCE_OPTIONS)
 _OF_CHILD = [option for option in _TABLE if option.name not in NOT_OF_CHILD]
 CHILD_TASK = Shape(
@@ -445,7 +463,9 @@ CHILD_TASK = Shape(
     never_together=(OPTIONS["delay"], OPTIONS["run_at"]),
     only_with={option.name: option.needs for option in _OF_CHILD if option.needs},
 )
-NOT_OF_RECIPIENT = frozenset({"id", "idempotency_key", UPLOAD.name}).union(DEBOUNCE_OPTIONS)
+NOT_OF_RECIPIENT = frozenset({"id", "idempotency_key", "implicit", UPLOAD.name}).union(
+    DEBOUNCE_OPTIONS
+)
 RECIPIENT = Shape(
     "Recipient",
     TYPE,
@@ -456,7 +476,8 @@ RECIPIENT = Shape(
 _OF_SCHEDULE = [
     option
     for option in STORED
-    if option.name not in ("origin", "origin_tenant", "depends_on", "on_dependency", "debounce")
+    if option.name
+    not in ("origin", "origin_tenant", "depends_on", "on_dependency", "debounce", "implicit")
 ]
 SCHEDULED_TASK = Shape(
     "ScheduledTask",

@@ -83,6 +83,7 @@ TASKS = st.builds(
     ),
     left_out=st.sampled_from([0, 0b101010101, 0b1111111111]),
 )
+MARKS = st.sampled_from([None, (), ("priority",), ("meta.k", "priority", "timeout")])
 SUBMISSIONS = st.builds(Submit, st.lists(TASKS, min_size=1, max_size=4).map(tuple))
 REGISTRATIONS = st.builds(
     Register,

@@ -33,9 +33,9 @@ from tests.cluster.state_machine.reference_records import (
     KnownOperation,
     KnownTask,
     KnownWorker,
-    body_of,
     ids_of,
     kind_of,
+    repeats,
     run_at_of,
 )
 from tests.cluster.state_machine.reference_rules import Rules
@@ -86,7 +86,7 @@ class Reference(Rules):
         for new in command.tasks:
             key = new.idempotency
             if key is not None and (used := self.uses_of(key, visible)):
-                task_id = [each.task_id for each in used if each.body == key.body][-1]
+                task_id = [used[0], *(each for each in used if each.body == key.body)][-1].task_id
                 task = self.tasks.get(task_id)
                 is_hidden = task and visible and task.spec.queue not in visible
                 taken.append((task_id, None if is_hidden else task, True))
@@ -129,23 +129,30 @@ class Reference(Rules):
 
     def refusal_of(self, tasks, visible):
         keys = {}
-        bodies = {task.new.id: body_of(task.new, task.created_ms) for task in self.tasks.values()}
+        firsts = {task.new.id: task.new for task in self.tasks.values()}
         for new in tasks:
             if new.idempotency is not None:
                 key, digest = new.idempotency
                 used = [use.body for use in self.uses_of(new.idempotency, visible)]
                 if earlier := used or keys.get(key):
-                    if digest not in earlier:
+                    if digest not in earlier and not self.repeats_task_of_key(new, visible):
                         return Refusal.IDEMPOTENCY_CONFLICT
                     continue
                 keys[key] = [digest]
             known = self.tasks.get(new.id)
-            body = body_of(new, known.created_ms if known else self.wall_ms)
+            created_ms = known.created_ms if known else self.wall_ms
             is_hidden = known and visible and known.spec.queue not in visible
-            if bodies.setdefault(new.id, body) != body or is_hidden:
+            if not repeats(new, firsts.setdefault(new.id, new), created_ms) or is_hidden:
                 return Refusal.ID_CONFLICT
-        is_more = keys or len(bodies) > len(self.tasks)
+        is_more = keys or len(firsts) > len(self.tasks)
         return Refusal.CLUSTER_FULL if is_more and self.is_refused else None
+
+    def repeats_task_of_key(self, new, visible):
+        uses = self.uses_of(new.idempotency, visible)
+        task = self.tasks.get(uses[0].task_id) if uses else None
+        if new.spec.implicit is None or not task or (visible and task.spec.queue not in visible):
+            return False
+        return repeats(new, task.new, task.created_ms)
 
     def set_key_retention(self, command):
         is_news = self.version >= 4 and command.retention_ms != self.key_retention_ms

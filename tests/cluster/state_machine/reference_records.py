@@ -9,7 +9,14 @@ from dataclasses import dataclass, field
 
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.new_task import Extras, NewTask, Policy, TaskSpec, TypeOptions
+from quorate.cluster.state_machine.new_task import (
+    LEFT_OUT_BITS,
+    Extras,
+    NewTask,
+    Policy,
+    TaskSpec,
+    TypeOptions,
+)
 
 WAITING = ("scheduled", "pending", "retrying")
 ENDED = ("completed", "failed", "cancelled", "expired")
@@ -301,5 +308,25 @@ def run_at_of(new, now_ms):
 
 def body_of(new, created_ms):
     """The part that decides whether two submissions are equal."""
-    spec = new.spec._replace(left_out=0, argument=None)
+    spec = new.spec._replace(left_out=0, argument=None, implicit=None)
     return new.payload, spec, run_at_of(new, created_ms), (new.extras or Extras()).meta
+
+
+def repeats(new, first, created_ms):
+    """Whether two submissions are equal. Of the options, the model marks only these three."""
+    if new.spec.implicit is not None:
+        spec, meta = new.spec, (new.extras or Extras()).meta
+        is_omitted = {
+            "priority": spec.priority == 4 or spec.left_out & LEFT_OUT_BITS["priority"],
+            "timeout": spec.policy.timeout_ms is None,
+            "meta.k": not meta,
+        }
+        ignored = {*spec.implicit, *filter(is_omitted.get, first.spec.implicit or ())}
+        if "priority" in ignored:
+            spec = spec._replace(priority=first.spec.priority)
+        if "timeout" in ignored:
+            spec = spec._replace(
+                policy=spec.policy._replace(timeout_ms=first.spec.policy.timeout_ms)
+            )
+        new = new._replace(spec=spec, extras=first.extras if "meta.k" in ignored else new.extras)
+    return body_of(new, created_ms) == body_of(first, created_ms)

@@ -56,6 +56,7 @@ from tests.cluster.state_machine.questions import (
     DAY_MS,
     DEAD_RETRIES,
     HOUR_MS,
+    MARKS,
     NODES,
     OPERATION_IDS,
     OPTIONS_SET,
@@ -64,6 +65,7 @@ from tests.cluster.state_machine.questions import (
     SOME,
     SUBMISSIONS,
     SUSPENSIONS,
+    TASKS,
 )
 from tests.cluster.state_machine.reference import Reference
 
@@ -155,6 +157,16 @@ class Clients(RuleBasedStateMachine):
     @rule(some=SOME)
     def submit_again(self, some):
         self.do(Submit((pick(self.reference.tasks, some).new,)))
+
+    @precondition(lambda self: self.reference.version >= 9)
+    @rule(first=TASKS, other=TASKS, marks=st.tuples(MARKS, MARKS))
+    def submit_again_after_a_deployment(self, first, other, marks):
+        policy = first.spec.policy._replace(timeout_ms=other.spec.policy.timeout_ms)
+        spec = first.spec._replace(priority=other.spec.priority, policy=policy)
+        key = first.idempotency and first.idempotency._replace(body=b"2")
+        second = first._replace(spec=spec, extras=other.extras, idempotency=key)
+        for new, mark in zip((first, second), marks, strict=True):
+            self.do(Submit((new._replace(spec=new.spec._replace(implicit=mark)),)))
 
     @precondition(lambda self: self.reference.workers and self.reference.version >= 3)
     @rule(some=SOME, ahead=st.integers(1, 3), count=st.integers(1, 2))

@@ -133,7 +133,9 @@ def test_the_same_id_with_another_body_is_refused(driver):
     reply = driver.submit("a", priority=9)
 
     assert reply.refusal is Refusal.ID_CONFLICT
-    assert reply.detail == "task a is known with another body: use another id"
+    assert reply.detail == (
+        "task a is known with another body, in which `priority` differs: use another id"
+    )
 
 
 def test_a_batch_with_one_conflict_takes_in_nothing(driver):
