@@ -85,6 +85,11 @@ UNSEEN = {
         for name, bug in bugs().items()
         if bug.profile in ("far-workers", "restored")
     },
+    **{
+        name: "no row tells why a worker drains, or which options are implicit"
+        for name, bug in bugs().items()
+        if bug.profile == "deployments"
+    },
     "acks-of-another-term": _SLOW,
     "cluster-time-jumps": "leases end early, as they may",
     "commit-beyond-vouched": _NOT_YET,

@@ -16,7 +16,13 @@ from quorate.chaos.simulation.invariants.suspects import HALVING_FROM, Suspicion
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import DELIVERIES_KILLED_MAX
-from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register
+from quorate.cluster.state_machine.scheduling.commands import (
+    Drain,
+    Draining,
+    Heartbeat,
+    Offer,
+    Register,
+)
 from quorate.cluster.state_machine.tasks.commands import Accepted, Complete, Fail, Report
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Suspend
 
@@ -57,6 +63,8 @@ class Losses:
             if isinstance(command, Register):
                 self._slots[command.worker_id] = command.slots
                 self._suspicions.registered(command)
+            if isinstance(command, Drain) and command.is_stopping and isinstance(reply, Draining):
+                self._suspicions.stopping.add(command.worker_id)
             if isinstance(command, AddSteps) and isinstance(reply, Accepted):
                 self._suspicions.stepped(command, reply)
             if isinstance(command, Register | Heartbeat | Offer):

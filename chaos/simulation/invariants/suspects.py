@@ -59,6 +59,7 @@ class Suspicions:
         self._served_ms: dict[str, int] = {}
         self._slots: dict[str, int | str] = {}  # By task. The items of a batch have the same.
         self._on_trial: set[str] = set()  # The tasks that ran on trial before this entry.
+        self.stopping: set[str] = set()  # The workers that were told to stop.
         self._returned: list[str] = []  # The tasks of the workers that this entry has lost.
         self._added: set[tuple[str, str | None]] = set()  # This entry's new steps, by task.
 
@@ -160,6 +161,8 @@ class Suspicions:
         used = list(dict.fromkeys(slots.values()))[: session.slots]  # The others were prefetched.
         running = [task for task in held if slots[task] in used]
         self._returned += held
+        if worker in self.stopping:
+            return
         for task in running:
             losses = self._losses[task]
             losses.count += 1

@@ -1,0 +1,1 @@
+"""Deployments: they kill stopping workers, and change the options of repeated submissions."""
