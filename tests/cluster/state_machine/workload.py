@@ -114,10 +114,11 @@ from quorate.cluster.state_machine.tasks.commands import (
     SetKeyRetention,
     Submit,
     SubmitEach,
+    Wake,
 )
 from quorate.cluster.state_machine.tasks.required_encryption import SetEncryptionRule
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
-from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart
+from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Suspend
 from quorate.cluster.state_machine.workflows.kept_children import ReleaseChildren
 from quorate.cluster.state_machine.workflows.orphans import DeleteOrphans, PlanOrphans
 from tests.cluster.state_machine import workload_steps
@@ -283,6 +284,9 @@ def rare_commands(machine: StateMachine) -> list[Command[Any]]:
             Submit((new, new._replace(id="loop"), dependant)),
             Submit(tuple(edit(f"edit{n}", version=n, queue="edits") for n in (1, 3, 2))),
             DeleteTask("edit1"),
+            Register("sleeper", "sleeper", ("sleeper",), (), (), 1, "node3", **ABILITIES),
+            Offer("sleeper", 1, 1, is_standing=False),
+            Submit((NewTask.of("sleeper", "rare", b"{}", "json", queue="sleeper"),)),
         ]
     lease = task.id, task.run.lease_token
     return [
@@ -292,6 +296,8 @@ def rare_commands(machine: StateMachine) -> list[Command[Any]]:
         ResumeLimit("rare"),
         Cancel("rare"),
         Restart("loop", task.run.lease_token + 1),
+        Suspend("sleeper", machine.state.task("sleeper").run.lease_token, (("signal:go#1",),)),
+        Wake("sleeper"),
     ]
 
 
