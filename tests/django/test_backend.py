@@ -178,7 +178,7 @@ def test_the_task_class_has_each_option_with_the_type_that_the_client_declares()
 
     del added["process"], added["new_thread"], added["match_steps"], added["schedules"]
     del added["former_names"], added["renamed_steps"], added["require_encryption"]
-    del added["output"], added["progress"], added["checkpoint"]
+    del added["output"], added["progress"], added["checkpoint"], added["_chosen"]
 
     assert added == {name: declared[name] | None for name in OPTIONS}
 
