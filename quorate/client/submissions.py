@@ -210,19 +210,6 @@ def implicit_names(submission: Submission[Any]) -> list[str]:
     return [name for name, value in added.items() if present.get(name) == value]
 
 
-# An earlier release may read a stored submission, and send it to a node that refuses `implicit`.
-# Such a release drops members that are null, so the list is stored in the name of one.
-_STORED_MARK = "implicit "
-
-
-def stored_text(body: Mapping[str, Any]) -> str:
-    """Return the text of a request body, for `Submission.from_json`."""
-    stored = dict(body)
-    if "implicit" in stored:
-        stored[_STORED_MARK + to_text(stored.pop("implicit"))] = None
-    return to_text(stored)
-
-
 # This value of a submission's `argument` field means that the data maps the handler's parameter
 # names to values.
 ALL_ARGUMENTS = "*"
@@ -282,7 +269,7 @@ class Submission(Generic[R_co]):
         if "id" not in self.options:
             del body["id"]
         try:
-            return stored_text(body)
+            return to_text(body)
         except Exception as error:
             check_data([self], error)
             raise
@@ -300,14 +287,13 @@ class Submission(Generic[R_co]):
         body = from_text(text)
         if type(body) is not dict or type(body.get("type")) is not str:
             raise ValueError(f"a submission must be an object with a `type`, not {shown(body)}")
-        argument = body.pop("argument", None)
+        argument, names = body.pop("argument", None), body.pop("implicit", None)
         submission: Submission[Any] = Submission(body.pop("type"), body.pop("data", None))
         submission.options = body  # Its writer was warned of unknown ones.
         submission.argument = argument
         submission._implicit = None
-        for member in [name for name in body if name.startswith(_STORED_MARK)]:
-            del body[member]
-            names, entries = from_text(member.removeprefix(_STORED_MARK)), entries_of(body)
+        if type(names) is list:
+            entries = entries_of(body)
             submission._implicit = {name: entries[name] for name in entries if name in names}
         return submission
 

@@ -3,7 +3,6 @@
 import pytest
 
 from quorate import BlockingClient, RequestRefused, Submission, configure, task
-from quorate.conversion.values import from_text
 from quorate.protocol.wire.ids import new_id
 
 
@@ -79,8 +78,7 @@ def test_a_key_is_compared_in_the_same_way_after_its_task_has_gone(client):
             client.submit(after.using(idempotency_key="k", ttl=ttl), customer)
 
 
-def test_a_stored_submission_keeps_its_mark_where_earlier_releases_ignore_it(name):
+def test_a_stored_submission_keeps_its_mark(name):
     text = after.using(**name, priority=1).submission(1).to_json()
 
     assert Submission.from_json(text).body()["implicit"] == ["timeout", "meta.team"]
-    assert all(each is None for member, each in from_text(text).items() if "implicit" in member)

@@ -11,9 +11,9 @@ from typing import Any, NamedTuple, Protocol
 
 from quorate.client.client import Client, many_tasks
 from quorate.client.read_only import check_call
-from quorate.client.submissions import Submission, check_data, stored_text
+from quorate.client.submissions import Submission, check_data
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
-from quorate.conversion.values import plain
+from quorate.conversion.values import plain, to_text
 from quorate.protocol.validation.task_options import SUBMISSION
 from quorate.protocol.wire.debounce import ordering_key
 from quorate.protocol.wire.encoding import pack
@@ -91,7 +91,7 @@ def new_row(submission: Submission[Any], client: Client) -> tuple[str, Row]:
                 body.setdefault("idempotency_key", key_of(row_id))
             elif "id" not in submission.options:
                 row_id = body["id"] = _alias_of(plain(body))
-            text = stored_text(body)
+            text = to_text(body)
         except Exception as error:
             check_data([submission], error)
             raise
