@@ -24,4 +24,4 @@ def test_a_release_delivers_a_submission_with_implicit_options(released_root, qu
         command = [sys.executable, "-m", *sender, quorate_cluster.url, text]
         subprocess.run(command, cwd=REPOSITORY, check=True, timeout=120)
 
-    assert len(quorate_cluster.submitted("charge")) == 1
+    assert len(quorate_cluster.submitted(task("charge")(lambda: None))) == 1
