@@ -7,6 +7,7 @@ from dataclasses import dataclass
 import pytest
 
 from quorate import Context, Encrypted, Retry, task
+from quorate.conversion import annotations
 from tests.encryption.judge import KEY, VARIABLE
 
 OPTIONS = {"retry_on": [ConnectionError], "ignore_result": True, "max_attempts": 2}
@@ -134,6 +135,7 @@ def test_a_result_may_have_nan(quorate_cluster, caplog, monkeypatch, hint, value
     assert [repr(child.submit().result(30)), *flow.submit().result(30)] == [
         repr(as_text or value)
     ] * 3
-    assert {"NaN or infinity arrives as str" in each for each in caplog.messages} == (
+    said = [each.message for each in caplog.records if each.name == annotations._log.name]
+    assert {"NaN or infinity arrives as str" in each for each in said} == (
         {True} if as_text else set()
     )
