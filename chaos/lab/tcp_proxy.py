@@ -20,6 +20,8 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Self
 
+from quorate.cluster.transport.accepting import finish_accepting
+
 HOST = "127.0.0.1"
 # The most that a relay buffers for each direction of a connection. When the buffer is full, the
 # relay stops reading, and the sender has to wait.
@@ -85,7 +87,10 @@ class Relay:
 
     async def stop(self) -> None:
         """Stop listening and reset every connection."""
+        await finish_accepting()
         self.refuse()
+        for _ in range(2):  # The last connections reach `_accepted` in the second turn.
+            await asyncio.sleep(0)
         connections = list(self._connections)
         self.reset()
         await asyncio.gather(*(connection.wait_ended() for connection in connections))

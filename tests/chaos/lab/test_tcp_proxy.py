@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import NamedTuple
 
@@ -342,3 +344,18 @@ async def test_stopping_ends_every_connection(relay: Relay, target: Target, dial
     assert relay.connections == 0
     with pytest.raises(ConnectionResetError):
         await client.reader.read(1)
+
+
+@pytest.mark.parametrize("turns", range(6))
+async def test_a_stop_closes_a_connection_that_is_being_accepted(turns: int) -> None:
+    relay = await Relay.start(f"{HOST}:{next_port()}")
+    relay.drop()
+    port = int(relay.address.rpartition(":")[2])
+
+    with socket.create_connection((HOST, port), timeout=5) as client:
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        await relay.stop()
+
+        with contextlib.suppress(ConnectionResetError):
+            assert client.recv(1) == b""  # It blocks the loop, as if that had been stopped.
