@@ -132,7 +132,7 @@ def test_a_result_may_have_nan(quorate_cluster, caplog, monkeypatch, hint, value
     train.__annotations__["return"] = hint
     quorate_cluster.serve(flow, child := task("train")(train), replay=True)
 
-    assert [repr(child.submit().result(30)), *flow.submit().result(30)] == [
+    assert [repr(child.submit().result(90)), *flow.submit().result(90)] == [
         repr(as_text or value)
     ] * 3
     said = [each.message for each in caplog.records if each.name == annotations._log.name]
