@@ -22,6 +22,7 @@ from quorate.cluster.settings import ReplicaSettings
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
+from quorate.worker.session import session_driver
 
 NODES = {f"node{number}": f"127.0.0.{number}" for number in (1, 2, 3)}
 HTTP_PORT, RAFT_PORT = 5000, 6000
@@ -42,6 +43,7 @@ class VirtualCluster(ExitStack):
         self._replicas = {}
         self._errors = []
         self.enter_context(patch.object(time, "monotonic", lambda: world.now))
+        self.enter_context(patch.object(session_driver, "uptime_seconds", lambda: world.now))
         self.enter_context(
             patch.object(time, "time_ns", lambda: EPOCH_MS * 10**6 + int(world.now * 1e9))
         )
