@@ -33,6 +33,7 @@ from quorate.client.known_cluster import forget_clusters
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from quorate.runtime.child_process import PARENT_VARIABLE
 from quorate.runtime.once import forget_marks
+from quorate.worker.session import session
 from quorate.worker.steps.running import staying
 from tests.command_server import CommandServer
 from tests.ports import next_base
@@ -54,6 +55,7 @@ if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:  # `nohup` does the same w
 gc.set_threshold(20_000)
 # Such a collection must not make a workflow look costly, because tests count its runs.
 staying.COSTLY_SECONDS = 5
+STALL_SECONDS = session.STALL_SECONDS
 
 # Hypothesis tries 30 examples for each property, or 100 if QUORATE_TEST_EXAMPLES is set.
 EXAMPLES = 100 if "QUORATE_TEST_EXAMPLES" in os.environ else 30
@@ -120,6 +122,14 @@ def pytest_runtest_setup():
     """Do for all kinds of clusters what `MemoryCluster` does at its end, before any fixture."""
     forget_clusters()
     forget_marks()
+    # After a stall of a busy host, a worker would return its leases, and tests count deliveries.
+    session.STALL_SECONDS = 600
+
+
+@pytest.fixture
+def noticed_stalls() -> None:
+    """Let the workers of this process notice stalls, as other workers do."""
+    session.STALL_SECONDS = STALL_SECONDS
 
 
 @pytest.fixture(autouse=True)

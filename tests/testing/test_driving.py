@@ -218,6 +218,7 @@ def test_advance_lets_a_rate_limit_start_more_tasks(quorate_cluster, per):
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("noticed_stalls")
 def test_the_clock_waits_for_a_worker_that_has_stalled(quorate_cluster):
     @task("blocking")
     async def blocking():

@@ -172,6 +172,7 @@ async def test_a_released_node_serves_a_worker_that_would_lease_ahead(
 
 @pytest.mark.integration
 @with_releases("0.1.0", LAST)
+@pytest.mark.usefixtures("noticed_stalls")
 async def test_a_released_node_serves_a_worker_that_has_stalled(
     start_cluster: StartCluster, released_root: Path
 ) -> None:

@@ -64,9 +64,8 @@ class Scene:
 @pytest.fixture
 async def scene(tmp_path, monkeypatch):
     monkeypatch.setattr(lingering, "LINGER_SECONDS", 600)
-    # The leader's own entries, and the worker's heartbeats or offers, would carry the result.
+    # The leader's own entries and the worker's heartbeats would take the result with them.
     monkeypatch.setattr("quorate.cluster.replication.upkeep.QUIET_SECONDS", 600)
-    monkeypatch.setattr("quorate.worker.session.session.STALL_SECONDS", 600)
     async with ServedNodes(tmp_path, 3, lease_seconds=1_800) as nodes, AsyncExitStack() as stack:
         await nodes.start_all()
         yield Scene(nodes, stack)

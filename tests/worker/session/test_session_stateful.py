@@ -343,5 +343,5 @@ class Worker(RuleBasedStateMachine):
         return task is not None and f"lost {DELIVERIES_KILLED_MAX} times" in (task.error or "")
 
 
-TestWorker = pytest.mark.slow(Worker.TestCase)
+TestWorker = pytest.mark.usefixtures("noticed_stalls")(pytest.mark.slow(Worker.TestCase))
 TestWorker.settings = settings(stateful_step_count=80)

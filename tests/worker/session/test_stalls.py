@@ -13,6 +13,8 @@ from quorate.worker.session.session_driver import SessionDriver
 from tests.worker.session import test_held_batches
 from tests.worker.session.test_session import OVER, Wire
 
+pytestmark = pytest.mark.usefixtures("noticed_stalls")
+
 
 @pytest.fixture
 def wire():
