@@ -81,7 +81,8 @@ async def until_retried(client: Client, task_id: str) -> dict[str, Any]:
     async for event in client.events():
         if event["task_id"] == task_id and event["kind"] in ("retrying", "failed", "completed"):
             break
-    return await client.task(task_id)
+    # The backoff is short, so the task may already be pending again.
+    return await client.task(task_id) | {"status": event["kind"]}
 
 
 async def test_a_call_without_the_new_argument_means_the_same_to_an_old_worker(
