@@ -165,7 +165,7 @@ class Caller:
         connection = self._route.settled(home) if home and self._routed else home
         # With less patience, the attempt would need the limits of `_limits`.
         is_patient = self.patience_seconds >= ANSWER_SECONDS + PROPOSE_TIMEOUT_SECONDS
-        if connection is None or read_only.reasons or not is_patient or not task.get("id"):
+        if connection is None or read_only.checks or not is_patient or not task.get("id"):
             return None
         return submit_beside(connection, self.credentials, task, extras)
 
@@ -294,8 +294,8 @@ class Caller:
         The returned status is 0 if the node was not reached, and 504 if the response was lost.
         """
         sent, call.sent = call.sent, None
-        if read_only.reasons and sent is None:
-            read_only.check_call(call.name)
+        if read_only.checks and sent is None:
+            read_only.check_call(call.name, call.body)
         connections = self._connections
         call.url, routed, home = url, None, None
         try:

@@ -5,32 +5,45 @@ It holds for the whole process, because a handler's own threads have no context 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
+from typing import Any
 
 from quorate.client.repeatable_calls import READS
 from quorate.cluster.errors import NotCommitted
 
+Check = Callable[[str, Mapping[str, Any]], None]  # Gets a call's name and body, and may raise.
+
 # Collects the names of refused calls, because the caller may catch the error.
 refused_calls: ContextVar[list[str] | None] = ContextVar("quorate.refused_calls", default=None)
-reasons: list[str] = []  # Empty unless the process is read-only.
+checks: list[Check] = []  # Empty unless the process is read-only, or runs a crash test.
+
+
+def read_only(reason: str) -> AbstractContextManager[None]:
+    """Refuse all calls that write. *reason* ends the sentence "the call was not sent, because"."""
+
+    def refuse_write(name: str, _body: Mapping[str, Any]) -> None:
+        if name in READS:
+            return
+        if (refused := refused_calls.get()) is not None:
+            refused.append(name)
+        raise NotCommitted(f"the call {name!r} was not sent, because {reason}")
+
+    return checking(refuse_write)
 
 
 @contextmanager
-def read_only(reason: str) -> Iterator[None]:
-    """Refuse all calls that write. *reason* ends the sentence "the call was not sent, because"."""
-    reasons.append(reason)
+def checking(check: Check) -> Iterator[None]:
+    """Show *check* each call before it is sent."""
+    checks.append(check)
     try:
         yield
     finally:
-        reasons.remove(reason)
+        checks.remove(check)
 
 
-def check_call(name: str) -> None:
-    """Raise `NotCommitted` if the process is read-only, and the call *name* is no read."""
-    if name in READS or (reason := next(reversed(reasons), None)) is None:
-        return
-    if (refused := refused_calls.get()) is not None:
-        refused.append(name)
-    raise NotCommitted(f"the call {name!r} was not sent, because {reason}")
+def check_call(name: str, body: Mapping[str, Any]) -> None:
+    """Raise if a check refuses the call. The newest check comes first."""
+    for check in checks[::-1]:
+        check(name, body)

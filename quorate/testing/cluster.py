@@ -35,6 +35,9 @@ from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.protocol.wire.timestamps import Duration, in_seconds, seconds_to_wait
 from quorate.runtime.once import forget_marks
 from quorate.testing.clock import Clock
+from quorate.testing.crashes.node import Node
+from quorate.testing.crashes.runs import WatchedReplay
+from quorate.testing.crashes.trial import Trial
 from quorate.testing.declared import create_queues, create_schedules, require_encryption
 from quorate.testing.history import History, SubmittedTask
 from quorate.testing.idleness import Idleness
@@ -140,7 +143,7 @@ class MemoryCluster:
         modules = [each for each in served if isinstance(each, ModuleType | str)]
         named = [each for each in served if not isinstance(each, ModuleType | str)]
         handlers = list(dict.fromkeys(by_type([*named, *handlers_in(modules).values()]).values()))
-        if not processes:
+        if not processes or Trial.current is not None:
             handlers = [on_thread(each) for each in handlers]
         names = [each if isinstance(each, str) else each.__name__ for each in modules]
         found = surroundings_in(names, handlers)
@@ -148,6 +151,9 @@ class MemoryCluster:
         if isinstance(resources, Mapping):
             chosen = {each.__quorate_resource__(): each for each in chosen} | dict(resources)
         around = [keep_exception, *(found.middleware if middleware is None else middleware)]
+        if Trial.current is not None:
+            node = Node(self._node_portal, self._replica, self._clock)
+            around.insert(1, Trial.current.watch(handlers, node))
         objects = [value for module in modules for value in objects_of(module)]
         declared = list(declarations_in([*objects, *handlers]))
         work = self._work(handlers, settings, declared, resources=chosen, middleware=around)
@@ -195,7 +201,8 @@ class MemoryCluster:
         while on_node(self._skip_towards_retry(changes)):
             changes = self._settle(until, skips_long_runs=False)
         failure = on_node(self._history.take_failure())
-        if raise_failures and failure is not None:
+        is_expected = Trial.current is not None and Trial.current.has_caused(failure)
+        if raise_failures and failure is not None and not is_expected:
             raise failure
 
     def advance(self, seconds: Duration) -> None:
@@ -246,6 +253,8 @@ class MemoryCluster:
         if any(each.require_encryption for each in handlers):
             await require_encryption(self.url, handlers)
         worker = Worker(handlers, settings, limits=limits_in(declared), **around)
+        if Trial.current is not None:
+            worker._runner.new_replay = WatchedReplay
         running = asyncio.create_task(worker.run())
         joining = asyncio.create_task(worker.joined())
         await asyncio.wait((running, joining), return_when=asyncio.FIRST_COMPLETED)

@@ -1,17 +1,19 @@
-"""The pytest plugin with the fixture `quorate_cluster`: a real cluster in the test process.
+"""The pytest plugin, with the fixture `quorate_cluster` and the marker `quorate_crashes`.
 
-pytest loads it wherever Quorate is installed, so it imports Quorate only when the fixture is used.
+pytest loads it wherever Quorate is installed, so it imports Quorate only when one of them is used.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
 if TYPE_CHECKING:
     from quorate.testing.cluster import MemoryCluster
+
+CRASHES = "quorate_crashes"
 
 
 @pytest.fixture
@@ -26,3 +28,41 @@ def quorate_cluster() -> Iterator[MemoryCluster]:
 
     with key_of_test(), MemoryCluster() as cluster:
         yield cluster
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add `--quorate-crash`."""
+    parser.getgroup("quorate").addoption(
+        "--quorate-crash",
+        metavar="POINT",
+        help="run each crash test only once, with the fault at this point, such as shop.py:18",
+    )
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Declare the marker."""
+    config.addinivalue_line(
+        "markers",
+        f"{CRASHES}(modules=[], cancels=False, lost_answers=False, points_max=100): run the test"
+        " once for each point at which a worker can die in the served handlers",
+    )
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Load the hooks for crash tests, if there are such tests."""
+    if any(item.get_closest_marker(CRASHES) for item in session.items):
+        session.config.pluginmanager.import_plugin("quorate.testing.crashes.hooks")
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    """Say for each crash test what was tried, and what was left out."""
+    lines = sorted(
+        f"{report.nodeid}: {summary}"
+        for outcome in ("passed", "failed")
+        for report in terminalreporter.getreports(outcome)
+        for name, summary in getattr(report, "user_properties", ())
+        if name == CRASHES and report.when == "call"
+    )
+    if lines:
+        terminalreporter.section("crash tests")
+        terminalreporter.line("\n".join(lines))

@@ -184,7 +184,7 @@ class HandlerRun:
                 return False
             if output is not None and not output.close_if_empty():
                 return False
-            self.context._source, self._thread, self._work = _ENDED, None, None
+            self.context._source, self._thread, self._work = ENDED, None, None
             threads.keep(thread, self.context)
             threads.on_completed(self.context.lease_token, result)
         return True
@@ -405,7 +405,7 @@ class HandlerRun:
 
     def _end_with(self, outcome: Outcome) -> None:
         # Break the reference cycles, which would keep the task's data and exception in memory.
-        self.context._source, self._work = _ENDED, None
+        self.context._source, self._work = ENDED, None
         if self._activity is not None and self._steps is not None:
             self._activity.close()
             self._activity = None
@@ -565,4 +565,4 @@ class _EndedRun:
         """The lease has ended."""
 
 
-_ENDED = _EndedRun()
+ENDED = _EndedRun()

@@ -121,8 +121,8 @@ class ProcessFailedError(Exception):
         self.interrupted = interrupted
 
 
-class ProcessNotReady(NotStarted):
-    """No process was ready for the handler in time. The task returns to its queue at once."""
+class GivenBack(NotStarted):
+    """The task returns to its queue at once, for example if no process was ready for it in time."""
 
 
 class UnreportableError(GiveUp):
@@ -146,7 +146,7 @@ def failure(error: BaseException, *, advises: bool = False) -> Failed:
     if isinstance(error, BaseExceptionGroup) and is_saved(error):
         text += f": {failure(error.exceptions[0]).error}"
     if isinstance(error, NotStarted):
-        return Failed(_bounded(text), started=False, is_returned=isinstance(error, ProcessNotReady))
+        return Failed(_bounded(text), started=False, is_returned=isinstance(error, GivenBack))
     if isinstance(error, UnreportableError):
         return Failed(_bounded(text), retry=False)
     # If the handler's process died, the worker itself raised *error*. Its traceback would say

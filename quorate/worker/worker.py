@@ -54,6 +54,7 @@ from quorate.worker.session import watch_board
 from quorate.worker.session.description import Description
 from quorate.worker.session.output import OutputSender, RunOutput
 from quorate.worker.session.session_driver import SessionDriver
+from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.interpreter import compensation, self_check
 from quorate.worker.steps.running.link import WorkerSteps
 from quorate.worker.steps.running.saving import Shared
@@ -210,6 +211,8 @@ TaskWorker = Worker  # Its name in Quorate 0.1.0.
 class _Runner(SessionDriver):
     """The inside of a `Worker`. The connection, the heartbeats and the runs call its methods."""
 
+    new_replay = Replay  # A crash test has its own.
+
     def __init__(
         self,
         handlers: Iterable[Handler[..., Any]],
@@ -292,6 +295,7 @@ class _Runner(SessionDriver):
         self._variables.run(Waiting(self._settings.slots).watch)
         self._variables.run(compensation.of_program.set, sys.exception())
         self._shared = Shared(self._loop, self._settings.replay, await self_check.refusal())
+        self._shared.new_replay = self.new_replay
         self._shared.has_free_slot = lambda: (
             len(self._runs) + len(set(self._batches.values())) < self._settings.slots
         )

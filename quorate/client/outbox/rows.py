@@ -80,7 +80,7 @@ def new_row(submission: Submission[Any], client: Client) -> tuple[str, Row]:
     """
     if not isinstance(submission, Submission):
         raise TypeError(f"{submission!r} is not a submission: pass `handler.submission(…)`")
-    check_call("submit")
+    check_call("submit", {})
     outgoing = many_tasks([submission])
     with client._middleware(outgoing):
         (body,) = outgoing.tasks

@@ -30,7 +30,7 @@ from quorate.tracing.active import carried
 from quorate.worker.context import Context, GiveUp, NotStarted
 from quorate.worker.exceptions import RaisedInProcess
 from quorate.worker.handler import Handler
-from quorate.worker.outcomes import ProcessFailedError, ProcessNotReady, Suspended, is_stopped
+from quorate.worker.outcomes import GivenBack, ProcessFailedError, Suspended, is_stopped
 from quorate.worker.retry import Retry
 from quorate.worker.runs.run_variables import adopt
 from quorate.worker.session import watch_board
@@ -117,7 +117,7 @@ class Processes:
             Retry: the handler raised it.
             NotStarted: no process could be started, or it cannot import the handler, or that does
                 not take these arguments.
-            ProcessNotReady: starting a process takes too much of the task's *timeout_seconds*.
+            GivenBack: starting a process takes too much of the task's *timeout_seconds*.
             ProcessFailedError: the handler raised an exception, or its process died.
         """
         module = handler.function.__module__
@@ -217,7 +217,7 @@ async def _prepare(process: _Process, place: Place, timeout_seconds: float | Non
         async with asyncio.timeout(timeout_seconds / 2):
             await process.prepare(place)
     if loop.time() > affordable_until or not process.is_ready_for(place):
-        raise ProcessNotReady("the start of its process would count towards its timeout")
+        raise GivenBack("the start of its process would count towards its timeout")
 
 
 class _DiedBeforeRun(Exception):

@@ -1,0 +1,247 @@
+"""Watches the runs of a crash test's handlers, and carries out a fault where the `Trial` wants one.
+
+A crashed run is cut off in three places: its steps end, its clients refuse all calls, and its
+context reports nothing. When it has unwound, the worker gives the task back.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import sys
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextvars import ContextVar
+from functools import wraps
+from typing import TYPE_CHECKING, Any, NoReturn, cast
+
+from quorate.testing.crashes.node import Node
+from quorate.testing.crashes.points import Fault, Line
+from quorate.worker.context import Context, ignore
+from quorate.worker.executor import ENDED
+from quorate.worker.outcomes import GivenBack
+from quorate.worker.steps.core.replay import Replay
+from quorate.worker.steps.kinds import Single, Wait
+from quorate.worker.steps.matching.matching import base_of
+from quorate.worker.steps.running.engine import Engine
+from quorate.worker.steps.running.functions import running_step
+from quorate.worker.steps.running.waiters import Waiter
+
+if TYPE_CHECKING:
+    from quorate.testing.crashes.trial import Trial
+
+UNWIND_SECONDS = 2.0  # After this time, a crashed async handler that has not ended is cancelled.
+LOOKS_MAX = 3  # A run that asks this often for a key of the store is polling it.
+
+_run: ContextVar[Run | None] = ContextVar("quorate.crash_test_run", default=None)
+_last_line: ContextVar[Line | None] = ContextVar("quorate.last_line", default=None)
+
+
+class WorkerDied(BaseException):
+    """Unwinds a run at the point of its crash. `except Exception` does not catch it."""
+
+
+class AnswerLost(ConnectionError):
+    """A step's function or a child has had its effect, but its caller must not learn that."""
+
+
+def watch(trial: Trial, node: Node, context: Context) -> Iterator[None]:
+    """The middleware of a crash test. It must be outside the program's, which may commit."""
+    run = Run(trial, node, context)
+    _run.set(run)
+    try:
+        with run.ending():
+            yield
+    except BaseException:
+        if not run.is_dead:
+            raise
+    if run.is_dead:
+        node.skip_lease()
+        raise GivenBack("its worker has died in a crash test")
+
+
+def on_line(path: str, number: int, is_end: bool) -> None:
+    """The handlers' code comes to a statement, or to the end of a `with` block."""
+    if (run := _run.get()) is not None:
+        run.on_line(run.trial.line(path, number), is_end=is_end)
+
+
+def check_call(name: str, body: Mapping[str, Any]) -> None:
+    """A client is about to call the cluster."""
+    if (run := _run.get()) is not None:
+        run.on_call(name, body)
+
+
+class Run:
+    """One run of a handler, with all threads and asyncio tasks that have its context variables."""
+
+    def __init__(self, trial: Trial, node: Node, context: Context) -> None:
+        self.trial = trial
+        self.is_dead = False
+        self._node = node
+        self._context = context
+        self._root = asyncio.current_task() if asyncio._get_running_loop() else None
+        self._puts: dict[tuple[str, str], list[str]] = defaultdict(
+            list
+        )  # The ids of those with ttl.
+        self._looks: Counter[tuple[str, str]] = Counter()
+
+    def on_line(self, line: Line, *, is_end: bool) -> None:
+        """Crash here, or end a part of the run that has outlived its crash."""
+        if self.is_dead:
+            if sys.exception() is None:  # Otherwise it cleans up, as a kill does for connections.
+                raise WorkerDied
+            return
+        last = _last_line.get()
+        _last_line.set(line)
+        if self._context.is_replaying:  # An earlier run has had this point.
+            return
+        if self.trial.is_at(f"{line}:end" if is_end else str(line)):
+            step = running_step.get()
+            inside = f"task {self._context.type!r}" if step is None else _named(step)
+            where = "at the end of the block that begins at" if is_end else "before"
+            self._die(Fault(f"the worker died in the {inside}, {where} {line}", last, line))
+
+    def on_call(self, name: str, body: Mapping[str, Any]) -> None:
+        """Refuse the call of a dead run. Spare a live one the wait for a dead one's lock."""
+        if self.is_dead:
+            raise WorkerDied
+        if name == "put_key" and body.get("ttl") is not None:
+            self._puts[body["bucket"], body["key"]].append(body["id"])
+        dead = self.trial.dead
+        if dead is None or name not in ("put_key", "read_keys"):
+            return
+        for key, version in (body.get("keys") or {body.get("key"): 0}).items():
+            if (held := (body["bucket"], key)) in dead._puts:
+                self._looks[held] += 1
+                if (version and body.get("wait")) or self._looks[held] >= LOOKS_MAX:
+                    self._node.expire(*held, dead._puts[held])
+
+    def on_wait(self, waiter: Waiter) -> None:
+        """The steps of a wait are about to start."""
+        task_id = self._context.task_id
+        for step in list(waiter.step.unended()):
+            if step.compensates:
+                self.trial.compensating.add(task_id)
+            is_new = self.trial.cancels and self.trial.is_new(task_id, step.name)
+            if is_new and self.trial.is_at(f"cancel:{base_of(step.name)}"):
+                what = f"the workflow was cancelled before the {_named(step)}"
+                self._cancel(Fault(what, waiter.variables.get(_last_line)))
+                cast("Engine", self._context._engine).notify("cancel")
+
+    @contextlib.contextmanager
+    def ending(self, step: Single | None = None) -> Iterator[None]:
+        """Wraps the function of *step*, or else the handler, and has the points at its end."""
+        try:
+            if self.is_dead:
+                raise WorkerDied
+            try:
+                yield
+            except Exception:
+                self._on_end(step, has_returned=False)
+                raise
+            self._on_end(step, has_returned=True)
+        except _Unfinished:
+            pass
+        finally:
+            if self.is_dead:
+                self._stop_steps()
+
+    def _on_end(self, step: Single | None, *, has_returned: bool) -> None:
+        context, trial, last = self._context, self.trial, _last_line.get()
+        if self.is_dead or context.cancelled.reason not in (None, "cancelled"):
+            return
+        name = context.type if step is None else base_of(step.name)
+        named = f"task {name!r}" if step is None else _named(step)
+        if trial.is_at(f"task:{name}" if step is None else f"step:{name}"):
+            what = f"the worker died after the {named} had ended, before that was saved"
+            self._die(Fault(what, last))
+        is_plain_child = context.parent is not None and context._workflow is None
+        if not has_returned or (step is None and not is_plain_child):
+            return
+        if trial.cancels and trial.is_at(f"cancel:{name}:end"):
+            self._cancel(Fault(f"the workflow was cancelled while the {named} ran", last))
+        # Nothing can undo a compensation, so no handler could pass if one failed for good.
+        undoes = context.parent in trial.compensating or (step is not None and step.compensates)
+        if trial.lost_answers and not undoes:
+            self._lose_answer((context.task_id, None if step is None else step.name), name, named)
+
+    def _lose_answer(self, attempts: object, name: str, named: str) -> None:
+        if self.trial.is_at(f"lost:{name}"):
+            what = f"the {named} had its effect and then raised, in every attempt"
+            self.trial.fault, self.trial.losing = Fault(what, _last_line.get()), attempts
+        if self.trial.losing == attempts:
+            raise AnswerLost(f"a crash test has dropped the answer of the {named}")
+
+    def _cancel(self, fault: Fault) -> None:
+        self.trial.fault = fault
+        self._node.cancel(self._context.task_id)
+
+    def _die(self, fault: Fault) -> NoReturn:
+        self.is_dead, self.trial.dead, self.trial.fault = True, self, fault
+        context = self._context
+        context.on_progress = context.on_checkpoint = context.on_emit = ignore
+        context._source = ENDED
+        # This would cancel an async function of a step, and so interrupt its rollback.
+        if running_step.get() is None:
+            self._stop_steps()
+        if self._root is not None:  # It may wait for ever for another asyncio task of the run.
+            loop = self._root.get_loop()
+            loop.call_soon_threadsafe(loop.call_later, UNWIND_SECONDS, self._root.cancel)
+        raise WorkerDied
+
+    def _stop_steps(self) -> None:
+        if self._context._workflow is not None:
+            cast("Engine", self._context._engine).notify("stop")
+
+
+class WatchedReplay(Replay):
+    """Shows a `Run` its waits and its functions."""
+
+    def start(self, wait: Wait) -> None:
+        """Start the steps of a wait, unless the workflow is cancelled here."""
+        waiter = cast("Waiter", wait)
+        if (run := waiter.variables.get(_run)) is not None:
+            run.on_wait(waiter)
+        super().start(wait)
+
+    def run_next(self) -> None:
+        """Note that the next function is running, and wrap it before its first attempt."""
+        step, wait = self.to_run[0]
+        function, args, kwargs = step.call
+        run = cast("Waiter", wait).variables.get(_run)
+        if run is not None and getattr(function, "watched_step", None) is not step:
+            step.call = _watched(run, step, function), args, kwargs
+        super().run_next()
+
+
+class _Unfinished(BaseException):
+    """A plain function has returned something to await, so this is not its end."""
+
+
+def _watched(run: Run, step: Single, function: Callable[..., Any]) -> Callable[..., Any]:
+    async def finish(work: Awaitable[Any]) -> Any:
+        with run.ending(step):
+            return await work
+
+    async def call_async(*args: Any, **kwargs: Any) -> Any:
+        with run.ending(step):
+            return await function(*args, **kwargs)
+
+    def call(*args: Any, **kwargs: Any) -> Any:
+        with run.ending(step):
+            result = function(*args, **kwargs)
+            if inspect.isawaitable(result):
+                raise _Unfinished
+            return result
+        return finish(result)
+
+    wrapper: Any = call_async if inspect.iscoroutinefunction(function) else call
+    wraps(function, updated=())(wrapper).watched_step = step
+    return cast("Callable[..., Any]", wrapper)
+
+
+def _named(step: Any) -> str:
+    name = base_of(step.name)
+    return f"step {name!r}" if isinstance(step, Single) else f"wait for the signal {step.signal!r}"
