@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
-
-from django.db import connections
 
 from quorate.worker.context import Context
 
 _OPEN, _FAILED = 2, 3  # PQTRANS_INTRANS and PQTRANS_INERROR of libpq.
 
 
-def warn_of_open_transactions() -> None:
-    """Call this on the thread of a task or step that has returned, before its connections close."""
-    for each in connections.all(initialized_only=True):
+def warn_of_open_transactions(opened: Iterable[Any]) -> None:
+    """Call this with the connections of a task or step that has returned, before they close."""
+    for each in opened:
         is_lost = each.in_atomic_block or (is_in_transaction(each) and not _has_only_read(each))
         if is_lost and (context := Context.current()) and context._source is not None:
             text = (
@@ -27,12 +26,19 @@ def warn_of_open_transactions() -> None:
 
 def is_in_transaction(connection: Any) -> bool:
     """Whether the driver knows of a transaction. The usual drivers for MySQL cannot tell."""
-    if (driver := connection.connection) is not None:
-        with suppress(connection.Database.Error):
-            if connection.vendor == "postgresql":
-                return driver.info.transaction_status in {_OPEN, _FAILED}
-            return bool(getattr(driver, "in_transaction", False))
+    if (driver := connection.connection) is None:
+        return False
+    if connection.vendor == "postgresql":
+        return transaction_status(driver) in (_OPEN, _FAILED)
+    with suppress(connection.Database.Error):
+        return bool(getattr(driver, "in_transaction", False))
     return False
+
+
+def transaction_status(driver: Any) -> int:
+    """libpq's status of a connection. In psycopg 3, `info` would take 15 times as long."""
+    status: int = (getattr(driver, "pgconn", None) or driver.info).transaction_status
+    return status
 
 
 def _has_only_read(connection: Any) -> bool:

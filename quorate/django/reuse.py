@@ -21,7 +21,7 @@ from django.db import Error, connections
 
 from quorate.cluster.system.support import after_fork
 from quorate.django.leftovers import close_cursors
-from quorate.django.open_transactions import is_in_transaction
+from quorate.django.open_transactions import is_in_transaction, transaction_status
 from quorate.django.tenants import forget_tenant_of_connection
 from quorate.worker.context import Context
 from quorate.worker.middleware import RunMiddleware, middleware
@@ -111,7 +111,7 @@ def _make_reusable(connection: Any) -> bool:
     # Django does not know of a transaction that SQL has begun, or that lacks only its commit.
     if connection.vendor != "postgresql":
         connection.rollback()  # Not all drivers can tell. Closing would have the same effect.
-    elif connection.connection.info.transaction_status != _NO_TRANSACTION:
+    elif transaction_status(connection.connection) != _NO_TRANSACTION:
         return False
     # Nor does it know of `SET autocommit=0`, after which the next run would commit nothing.
     connection._set_autocommit(connection.autocommit)

@@ -12,6 +12,7 @@ from types import TracebackType
 from typing import Any
 
 from asgiref.sync import sync_to_async
+from django.db import connections
 from django.utils import timezone
 
 from quorate.client.blocking import BlockingClient
@@ -135,7 +136,8 @@ class Run:
         return [*context, *self._result.args]
 
     def _complete_async_task(self, value: Any) -> Any:
-        warn_of_open_transactions()  # No middleware sees the connections of this thread.
+        # No middleware sees the connections of this thread.
+        warn_of_open_transactions(connections.all(initialized_only=True))
         return self._complete(value)
 
     def _complete(self, value: Any) -> Any:

@@ -124,19 +124,22 @@ def moved_here() -> Iterator[None]:
         # Deleting alone would miss another thread's cache, which `sync_to_async` brings back.
         caches[alias] = None
         del caches[alias]
+    has_returned = False
     try:
         yield
-        if asyncio._get_running_loop() is None:
-            warn_of_open_transactions()
+        has_returned = True
     finally:
         close_caches()
         if asyncio._get_running_loop() is None:  # Async code uses databases on another thread.
-            _close_all()
+            _close_all(has_returned=has_returned)
 
 
-def _close_all() -> None:
+def _close_all(*, has_returned: bool = False) -> None:
     """Close this thread's connections. The next run may have the same thread."""
-    for each in connections.all(initialized_only=True):
+    opened = connections.all(initialized_only=True)
+    if opened and has_returned:
+        warn_of_open_transactions(opened)
+    for each in opened:
         close_cursors(each)
         each.close()
         forget_tenant_of_connection(each)
