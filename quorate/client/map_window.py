@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from itertools import takewhile
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -107,7 +107,8 @@ class Window:
         self._changed.clear()
         changed = asyncio.create_task(self._changed.wait())
         try:
-            async with self._time_limit():
+            # The time counts from the first batch, however long that takes to come.
+            async with nullcontext() if self._until is None else self._time_limit():
                 await asyncio.wait((pause, changed), return_when=asyncio.FIRST_COMPLETED)
         finally:
             changed.cancel()

@@ -167,9 +167,14 @@ class TestWithWorker:
 
 @pytest.mark.usefixtures("quorate_cluster")
 class TestWithoutWorker:
-    @pytest.mark.parametrize("items", [[], [1, 2, 3]])
-    async def test_a_timeout_stops_a_map_whose_source_pauses(self, items):
-        queue = asyncio.Queue()
+    async def test_a_timeout_does_not_count_the_wait_for_the_first_item(self):
+        results = divide.amap(until_zero(asyncio.Queue()), timeout=0.001)
+
+        with pytest.raises(TimeoutError, match=r"^$"):  # Only that of `wait_for` has no text.
+            await asyncio.wait_for(anext(results), 0.4)
+
+    async def test_a_timeout_stops_a_map_whose_source_pauses(self):
+        items, queue = [1, 2, 3], asyncio.Queue()
         for each in items:
             queue.put_nowait(each)
         source = until_zero(queue)
