@@ -8,12 +8,15 @@ from types import ModuleType
 import pytest
 
 from tests.manual.pages import block, code
+from tests.testing.crashes.running import run_pytest
 
 pytestmark = pytest.mark.slow
 
 PAGE = "docs/guide/testing.md"
 SHOP = block(PAGE, "# shop.py")
-TESTS = "".join(each for each in code(PAGE) if each != SHOP)
+BILLING, CRASH_TEST = block(PAGE, "# billing.py"), block(PAGE, "# test_billing.py")
+MEND = block(PAGE, "key=context.task_id")
+TESTS = "".join(each for each in code(PAGE) if each not in (SHOP, BILLING, CRASH_TEST, MEND))
 
 
 @pytest.mark.parametrize("name", re.findall(r"def (test_\w+)", TESTS))
@@ -25,3 +28,17 @@ def test_a_test_of_the_page_passes(name, monkeypatch, request):
     test = names[name]
 
     test(*map(request.getfixturevalue, inspect.signature(test).parameters))
+
+
+def test_the_crash_test_fails_as_shown_and_passes_with_the_mend(tmp_path):
+    (tmp_path / "billing.py").write_text(BILLING)
+    (tmp_path / "test_billing.py").write_text(CRASH_TEST)
+    (tmp_path / "mended.py").write_text(re.sub(r"receipt = .*\n", MEND, BILLING))
+    (tmp_path / "test_mended.py").write_text(CRASH_TEST.replace("from billing", "from mended"))
+
+    errors = run_pytest(tmp_path).errors
+
+    start, end = block(PAGE, "crashes break it", "text").strip().split("\n…\n")
+    assert errors["test_billing.test_an_order_is_charged_once"].startswith(start)
+    assert errors["test_billing.test_an_order_is_charged_once"].endswith(end)
+    assert errors["test_mended.test_an_order_is_charged_once"] is None

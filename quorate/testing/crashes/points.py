@@ -7,6 +7,7 @@ It injects no fault: `trial.py` does. A *place* is where a fault can happen, suc
 from __future__ import annotations
 
 import linecache
+import re
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -124,10 +125,10 @@ class Report:
         return len(self.points) - len(self.unreached)
 
 
-def _rank(point: Point) -> tuple[bool, bool, Point]:
+def _rank(point: Point) -> tuple[bool, bool, str]:
     """Each place gets a point before any gets two. The ends of steps and tasks find most."""
     is_line = point.place.partition(":")[0] not in ("step", "task", "cancel", "lost")
-    return point.number > 1, is_line, point
+    return point.number > 1, is_line, re.sub(r"\d+", lambda n: n[0].zfill(9), str(point))
 
 
 def _crashes(count: int) -> str:

@@ -1,6 +1,6 @@
 """One run of a crash test. It counts the visits to each place, and has at most one fault.
 
-It knows nothing of pytest. While a trial is entered, each `MemoryCluster` lets it watch its workers.
+It knows nothing of pytest. While a trial is entered, it watches the workers of `MemoryCluster`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The outside world of the handlers in `pairs.py`. It is in files, so it outlives a killed worker."""
+"""The outside world of the handlers in `pairs.py`, in a file that outlives a killed worker."""
 
 import os
 import sqlite3

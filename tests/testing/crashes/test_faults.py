@@ -1,0 +1,316 @@
+"""What a fault does to a run, and where it can happen."""
+
+import asyncio
+import contextlib
+import functools
+import inspect
+import os
+from pathlib import Path
+
+import pytest
+
+from quorate import BlockingClient, Client, Context, StepFailed, batch_task, task
+from quorate.protocol.wire.timestamps import as_datetime
+from quorate.testing import MemoryCluster
+from quorate.testing.crashes import runs
+from quorate.testing.crashes.points import Point, Report
+from quorate.testing.crashes.trial import Scope, Trial
+
+HERE = Path(__file__)
+SCOPE = Scope(HERE, HERE.parent, cancels=True, lost_answers=True)
+
+
+def marked(function):
+    """The place of the line that ends in `# Dies.`."""
+    lines, first = inspect.getsourcelines(getattr(function, "function", function))
+    (offset,) = (at for at, line in enumerate(lines) if line.endswith("# Dies.\n"))
+    return f"{HERE.name}:{first + offset}"
+
+
+@contextlib.contextmanager
+def faulty(place, handler, *others, scope=SCOPE):
+    """Run one task of *handler* with the fault at *place*, and yield its handle."""
+    point = None if place is None else Point.named(place)
+    with Trial(scope, point) as trial, MemoryCluster() as cluster:
+        cluster.serve(handler, *others)
+        handle = handler.submit()
+        cluster.run_until_idle()
+        assert point is None or trial.fault is not None, trial.visits
+        yield handle
+
+
+def places_of(handler, *others, scope=SCOPE):
+    with faulty(None, handler, *others, scope=scope):
+        return Trial.current.visits
+
+
+def test_the_next_run_comes_a_lease_later_in_the_same_attempt():
+    seen = []
+
+    @task("work", max_attempts=1)
+    def work(context: Context):
+        seen.append((context.attempt, context.deliveries))
+        return "done"  # Dies.
+
+    with faulty(marked(work), work) as handle:
+        ended = handle.task()
+
+    assert (seen, ended["result"]) == ([(1, 1), (1, 2)], "done")
+    assert 15 <= (as_datetime(ended["started_at"]) - as_datetime(ended["created_at"])).seconds < 60
+
+
+@pytest.mark.parametrize(
+    "effect",
+    [
+        lambda _context: BlockingClient().bucket("b").put("late", 1),
+        lambda _context: BlockingClient().submit("late"),
+        lambda context: context.checkpoint("late"),
+        lambda context: context.emit("late"),
+        lambda context: context.sleep("late", 0).result(),
+    ],
+)
+@pytest.mark.parametrize("has_steps", [False, True])
+def test_nothing_reaches_the_cluster_after_a_crash(effect, has_steps):
+    @task("work")
+    def work(context: Context):
+        if has_steps:
+            context.step("first", int).result()
+        try:
+            return context.last_checkpoint  # Dies.
+        finally:
+            if context.deliveries == 1:
+                effect(context)
+
+    with faulty(marked(work), work) as handle, BlockingClient() as client:
+        assert (handle.result(), list(handle.output())) == (None, [])
+        assert [each["name"] for each in handle.steps()] == ["first#1"] * has_steps
+        assert (client.buckets(), list(client.tasks(type="late"))) == ([], [])
+
+
+@pytest.mark.parametrize("in_step", [False, True])
+def test_an_async_transaction_rolls_back_whole(in_step):
+    log = []
+
+    @contextlib.asynccontextmanager
+    async def transaction():
+        try:
+            yield
+        except BaseException:
+            await asyncio.to_thread(log.append, "rollback")
+            log.append("closed")
+            raise
+        log.append("commit")
+
+    async def write():
+        async with transaction():  # Dies.
+            log.append("write")
+
+    @task("work")
+    async def work(context: Context):
+        await context.step("first", int)
+        await (context.step("write", lambda: write()) if in_step else write())  # noqa: PLW0108
+
+    with faulty(f"{marked(write)}:end", work):
+        assert log == ["write", "rollback", "closed", "write", "commit"]
+
+
+def test_a_handler_that_swallows_the_crash_does_not_go_on():
+    done = []
+
+    @task("work")
+    def work():
+        with contextlib.suppress(BaseException):
+            done.append("first")  # Dies.
+        done.append("second")
+
+    with faulty(marked(work), work):
+        assert done == ["first", "second"]
+
+
+def test_a_handler_ends_if_the_asyncio_task_that_it_waits_for_has_died(monkeypatch):
+    monkeypatch.setattr(runs, "UNWIND_SECONDS", 0.01)
+
+    @task("work")
+    async def work():
+        async def produce():
+            await queue.put(await Client().buckets())  # Dies.
+
+        queue = asyncio.Queue()
+        producing = asyncio.create_task(produce())
+        producing.add_done_callback(lambda ended: ended.exception())
+        return await queue.get()
+
+    with faulty(marked(work), work) as handle:
+        assert (handle.result(), handle.task()["deliveries"]) == ([], 2)
+
+
+def test_all_items_of_a_batch_run_again():
+    calls = []
+
+    @batch_task("double", size=2, wait=60)
+    def double(numbers: list[int]) -> list[int]:
+        calls.append(numbers)
+        return [2 * each for each in numbers]  # Dies.
+
+    with Trial(SCOPE, Point(marked(double))), MemoryCluster() as cluster:
+        handles = [double.submit(each) for each in (1, 2)]
+        cluster.serve(double)
+        cluster.run_until_idle()
+
+        assert ([each.result() for each in handles], calls) == ([2, 4], [[1, 2], [1, 2]])
+
+
+@task(process=True)
+def in_process():
+    return os.getpid()  # Dies.
+
+
+def test_a_handler_for_a_process_runs_on_a_thread():
+    with faulty(marked(in_process), in_process) as handle:
+        assert handle.result() == os.getpid()
+
+
+def test_a_run_that_polls_for_a_dead_lock_gets_it_but_not_a_live_one():
+    @task("work")
+    def work():
+        locks = BlockingClient().bucket("locks")
+        locks.put("other", "me", if_version=0, ttl=60)
+        while not locks.put("own", "me", if_version=0, ttl=60):
+            locks.put("other", "me", if_version=0, ttl=60)
+        return locks.get("other").value  # Dies.
+
+    with Trial(SCOPE, Point(marked(work))), MemoryCluster() as cluster, BlockingClient() as client:
+        client.bucket("locks").put("other", "somebody", ttl=60)
+        cluster.serve(work)
+
+        assert work.submit().result() == "somebody"
+
+
+def saga(effects):
+    @task("charge", max_attempts=2)
+    def charge():
+        effects.append("charge")
+
+    @task("refund")
+    def refund():
+        effects.append("refund")
+
+    @task("order")
+    async def order(context: Context):
+        try:
+            await context.step("pay", charge)
+            await context.signal("approved", timeout=0.001)
+        except (StepFailed, TimeoutError, asyncio.CancelledError):
+            await context.step("undo", refund)
+            raise
+
+    return order, charge, refund
+
+
+@pytest.mark.parametrize(
+    ("place", "status", "expected"),
+    [
+        ("cancel:pay", "cancelled", ["refund"]),
+        ("cancel:charge:end", "cancelled", ["charge", "refund"]),
+        ("cancel:signal:approved", "cancelled", ["charge", "refund"]),
+        ("lost:charge", "failed", ["charge", "charge", "refund"]),
+    ],
+)
+def test_a_saga_of_children_compensates(place, status, expected):
+    effects = []
+
+    with faulty(place, *saga(effects)) as handle:
+        assert (handle.task()["status"], effects) == (status, expected)
+
+
+def test_a_compensation_loses_no_answer():
+    with faulty("lost:charge", *saga([])):
+        assert [each for each in Trial.current.visits if "lost:" in each] == ["lost:charge"]
+
+
+def test_a_lost_answer_hides_no_mistake_of_the_handler():
+    @task("work", max_attempts=1)
+    def work(context: Context):
+        try:
+            context.step("charge", int).result()
+        except StepFailed:
+            context.step("refund", int, {}["receipt"]).result()
+
+    with pytest.raises(KeyError), faulty("lost:charge", work):
+        pass
+
+
+def test_replayed_lines_are_no_points():
+    @task("work")
+    async def work(context: Context):
+        await context.step("one", int)  # Dies.
+        await context.step("two", in_process)
+
+    assert places_of(work, in_process)[marked(work)] == 1
+
+
+HELPERS = """
+import functools
+
+class Orders:
+    @staticmethod
+    def static():
+        return 1
+    @property
+    def value(self):
+        return 2
+
+def decorated(function):
+    return lambda: function()
+
+@decorated
+def hidden():
+    return 3
+
+@functools.cache
+def cached():
+    return 4
+"""
+
+
+def test_named_modules_have_points_in_all_their_functions(tmp_path, monkeypatch):
+    (tmp_path / "crashing_orders.py").write_text(HELPERS)
+    monkeypatch.syspath_prepend(tmp_path)
+    orders = __import__("crashing_orders")
+    own_code = orders.Orders.static.__code__
+
+    @task("work")
+    def work():
+        return orders.Orders.static() + orders.Orders().value + orders.hidden() + orders.cached()
+
+    places = places_of(work, scope=Scope(HERE, tmp_path, ["crashing_orders"]))
+
+    assert list(places)[1:] == [*(f"crashing_orders.py:{n}" for n in (7, 10, 17, 21)), "task:work"]
+    assert orders.Orders.static.__code__ is own_code
+
+
+class Fake:
+    def send(self):
+        return "sent"
+
+
+def test_a_class_in_the_test_file_is_a_fake_without_points():
+    def logged(function):
+        return functools.wraps(function)(lambda: function())  # noqa: PLW0108 - A decorator.
+
+    @task("work")
+    @logged
+    def work():
+        return Fake().send()  # Dies.
+
+    assert list(places_of(work)) == [marked(work), "task:work"]
+
+
+def test_the_choice_of_points_does_not_depend_on_their_order():
+    visits = {"a.py:1": 9, "a.py:2": 1, "step:b": 2}
+
+    reports = [Report.planned(each, 4) for each in (visits, dict(reversed(visits.items())))]
+
+    assert [*map(str, reports[0].points)] == ["a.py:1", "a.py:2", "step:b", "step:b@2"]
+    assert {*reports[0].points} == {*reports[1].points}
+    assert [*map(str, reports[0].left_out)] == ["a.py:1@2", "a.py:1@9"]

@@ -1,0 +1,177 @@
+"""The marker `quorate_crashes` in a user's project, beside other plugins."""
+
+import coverage
+import pytest
+
+from tests.testing.crashes.running import run_pytest
+
+pytestmark = pytest.mark.slow
+
+SHOP = """
+from quorate import task
+
+mails = []
+
+
+@task("send")
+def send(count):
+    for _ in range(count):
+        mails.append("hello")
+"""
+TESTS = """
+import unittest
+
+import pytest
+
+from quorate.testing import MemoryCluster
+from shop import mails, send
+
+crashes, opened, runs = pytest.mark.quorate_crashes, [], []
+
+
+@pytest.fixture(scope="module", autouse=True)
+def database():
+    opened.append(True)
+
+
+@pytest.fixture
+def work(quorate_cluster):
+    mails.clear()
+    quorate_cluster.serve(send)
+
+    def work(count):
+        send.submit(count)
+        quorate_cluster.run_until_idle()
+
+    return work
+
+
+@crashes(points_max=2)
+@pytest.mark.asyncio
+async def test_async(work):
+    work(5)
+    assert len(mails) >= 5 and len(opened) == 1
+
+
+@crashes
+def test_twice(work):
+    print("a run has begun")
+    work(1)
+    assert mails == ["hello"]
+
+
+@crashes(points_max=1)
+@pytest.mark.xfail(strict=True)
+def test_known(work):
+    work(1)
+    assert mails == ["hello"]
+
+
+@crashes
+def test_shorter(work):
+    runs.append("shorter")
+    work(2 if runs.count("shorter") == 1 else 1)
+
+
+@crashes
+def test_leak(work):
+    runs.append("leak")
+    work(1)
+    assert runs.count("leak") == 1
+
+
+@crashes
+def test_wrong(work):
+    assert mails == ["never"]
+
+
+@crashes
+def test_idle(quorate_cluster):
+    pass
+
+
+@crashes(cancel=True)
+def test_typo():
+    pass
+
+
+@crashes(points_max=0)
+def test_zero():
+    pass
+
+
+class Older(unittest.TestCase):
+    @crashes(points_max=1)
+    def test_unittest(self):
+        mails.clear()
+        with MemoryCluster() as cluster:
+            cluster.serve(send)
+            send.submit(1).result()
+        self.assertEqual(len(mails), 1)
+"""
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("project")
+    (directory / "shop.py").write_text(SHOP)
+    (directory / "test_shop.py").write_text(TESTS)
+    return directory
+
+
+@pytest.fixture(scope="module")
+def results(project):
+    return run_pytest(project, "-n1", "-rx", plugins=["xdist.plugin", "pytest_asyncio.plugin"])
+
+
+def test_an_async_test_passes_and_keeps_its_wider_fixtures(results):
+    assert results.errors["test_shop.test_async"] is None, results.output
+
+
+def test_the_summary_names_the_points_that_were_not_tried(results):
+    left_out = "3 left out by points_max=2: shop.py:10, shop.py:10@2, shop.py:10@5"
+    assert f"test_async: 2 crashes; {left_out}\n" in results.output
+    assert "test_shorter: 3 crashes; 1 not reached again: shop.py:10@2\n" in results.output
+
+
+def test_a_failure_shows_the_output_of_one_run(results):
+    assert results.errors["test_shop.test_twice"].startswith("Failed: 1 of 3 crashes breaks it")
+    assert results.output.count("\na run has begun") == 1
+
+
+def test_a_known_failure_may_be_expected(results):
+    assert "XFAIL test_shop.py::test_known" in results.output
+
+
+def test_a_case_of_unittest_fails_too(results):
+    assert "2 != 1" in results.errors["Older.test_unittest"]
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("leak", "Failed: the test passes in one run and fails in another, both without a crash"),
+        ("wrong", "AssertionError: assert [] == ['never']"),
+        ("idle", "Failed: the crash test has no point to crash at"),
+        ("typo", "Failed: quorate_crashes: unknown argument 'cancel': it takes modules=, cancels="),
+        ("zero", "Failed: quorate_crashes: points_max must be a whole number from 1 up, not 0"),
+    ],
+)
+def test_a_mistake_in_the_test_is_not_blamed_on_a_crash(results, name, text):
+    assert results.errors[f"test_shop.test_{name}"].startswith(text)
+
+
+def test_one_crash_can_be_repeated_and_coverage_sees_it(project):
+    covered = ("coverage", "run", "--include=shop.py", "-m", "pytest")
+    chosen = ("--quorate-crash=shop.py:10@2", "-k", "twice or shorter")
+
+    errors = run_pytest(project, *chosen, program=covered).errors
+
+    assert errors == {
+        "test_shop.test_shorter": None,
+        "test_shop.test_twice": "Failed: --quorate-crash: the test does not come to shop.py:10@2,"
+        " but to: shop.py:9, shop.py:10, task:send",
+    }
+    measured = coverage.CoverageData(project / ".coverage")
+    measured.read()
+    assert {9, 10} <= set(measured.lines(str(project / "shop.py")))

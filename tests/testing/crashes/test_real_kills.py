@@ -1,0 +1,81 @@
+"""At each point, a simulated crash leaves the same effects as SIGKILL for a real worker."""
+
+import asyncio
+import os
+import signal
+import sys
+from pathlib import Path
+
+import pytest
+
+from quorate import Client, Worker, WorkerSettings
+from quorate.client.defaults import cluster_of_test
+from quorate.testing import MemoryCluster
+from quorate.testing.crashes.points import Point
+from quorate.testing.crashes.trial import Scope, Trial
+from tests.manual.pages import ROOT
+from tests.suites import others_in_search
+from tests.testing.crashes import pairs, victim, world
+from tests.waiting import wait_until
+
+pytestmark = pytest.mark.faults
+
+SCOPE = Scope(Path(__file__), Path(__file__).parent)
+NAMES = [each.__name__ for both in (*pairs.PAIRS, *pairs.SAGAS) for each in both[:2]]
+
+
+def effects():
+    with world.transaction() as database:
+        found = sorted(kind for (kind,) in database.execute("SELECT kind FROM effects"))
+        database.execute("DELETE FROM effects")
+    return found
+
+
+def simulated(handler, point):
+    with Trial(SCOPE, point) as trial, MemoryCluster() as cluster:
+        cluster.serve(handler, pairs.follow_up)
+        handler.submit()
+        cluster.run_until_idle()
+    return trial.visits, effects()
+
+
+async def killed(handler, place, url):
+    with cluster_of_test(url):
+        await asyncio.to_thread(handler.submit)
+        command = (sys.executable, "-m", victim.__name__, place)
+        environment = os.environ | {"QUORATE_URL": url}
+        process = await asyncio.create_subprocess_exec(*command, cwd=ROOT, env=environment)
+        try:
+            assert await asyncio.wait_for(process.wait(), 60) == -signal.SIGKILL
+        finally:
+            if process.returncode is None:
+                process.kill()
+        survivor = Worker(victim.HANDLERS, WorkerSettings(urls=url))
+        running = asyncio.create_task(survivor.run())
+        async with Client(url) as client:
+
+            async def have_all_completed():
+                return {each["status"] async for each in client.tasks()} == {"completed"}
+
+            await wait_until(have_all_completed, timeout_seconds=120)
+            await client.bucket("locks").clear()
+        survivor.stop()
+        await running
+    return effects()
+
+
+@pytest.mark.timeout(1200)  # After a real kill, a lock stays for its whole `ttl`.
+@pytest.mark.parametrize("name", others_in_search(*NAMES))
+async def test_a_kill_and_its_imitation_have_the_same_effects(
+    name, start_cluster, tmp_path, monkeypatch
+):
+    monkeypatch.setenv(world.DIRECTORY, str(tmp_path))
+    handler = getattr(pairs, name)
+    places, _ = await asyncio.to_thread(simulated, handler, None)
+    imitated = {e: (await asyncio.to_thread(simulated, handler, Point(e)))[1] for e in places}
+    cluster = await start_cluster(nodes=1, workers=0, lease_seconds=1.5)
+
+    real = {each: await killed(handler, each, cluster.urls[0]) for each in places}
+
+    assert len(real) >= 3
+    assert imitated == real
