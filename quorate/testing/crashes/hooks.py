@@ -6,6 +6,7 @@ nothing special. That run repeats the first fault that has broken the test, if t
 
 from __future__ import annotations
 
+import os
 from collections.abc import Generator, Sequence
 from contextlib import nullcontext
 from types import ModuleType
@@ -108,7 +109,7 @@ def _plan(item: pytest.Item, marker: pytest.Mark) -> _Plan:
     item.user_properties.append((CRASHES, report.summary()))
     if not report.broken:
         return _Plan()
-    test = item.config.cwd_relative_nodeid(item.nodeid)
+    test = f"{os.path.relpath(item.path)}::{item.nodeid.partition('::')[2]}"
     return _Plan(Trial(scope, report.broken[0].point), report.failure(test))
 
 

@@ -13,7 +13,7 @@ import sys
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextvars import ContextVar
-from functools import wraps
+from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from quorate.testing.crashes.node import Node
@@ -51,8 +51,9 @@ def watch(trial: Trial, node: Node, context: Context) -> Iterator[None]:
     run = Run(trial, node, context)
     _run.set(run)
     try:
-        with run.ending():
+        with run.calling(None):
             yield
+        run.on_end(None)
     except BaseException:
         if not run.is_dead:
             raise
@@ -79,6 +80,7 @@ class Run:
     def __init__(self, trial: Trial, node: Node, context: Context) -> None:
         self.trial = trial
         self.is_dead = False
+        self.watched: set[str] = set()  # The steps whose functions are wrapped.
         self._node = node
         self._context = context
         self._root = asyncio.current_task() if asyncio._get_running_loop() else None
@@ -131,24 +133,22 @@ class Run:
                 cast("Engine", self._context._engine).notify("cancel")
 
     @contextlib.contextmanager
-    def ending(self, step: Single | None = None) -> Iterator[None]:
-        """Wraps the function of *step*, or else the handler, and has the points at its end."""
+    def calling(self, step: Single | None) -> Iterator[None]:
+        """Wraps the function of *step*, or else the handler. If that returns, call `on_end`."""
+        if self.is_dead:
+            self._stop_steps()
+            raise WorkerDied
         try:
-            if self.is_dead:
-                raise WorkerDied
-            try:
-                yield
-            except Exception:
-                self._on_end(step, has_returned=False)
-                raise
-            self._on_end(step, has_returned=True)
-        except _Unfinished:
-            pass
+            yield
+        except Exception:
+            self.on_end(step, has_returned=False)
+            raise
         finally:
             if self.is_dead:
                 self._stop_steps()
 
-    def _on_end(self, step: Single | None, *, has_returned: bool) -> None:
+    def on_end(self, step: Single | None, *, has_returned: bool = True) -> None:
+        """The function of *step*, or else the handler, has ended. That is not saved yet."""
         context, trial, last = self._context, self.trial, _last_line.get()
         if self.is_dead or context.cancelled.reason not in (None, "cancelled"):
             return
@@ -156,6 +156,7 @@ class Run:
         named = f"task {name!r}" if step is None else _named(step)
         if trial.is_at(f"task:{name}" if step is None else f"step:{name}"):
             what = f"the worker died after the {named} had ended, before that was saved"
+            self._stop_steps()
             self._die(Fault(what, last))
         is_plain_child = context.parent is not None and context._workflow is None
         if not has_returned or (step is None and not is_plain_child):
@@ -188,7 +189,7 @@ class Run:
             self._stop_steps()
         if self._root is not None:  # It may wait for ever for another asyncio task of the run.
             loop = self._root.get_loop()
-            loop.call_soon_threadsafe(loop.call_later, UNWIND_SECONDS, self._root.cancel)
+            loop.call_soon_threadsafe(partial(loop.call_later, UNWIND_SECONDS, self._root.cancel))
         raise WorkerDied
 
     def _stop_steps(self) -> None:
@@ -211,35 +212,32 @@ class WatchedReplay(Replay):
         step, wait = self.to_run[0]
         function, args, kwargs = step.call
         run = cast("Waiter", wait).variables.get(_run)
-        if run is not None and getattr(function, "watched_step", None) is not step:
+        if run is not None and step.name not in run.watched:
+            run.watched.add(step.name)
             step.call = _watched(run, step, function), args, kwargs
         super().run_next()
 
 
-class _Unfinished(BaseException):
-    """A plain function has returned something to await, so this is not its end."""
-
-
 def _watched(run: Run, step: Single, function: Callable[..., Any]) -> Callable[..., Any]:
-    async def finish(work: Awaitable[Any]) -> Any:
-        with run.ending(step):
-            return await work
+    async def finish(start: Callable[[], Awaitable[Any]]) -> Any:
+        with run.calling(step):
+            result = await start()
+        run.on_end(step)
+        return result
 
     async def call_async(*args: Any, **kwargs: Any) -> Any:
-        with run.ending(step):
-            return await function(*args, **kwargs)
+        return await finish(partial(function, *args, **kwargs))
 
     def call(*args: Any, **kwargs: Any) -> Any:
-        with run.ending(step):
+        with run.calling(step):
             result = function(*args, **kwargs)
-            if inspect.isawaitable(result):
-                raise _Unfinished
-            return result
-        return finish(result)
+        if inspect.isawaitable(result):
+            return finish(lambda: result)
+        run.on_end(step)
+        return result
 
-    wrapper: Any = call_async if inspect.iscoroutinefunction(function) else call
-    wraps(function, updated=())(wrapper).watched_step = step
-    return cast("Callable[..., Any]", wrapper)
+    wrapper = call_async if inspect.iscoroutinefunction(function) else call
+    return wraps(function, updated=())(wrapper)
 
 
 def _named(step: Any) -> str:
