@@ -53,6 +53,13 @@ def in_own_group(file):
     subprocess.run(["sh", "-c", SCRIPT.format(file)], process_group=0, check=False)
 
 
+@task("impatient", process=True)
+def impatient(file):
+    """Leaves what `subprocess.run` leaves at its timeout: the child of a shell that is gone."""
+    subprocess.run(["sh", "-c", SCRIPT.format(file).partition("; wait")[0]], check=True)
+    raise subprocess.TimeoutExpired("sh", 1)
+
+
 @task("awaiting")
 async def awaiting(file):
     await asyncio.to_thread(_run_script, file)

@@ -57,6 +57,7 @@ _BOOT = (
     " from quorate.worker.processes.handler_process import main;"
     " main(int(sys.argv[2]), *sys.argv[3:])"
 )
+_TIMEOUT_EXPIRED = "subprocess.TimeoutExpired"
 
 log = logging.getLogger(__name__)
 
@@ -139,8 +140,11 @@ class Processes:
                     raise NotStarted(str(error)) from None
                 log.warning("replacing idle handler process %d: %s", process.pid, error)
                 continue
-            except BaseException:
-                if process.is_idle and not process.is_stuck and not self._is_closed:
+            except BaseException as error:
+                is_usable = process.is_idle and not (
+                    process.is_stuck or _is_subprocess_timeout(error)
+                )
+                if is_usable and not self._is_closed:
                     self._keep(process)
                 else:
                     await asyncio.shield(process.kill())
@@ -218,6 +222,12 @@ async def _prepare(process: _Process, place: Place, timeout_seconds: float | Non
             await process.prepare(place)
     if loop.time() > affordable_until or not process.is_ready_for(place):
         raise GivenBack("the start of its process would count towards its timeout")
+
+
+def _is_subprocess_timeout(error: BaseException) -> bool:
+    """Whether `subprocess.run` has timed out. It kills only its own child, such as a shell."""
+    cause = error.__cause__
+    return isinstance(cause, RaisedInProcess) and cause.description["type"] == _TIMEOUT_EXPIRED
 
 
 class _DiedBeforeRun(Exception):

@@ -44,6 +44,15 @@ def test_a_process_group_of_their_own_ends_with_the_process_of_their_task(host, 
     assert not (host.directory / "continued").exists()
 
 
+def test_they_end_if_their_shell_has_timed_out(host):
+    host.start()
+
+    handle = host.client.submit("impatient", "pipeline", max_attempts=1)
+
+    assert handle.ended(END_SECONDS)["error"].startswith("TimeoutExpired")
+    until_ended(host.pid_in("pipeline"))
+
+
 def test_they_stay_if_no_run_is_abandoned(host):
     worker = host.start()
     descendant = host.killed_at_end(host.run("background", data=False))
