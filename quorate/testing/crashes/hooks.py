@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Generator, Sequence
-from contextlib import nullcontext
 from types import ModuleType
 from typing import NamedTuple, NoReturn, cast
 
@@ -31,9 +30,9 @@ _NOT_REPEATABLE = (
 
 
 class _Plan(NamedTuple):
-    """The trial that pytest's own run is, if any, and the text with which that run must fail."""
+    """The trial that pytest's own run is, and the text with which that run must fail."""
 
-    trial: Trial | None = None
+    trial: Trial
     failure: str | None = None
     is_first_failure: bool = False  # Whether an error of that run needs no further text.
 
@@ -48,7 +47,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
     if marker is None:
         return (yield)
     plan = item.stash[_PLAN] = _plan(item, marker)
-    with plan.trial or nullcontext():
+    with plan.trial:
         return (yield)
 
 
@@ -65,13 +64,13 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
     except (Exception, pytest.fail.Exception) as error:
         if plan.failure is not None and not plan.is_first_failure:
             _fail(plan.failure, error)
-        if plan.trial is not None and plan.trial.fault is not None:
+        if plan.trial.fault is not None:
             error.add_note(f"\n{plan.trial.fault}")
         raise
     if plan.failure is not None:
         _fail(plan.failure)
-    if plan.trial is not None and plan.trial.fault is None:
-        point, places = item.config.getoption("quorate_crash"), ", ".join(plan.trial.visits)
+    if (point := item.config.getoption("quorate_crash")) and plan.trial.fault is None:
+        places = ", ".join(plan.trial.visits)
         _fail(f"--quorate-crash: the test does not come to {point}, but to: {places or 'none'}")
     return None
 
@@ -88,27 +87,25 @@ def _plan(item: pytest.Item, marker: pytest.Mark) -> _Plan:
     try:
         scope, points_max = _read(item, marker)
     except ValueError as error:
-        return _Plan(failure=f"{CRASHES}: {error}")
+        return _Plan(Trial(Scope(item.path, item.config.rootpath)), f"{CRASHES}: {error}")
     if (name := item.config.getoption("quorate_crash")) is not None:
         return _Plan(Trial(scope, Point.named(name)))
     first = Trial(scope)
     if (error_text := _try(item, first)) is not None:
-        return _Plan(failure=f"{_NOT_REPEATABLE}\n\n{error_text}", is_first_failure=True)
-    if not first.visits:
-        return _Plan(failure=_NO_POINT)
+        return _Plan(Trial(scope), f"{_NOT_REPEATABLE}\n\n{error_text}", is_first_failure=True)
     report = Report.planned(first.visits, points_max)
     for point in report.points:
         error_text = _try(item, trial := Trial(scope, point))
         if error_text is not None:
             is_to_blame = trial.fault and (report.broken or _try(item, Trial(scope)) is None)
             if trial.fault is None or not is_to_blame:
-                return _Plan(failure=f"{_NOT_REPEATABLE}\n\n{error_text}")
+                return _Plan(Trial(scope), f"{_NOT_REPEATABLE}\n\n{error_text}")
             report.broken.append(Broken(point, trial.fault, error_text))
         elif trial.fault is None:
             report.unreached.append(point)
     item.user_properties.append((CRASHES, report.summary()))
     if not report.broken:
-        return _Plan()
+        return _Plan(Trial(scope), None if report.tried else _NO_POINT)
     test = f"{os.path.relpath(item.path)}::{item.nodeid.partition('::')[2]}"
     return _Plan(Trial(scope, report.broken[0].point), report.failure(test))
 

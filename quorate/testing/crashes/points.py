@@ -99,7 +99,9 @@ class Report:
 
     def summary(self) -> str:
         """What was tried, and what was not."""
-        parts = [_crashes(self._tried)]
+        parts = [_crashes(self.tried)]
+        if self.broken:
+            parts.append(f"it fails at {len(self.broken)}")
         if self.unreached:
             parts.append(f"{len(self.unreached)} not reached again: {_listed(self.unreached)}")
         if self.left_out:
@@ -110,9 +112,12 @@ class Report:
     def failure(self, test: str) -> str:
         """The text for a *test* that a fault has broken."""
         first, *others = self.broken
+        if (number := first.point.number) > 1:
+            what = f"{first.fault.what} (visit {number} to that place)"
+            first = first._replace(fault=first.fault._replace(what=what))
         verdict = "break it. The first:" if others else "breaks it:"
         parts = [
-            f"{len(self.broken)} of {_crashes(self._tried)} {verdict}\n{first.fault}",
+            f"{len(self.broken)} of {_crashes(self.tried)} {verdict}\n{first.fault}",
             first.error,
             *([f"It also fails at {_listed([each.point for each in others])}"] if others else []),
             "To debug only this crash: "
@@ -121,7 +126,8 @@ class Report:
         return "\n\n".join(parts)
 
     @property
-    def _tried(self) -> int:
+    def tried(self) -> int:
+        """How many faults have happened."""
         return len(self.points) - len(self.unreached)
 
 

@@ -101,7 +101,8 @@ class Trial:
         """Return a line with the name that it has in points."""
         if path not in self._shown:
             file, root = Path(path), self._scope.root
-            short = file.relative_to(root) if file.is_relative_to(root) else Path(*file.parts[-2:])
+            # Another folder may be temporary, and so have a new name in each trial.
+            short = file.relative_to(root) if file.is_relative_to(root) else Path(file.name)
             self._shown[path] = short.as_posix()
         return Line(path, self._shown[path], number)
 

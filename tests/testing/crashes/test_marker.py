@@ -131,6 +131,7 @@ def test_an_async_test_passes_and_keeps_its_wider_fixtures(results):
 def test_the_summary_names_the_points_that_were_not_tried(results):
     left_out = "3 left out by points_max=2: shop.py:10, shop.py:10@2, shop.py:10@5"
     assert f"test_async: 2 crashes; {left_out}\n" in results.output
+    assert "test_twice: 3 crashes; it fails at 1\n" in results.output
     assert "test_shorter: 3 crashes; 1 not reached again: shop.py:10@2\n" in results.output
 
 
