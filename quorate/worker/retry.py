@@ -5,6 +5,8 @@ It only checks and holds the choice. The worker reports it, and the cluster carr
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Any, Protocol
 
@@ -12,6 +14,7 @@ from quorate.protocol.validation import field_types
 from quorate.protocol.wire import timestamps
 
 SECONDS_MAX = 315_360_000  # Ten years, as for all durations of a task.
+RETRY_AFTER_SECONDS_MAX = 86_400
 
 _check_name = field_types.name()
 
@@ -50,6 +53,7 @@ class Retry(Exception):
         reason: str = "",
         *,
         after: float | timedelta | datetime | None = None,
+        headers: Mapping[str, str] | None = None,
         counts: bool = True,
         pause: str | NamedLimit | None = None,
     ) -> None:
@@ -58,6 +62,8 @@ class Retry(Exception):
         Args:
             reason: shown with the task. By default, the exception after `from` is.
             after: seconds, a duration, or a time with a time zone. A past time means now.
+            headers: those of an HTTP response. If they have a valid `Retry-After`, in seconds or
+                as a date, it replaces *after*. It can ask for a day at most.
             counts: if false, the run uses no attempt and is no failure. Only the task's `ttl` then
                 limits how often it runs.
             pause: a limit of the task or the step. Nothing starts under it until the delay is over.
@@ -73,8 +79,15 @@ class Retry(Exception):
             )
         if not isinstance(counts, bool):
             raise TypeError(f"counts of Retry must be True or False, not {counts!r}")
+        if headers is not None and not hasattr(headers, "items"):
+            raise TypeError(
+                "headers of Retry must be a mapping, such as response.headers, not"
+                f" {type(headers).__name__}"
+            )
         super().__init__(reason)
         self.after = None if after is None else _seconds(after)
+        if headers is not None and (asked := retry_after_seconds(headers)) is not None:
+            self.after = _seconds(asked)
         self.counts = counts
         self.pause = None if pause is None else _name_of(pause)
 
@@ -90,6 +103,28 @@ class Retry(Exception):
         """The inverse of `choice`."""
         after, counts = choice.get("retry_after"), choice.get("counts", True)
         return cls(reason, after=after, counts=counts, pause=choice.get("pause"))
+
+
+def retry_after_seconds(headers: Mapping[str, str]) -> float | None:
+    """What `Retry-After` asks for (RFC 9110, §10.2.3). A date counts by the server's clock."""
+    # In reverse, so that the first of repeated headers counts.
+    found = {name.lower(): str(value).strip() for name, value in reversed([*headers.items()])}
+    text = found.get("retry-after", "")
+    if text.replace(".", "", 1).isdecimal():  # Some servers send fractions.
+        return min(float(text), RETRY_AFTER_SECONDS_MAX)
+    if (until := _unix_seconds(text)) is None:
+        return None
+    now = _unix_seconds(found.get("date", "")) or datetime.now(UTC).timestamp()
+    return min(until - now, RETRY_AFTER_SECONDS_MAX)
+
+
+def _unix_seconds(date: str) -> float | None:
+    from email.utils import mktime_tz, parsedate_tz  # noqa: PLC0415 - Few programs need it.
+
+    with contextlib.suppress(ValueError, OverflowError, IndexError):
+        if parsed := parsedate_tz(date):
+            return float(mktime_tz(parsed))
+    return None
 
 
 def _seconds(after: object) -> float:

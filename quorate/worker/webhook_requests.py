@@ -6,13 +6,11 @@ Nothing that it returns or raises has the address, a header's value, or text fro
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
 import re
 import ssl
 import urllib.request
 from collections.abc import Mapping
-from email.utils import mktime_tz, parsedate_tz
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlsplit
 
@@ -20,9 +18,8 @@ import aiohttp
 from aiohttp.helpers import netrc_from_env
 
 from quorate.client.send_once import SentOnce
-from quorate.protocol.wire.ids import wall_ms
+from quorate.worker.retry import retry_after_seconds
 
-RETRY_AFTER_SECONDS_MAX = 86_400
 # Limits for an answer. A success that exceeds them counts as a failure, so they are generous.
 HEADER_BYTES_MAX = 64 << 10
 HEADERS_MAX = 512
@@ -80,7 +77,7 @@ class Endpoint:
             ) as response,
         ):
             reason = f"the receiver answered with the status {response.status}"
-            return Answer(response.status, reason, _retry_after_seconds(response.headers))
+            return Answer(response.status, reason, retry_after_seconds(response.headers))
 
     def _route(self) -> tuple[str, str | None]:
         """The address and its proxy, with their logins.
@@ -120,24 +117,6 @@ def _session() -> aiohttp.ClientSession:
     )
     http.trace_configs.clear()  # Sentry and tracers add hooks that record the address.
     return http
-
-
-def _retry_after_seconds(headers: Mapping[str, str]) -> float | None:
-    """What `Retry-After` asks for (RFC 9110, §10.2.3). A date counts by the receiver's clock."""
-    text = headers.get("retry-after", "").strip()
-    if text.replace(".", "", 1).isdecimal():  # Some servers send fractions.
-        return min(float(text), RETRY_AFTER_SECONDS_MAX)
-    if (until := _unix_seconds(text)) is None:
-        return None
-    now = _unix_seconds(headers.get("date", "")) or wall_ms() / 1_000
-    return min(until - now, RETRY_AFTER_SECONDS_MAX)
-
-
-def _unix_seconds(date: str) -> float | None:
-    with contextlib.suppress(ValueError, OverflowError, IndexError):
-        if parsed := parsedate_tz(date):
-            return float(mktime_tz(parsed))
-    return None
 
 
 def _cause_of(error: Exception) -> str:

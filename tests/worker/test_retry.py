@@ -5,6 +5,7 @@ import contextlib
 import logging
 import pickle
 from datetime import UTC, datetime, timedelta
+from email import message_from_string
 
 import pytest
 import pytest_asyncio
@@ -157,6 +158,29 @@ def test_a_time_gives_the_seconds_until_then():
 
 
 @pytest.mark.parametrize(
+    ("headers", "seconds"),
+    [
+        ({"Retry-After": "120"}, 120),
+        ({"retry-after": " 1.5 "}, 1.5),
+        ({"Retry-After": "Tue, 01 Jan 2030 12:05:00 GMT", "Date": "Tue Jan  1 12:00:00 2030"}, 300),
+        ({"Retry-After": "Sat, 01 Jan 2000 00:00:00 GMT"}, 0),
+        ({"Retry-After": "Fri, 31 Dec 9999 23:59:59 GMT"}, 86_400),
+        ({"Retry-After": "1800000000"}, 86_400),
+        (message_from_string("Retry-After: 5\nRetry-After: 7\n"), 5),  # As urllib has them.
+        ({"Retry-After": "soon"}, 60),
+        ({"Retry-After": "-1"}, 60),
+        ({}, 60),
+    ],
+)
+def test_a_valid_retry_after_replaces_the_delay(headers, seconds):
+    assert Retry(after=60, headers=headers).choice == {"retry_after": seconds}
+
+
+def test_without_retry_after_and_a_delay_the_backoff_applies():
+    assert Retry(headers={}).choice == {}
+
+
+@pytest.mark.parametrize(
     ("arguments", "message"),
     [
         ({"reason": 30}, "give a delay as after="),
@@ -165,6 +189,7 @@ def test_a_time_gives_the_seconds_until_then():
         ({"after": float("nan")}, "not nan"),
         ({"after": 1_800_000_000}, "at most 315,360,000 seconds from now, not 1800000000"),
         ({"after": datetime.fromisoformat("2030-01-31T12:00")}, "has no time zone"),
+        ({"headers": "30"}, "headers of Retry must be a mapping, such as response.headers"),
         ({"counts": 0}, "counts of Retry must be True or False"),
         ({"pause": True}, "pause of Retry must be a Limit or its name"),
         ({"pause": "no name"}, "no name"),
