@@ -144,6 +144,46 @@ def test_a_waiting_task_survives_new_names_of_its_field_and_its_type(quorate_clu
     assert handle.ended(timeout=30)["status"] == "completed"
 
 
+OLD_MODEL = (
+    "from pydantic import BaseModel\nclass Order(BaseModel):\n    needs_review: bool = False"
+)
+OLD_DATACLASS = "import dataclasses\n@dataclasses.dataclass\nclass Parcel:\n    fast: bool = False"
+
+
+@pytest.mark.parametrize("old_submits", [True, False], ids=["old to new", "new to old"])
+@pytest.mark.parametrize(
+    ("page", "old", "kind", "names"),
+    [
+        (DEPLOYING, OLD_MODEL, "Order", ("needs_review", "review")),
+        ("docs/reference/workflow-changes.md", OLD_DATACLASS, "Parcel", ("fast", "express")),
+    ],
+    ids=["model", "dataclass"],
+)
+def test_a_renamed_field_passes_between_both_versions(
+    quorate_cluster, save, page, old, kind, names, old_submits
+):
+    def version(module, source, field):
+        handler = f'@task("read")\ndef read(value: {kind}) -> bool:\n    return value.{field}'
+        loaded = save(module, "from quorate import task", old.partition("\n")[0], source, handler)
+        return loaded.read, getattr(loaded, kind)(**{field: True})
+
+    versions = version("old", old, names[0]), version("new", block(page, "AliasChoices"), names[1])
+    (submitting, value), (running, _) = versions if old_submits else reversed(versions)
+    quorate_cluster.serve(running)
+
+    assert submitting.submit(value).result(timeout=30) is True
+
+
+def test_an_old_worker_ignores_a_new_field(quorate_cluster, save):
+    old = block(DEPLOYING, "# shop.py")
+    new = save("shop", old.replace("    needs_review", "    gift: bool = False\n    needs_review"))
+    handle = new.accept.submit(new.Order(gift=True))
+
+    quorate_cluster.serve(save("shop", old))
+
+    assert handle.ended(timeout=30)["status"] == "completed"
+
+
 def test_declarations_are_applied_and_pruned(save, enter):
     save("shop", block(DEPLOYING, "# shop.py"))
 
