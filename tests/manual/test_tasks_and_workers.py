@@ -15,6 +15,7 @@ from datetime import timedelta
 from pathlib import Path
 from types import ModuleType, SimpleNamespace
 
+import httpx
 import pytest
 
 from quorate import BlockingClient, Handler, TaskCancelled, TaskExpired, TaskUnknown, task
@@ -96,7 +97,7 @@ def read(shop, quorate_cluster, command_line, capsys):
 
 
 def raising(error):
-    def fail(*_arguments):
+    def fail(*_arguments, **_options):
         raise error
 
     return fail
@@ -157,24 +158,44 @@ def test_the_flaky_task_succeeds_in_its_third_attempt(read, quorate_cluster):
 def test_retries_end_in_a_dead_letter_that_does_not_expire(read, shop, quorate_cluster):
     read("retries").serve()
     fail = raising(ConnectionError())
-    shop.bank = SimpleNamespace(sync=fail, refund=fail, is_closed=lambda: True)
-    handles = [each.submit(1) for each in (shop.sync_account, shop.refund, shop.pay_out)]
+    shop.bank = SimpleNamespace(sync=fail, refund=fail, has_order=bool)
+    handles = [each.submit(1) for each in (shop.sync_account, shop.refund)]
 
     quorate_cluster.advance(timedelta(minutes=55))
-    assert [each.task()["attempts"] for each in handles] == [10, 4, 1]
+    assert [each.task()["attempts"] for each in handles] == [10, 4]
 
     quorate_cluster.advance(timedelta(days=30))
-    assert [each.task()["attempts"] for each in handles] == [10, 4, 4]
+    assert [each.task()["attempts"] for each in handles] == [10, 4]
     assert {each.status() for each in handles} == {"failed"}
 
 
 def test_a_task_that_gives_up_is_listed_and_retried(read, shop):
     page = read("retries")
     page.serve()
-    shop.bank = SimpleNamespace(refund=raising(ValueError("unknown order")))
+    shop.bank = SimpleNamespace(has_order=lambda _order_id: False)
 
     page.run("except TaskFailed")
     page.type("quorate dlq")
+
+
+@pytest.mark.parametrize(
+    ("answer", "attempts"),
+    [
+        (raising(httpx.ConnectError("refused")), 4),
+        (raising(httpx.ReadTimeout("timed out")), 4),
+        (lambda _request: httpx.Response(503), 4),
+        (raising(KeyError()), 1),
+    ],
+    ids=["refused", "timeout", "503", "bug"],
+)
+def test_a_download_is_retried_after_errors_of_httpx(read, shop, quorate_cluster, answer, attempts):
+    read("retries").serve()
+    shop.httpx = httpx.Client(transport=httpx.MockTransport(answer))
+
+    handle = shop.download.submit("http://files.invalid")
+    quorate_cluster.run_until_idle(raise_failures=False)
+
+    assert handle.task()["attempts"] == attempts
 
 
 def test_all_attempts_charge_with_the_same_key(read, shop, quorate_cluster):
@@ -202,14 +223,15 @@ def test_a_task_times_out_and_another_is_cancelled(read, shop):
         shop.handle.result()
 
 
-def test_the_newsletter_stops_when_it_is_cancelled(read, shop):
-    def send_mail(_address):
+def test_deleting_an_album_stops_when_it_is_cancelled(read, shop):
+    def delete(_photo):
         started.set()
         BlockingClient().queues()  # Any network call.
 
     read("timeouts").serve()
-    started, shop.send_mail = threading.Event(), send_mail
-    handle = shop.send_newsletter.submit(["ann"] * 100_000)
+    started = threading.Event()
+    shop.storage = SimpleNamespace(list=lambda _prefix: ["a.png"] * 100_000, delete=delete)
+    handle = shop.delete_album.submit(7)
     assert started.wait(WAIT_SECONDS)
 
     handle.cancel()
@@ -222,18 +244,19 @@ def test_cancelling_the_video_kills_its_converter(quorate_cluster, command_line,
     (tmp_path / "shop.py").write_text(f"from quorate import task\n{source}")
     (tmp_path / "ffmpeg").write_text('#!/bin/sh\nexec sleep 3600 > "$4"\n')
     (tmp_path / "ffmpeg").chmod(0o755)
-    os.mkfifo(tmp_path / "b.mp4")
+    os.mkfifo(tmp_path / "partial-b.mp4")
     path = f"{tmp_path}:{os.environ['PATH']}"
     handle = BlockingClient().submit("shop.convert_video", {"source": "a.avi", "target": "b.mp4"})
 
     with (
         command_line.running("worker", "shop", QUORATE_URL=quorate_cluster.url, PATH=path),
-        (tmp_path / "b.mp4").open() as target,
+        (tmp_path / "partial-b.mp4").open() as partial,
     ):
         handle.cancel()
 
-        assert target.read() == ""  # The pipe ends when its writer has died.
+        assert partial.read() == ""  # The pipe ends when its writer has died.
         assert handle.ended(WAIT_SECONDS)["status"] == "cancelled"
+    assert not (tmp_path / "b.mp4").exists()
 
 
 def test_a_login_code_expires_five_minutes_after_it_is_due(read, shop, quorate_cluster):
