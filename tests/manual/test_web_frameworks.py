@@ -74,6 +74,17 @@ def test_one_view_submits_and_the_other_shows_the_result(browser, quorate_cluste
     assert browser.get(path).text.strip() == block(PAGE, "Ada", "text").strip()
 
 
+def test_a_large_result_is_shown(browser, quorate_cluster):
+    name = "a" * 2_000_000
+    quorate_cluster.serve("tasks")
+    handle = import_module("tasks").greet.submit(name)
+    quorate_cluster.run_until_idle()
+
+    shown = json.loads(browser.get(f"/greetings/{handle.id}").text)
+
+    assert len(shown["result"]) == len(f"Hello, {name}!")
+
+
 def test_an_unknown_id_is_not_found(browser):
     assert [browser.get(f"/greetings/{each}").status_code for each in (uuid4(), "7")] == [404, 404]
 
