@@ -12,7 +12,7 @@ import asyncio
 import sys
 import zlib
 
-from quorate import Client, Context, GiveUp, TaskFailed, task
+from quorate import Context, GiveUp, TaskFailed, task
 
 
 @task(queue="images", timeout=60, max_attempts=5)
@@ -31,12 +31,8 @@ def thumbnail(context: Context, pixels: bytes, width_px: int, every: int = 4) ->
 
 
 async def make_thumbnails(images: list[bytes], width_px: int) -> list[bytes]:
-    """Submit a task for each image in one request, and wait for all results."""
-    # Type checkers report wrong arguments. At run time, `submission` raises an exception for them.
-    submissions = [thumbnail.submission(image, width_px=width_px) for image in images]
-    async with Client() as client:
-        handles = await client.submit_many(submissions)
-        return await asyncio.gather(*(handle.result(timeout=60) for handle in handles))
+    """Run a task for each image, however many there are, and return the results in order."""
+    return [small async for small in thumbnail.amap(images, [width_px] * len(images))]
 
 
 async def main() -> None:

@@ -28,6 +28,13 @@ async def test_the_program_of_thumbnails_runs(
     assert second.endswith("failed: 4 pixels cannot be divided into rows of 64")
 
 
+@pytest.mark.integration
+async def test_it_takes_more_images_than_fit_into_a_request(quorate_cluster: MemoryCluster) -> None:
+    quorate_cluster.serve(images.thumbnail)
+
+    assert len(await images.make_thumbnails([bytes(4)] * 1_001, width_px=2)) == 1_001
+
+
 def test_its_handler_is_tested_without_a_cluster() -> None:
     small = images.thumbnail(Context(), bytes(range(64)), width_px=8, every=4)
 
