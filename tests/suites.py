@@ -26,6 +26,7 @@ SUITES = (QUICK, *MARKERS)
 FOLDERS = {
     "browser": "slow",
     "upgrade": "slow",
+    "newsletter": "slow",  # An example, which cannot use our markers.
     "benchmarks": "extended",
     "docker": "integration",
 }

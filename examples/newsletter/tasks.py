@@ -40,8 +40,8 @@ def send_welcome(context: Context, address: str) -> None:
         headers={"Idempotency-Key": context.task_id},  # A handler may run more than once.
     )
     if answer.status_code == 429:
-        # Hold back all mail of this customer for that time, and do not count this attempt.
-        raise Retry(after=int(answer.headers["Retry-After"]), counts=False, pause=mail_rate)
+        # Hold back this customer's mail as long as Retry-After asks, and do not use an attempt.
+        raise Retry(after=60, headers=answer.headers, counts=False, pause=mail_rate)
     answer.raise_for_status()
 
 

@@ -1,7 +1,9 @@
 """The application's tests. `quorate_cluster` is a real cluster in this process."""
 
 import json
+import time
 from datetime import UTC, datetime, timedelta
+from email.utils import formatdate
 
 import httpx
 import pytest
@@ -14,15 +16,18 @@ from examples.newsletter.web import app
 
 
 class MailProvider:
-    """Records the mail that it accepts. It first gives the answers in `refusals`."""
+    """Sends each mail, unless its key is known. It first gives the answers in `refusals`."""
 
     def __init__(self):
-        self.sent, self.refusals = [], []
+        self.sent, self.refusals, self.keys = [], [], set()
 
     def __call__(self, request):
         if self.refusals:
             return self.refusals.pop()
-        self.sent.append(json.loads(request.content)["to"])
+        key = request.headers.get("Idempotency-Key")
+        if key is None or key not in self.keys:
+            self.keys.add(key)
+            self.sent.append(json.loads(request.content)["to"])
         return httpx.Response(202)
 
 
@@ -91,12 +96,23 @@ def test_each_customer_has_its_own_rate(quorate_cluster, mail):
 
 
 def test_mail_waits_while_the_provider_is_busy(quorate_cluster, mail):
-    mail.refusals = 10 * [httpx.Response(429, headers={"Retry-After": "60"})]
+    in_seconds, as_date = {"Retry-After": "60"}, {"Retry-After": formatdate(time.time() + 600)}
+    mail.refusals = 4 * [httpx.Response(429, headers=each) for each in (in_seconds, as_date, {})]
 
     tasks.subscribe("acme", ["ada@example.com"])
     quorate_cluster.run_until_idle()
 
     assert mail.sent == ["ada@example.com"]
+
+
+@pytest.mark.quorate_crashes
+def test_a_crash_neither_loses_nor_repeats_a_mail(browser, quorate_cluster, mail):
+    browser.post("/acme/imports", json={"addresses": "ada@example.com bob@example.com"})
+
+    quorate_cluster.run_until_idle()
+    quorate_cluster.advance(60)  # The second mail waits for the rate.
+
+    assert sorted(mail.sent) == ["ada@example.com", "bob@example.com"]
 
 
 def test_an_import_reports_its_progress(browser, quorate_cluster):
