@@ -48,6 +48,7 @@ if _typing.TYPE_CHECKING:
     from quorate.client.errors import EventsGone as EventsGone
     from quorate.client.errors import InvalidRequest as InvalidRequest
     from quorate.client.errors import LimitUnknown as LimitUnknown
+    from quorate.client.errors import LockLost as LockLost
     from quorate.client.errors import NoResult as NoResult
     from quorate.client.errors import OutputGone as OutputGone
     from quorate.client.errors import QueueFull as QueueFull
@@ -60,6 +61,8 @@ if _typing.TYPE_CHECKING:
     from quorate.client.errors import TaskFailed as TaskFailed
     from quorate.client.errors import TaskUnknown as TaskUnknown
     from quorate.client.handles import Handle as Handle
+    from quorate.client.locks import BlockingLock as BlockingLock
+    from quorate.client.locks import Lock as Lock
     from quorate.client.signals import Signal as Signal
     from quorate.client.store import BlockingBucket as BlockingBucket
     from quorate.client.store import Bucket as Bucket

@@ -24,9 +24,10 @@ _TABLE = {
     "client.errors": (
         "ClusterFull", "EventsGone", "InvalidRequest", "LimitUnknown", "NoResult", "OutputGone",
         "QueueFull", "RequestRefused", "Restarted", "StepsFull", "TaskCancelled", "TaskEnded",
-        "TaskExpired", "TaskFailed", "TaskUnknown",
+        "TaskExpired", "TaskFailed", "TaskUnknown", "LockLost",
     ),
     "client.handles": ("Handle",),
+    "client.locks": ("BlockingLock", "Lock"),
     "client.signals": ("Signal",),
     "client.store": ("BlockingBucket", "Bucket", "Entry", "Written"),
     "client.submissions": ("Submission",),
@@ -52,7 +53,8 @@ HOMES = {name: home for home, names in _TABLE.items() for name in names}
 # With these, `import *` would replace what a program has imported before, such as `queue.Queue`.
 _COMMON = {
     "BlockingBucket", "Bucket", "Entry", "Queue", "Signal", "Written", "middleware", "resource",
-    "Encrypted", "EncryptionError", "decrypt", "scrubber", "Copied",
+    "Encrypted", "EncryptionError", "decrypt", "scrubber", "Copied", "BlockingLock", "Lock",
+    "LockLost",
 }  # fmt: skip
 
 

@@ -20,6 +20,7 @@ from quorate.client.defaults import ClientOptions, ClientSettings
 from quorate.client.flow_control import FlowControl
 from quorate.client.handles import Handle
 from quorate.client.items import AnyIterable, AsyncItems
+from quorate.client.locks import Locks
 from quorate.client.maintenance import Maintenance
 from quorate.client.map_window import Window
 from quorate.client.maps import AsyncResults, counting
@@ -63,6 +64,7 @@ class Client(
     FlowControl,
     Schedules,
     Buckets,
+    Locks,
     Statistics,
     Topics,
     Work,

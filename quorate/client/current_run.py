@@ -30,6 +30,9 @@ class Run(Protocol):
     def _begin_map(self, name: str) -> None:
         """Raise or warn if a replay would repeat a map of the task type *name*."""
 
+    def _begin_lock(self, name: str) -> None:
+        """Raise or warn if a replay would take the lock *name* again."""
+
 
 # The worker sets this to the `Context` of each run, in the run's own context variables.
 current_run: ContextVar[Run | None] = ContextVar("quorate.current_run", default=None)

@@ -20,6 +20,7 @@ QuorateError
 │   ├── EventsGone          events that the reader has not received are no longer kept
 │   ├── OutputGone          values that the reader has not received are no longer kept
 │   └── InvalidRequest      `errors` names each wrong field
+├── LockLost                somebody else may have held a lock while its block ran
 ├── Restarted               a new run has replaced output that the reader has received
 └── NoResult                the task has ended without a result; `task` has its last state
     ├── TaskFailed          `error`, `traceback` and more describe its last attempt
@@ -176,6 +177,10 @@ def refusal_in(status: int, content: bytes) -> RequestRefused:
     except ValueError:
         problem = None
     return refusal(status, problem if isinstance(problem, dict) else {})
+
+
+class LockLost(QuorateError):
+    """A lock was lost before its block ended, so somebody else may have held it meanwhile."""
 
 
 class Restarted(QuorateError):

@@ -103,6 +103,9 @@ class Bucket:
     ) -> Written:
         """Store a value. The result is true if it was stored.
 
+        Otherwise the result has the key's present version and value, which somebody else may have
+        written. To take a lock, use `Client.lock`.
+
         Args:
             key: a text of 1 to 256 characters.
             value: anything that a task's data may be, up to 1 MiB.
@@ -119,10 +122,9 @@ class Bucket:
 
         Examples:
             ```python
-            locks = client.bucket("locks")
-            if lock := await locks.put("export", "host-7", if_version=0, ttl=60):
-                print("The lock is ours for a minute.")
-                await locks.delete("export", if_version=lock.version)
+            cursors = client.bucket("cursors")
+            if not await cursors.put("orders", {"after": 0}, if_version=0):
+                print("The cursor exists, and stays as it is.")
             ```
         """
         options = {

@@ -123,6 +123,10 @@ _REPEATED_MAP = (
     "a map outside a step submits the tasks of {} again in each replay: move it into a step's"
     ' function, or write context.all(context.step("item", handler, each) for each in items)'
 )
+_REPEATED_LOCK = (
+    "the lock {!r} is taken outside a step, so a workflow gives it up whenever it waits, and takes"
+    " it again in each replay: move the `with` block into a step's function"
+)
 
 
 class Cancellation:
@@ -245,7 +249,8 @@ class Context:
     _timeout_seconds: float | None = field(default=None, repr=False, compare=False)
     _source: WorkflowSource | None = field(default=None, repr=False, compare=False)
     _workflow: Workflow | None = field(default=None, repr=False, compare=False)
-    _mapped: str | None = field(default=None, repr=False, compare=False)  # Before any step.
+    # The warning for a map or a lock before any step.
+    _repeated: str | None = field(default=None, repr=False, compare=False)
     _secrets: RunSecrets | None = field(default=None, repr=False, compare=False)
     # See `Around` in steps/running/functions.py.
     _around_step: Callable[..., Any] | None = field(default=None, repr=False, compare=False)
@@ -603,10 +608,16 @@ class Context:
         return None if workflow is None else workflow.engine
 
     def _begin_map(self, name: str) -> None:
+        self._require_step(_REPEATED_MAP.format(name))
+
+    def _begin_lock(self, name: str) -> None:
+        self._require_step(_REPEATED_LOCK.format(name))
+
+    def _require_step(self, mistake: str) -> None:
         if self._workflow is None:  # Only a step would show that the handler is a workflow.
-            self._mapped = name
+            self._repeated = mistake
         elif not self._workflow.is_in_step:
-            raise RuntimeError(_REPEATED_MAP.format(name))
+            raise RuntimeError(mistake)
 
     def _open_workflow(self) -> Workflow:
         with _WORKFLOW_LOCK:
@@ -615,8 +626,8 @@ class Context:
                 if self._secrets is not None and (engine := self._engine):
                     for text in self._secrets.warnings:
                         engine.warn(text)
-                if self._mapped is not None and (engine := self._engine):
-                    engine.warn(_REPEATED_MAP.format(self._mapped))
+                if self._repeated is not None and (engine := self._engine):
+                    engine.warn(self._repeated)
             elif self._workflow is None:
                 self._workflow = _bare_workflow(self, ())
             return self._workflow

@@ -31,6 +31,7 @@ EXAMPLES = {
 WITHOUT_ARGUMENTS = {
     "BlockingBucket", "BlockingClient", "BlockingHandle", "Bucket", "Context", "Entry", "GiveUp",
     "Handle", "Handler", "Resource", "Step", "Copied", "Written", "BatchItem",
+    "BlockingLock", "Lock",
 }  # fmt: skip
 
 
@@ -49,7 +50,7 @@ def test_every_exported_name_is_listed():
     "name",
     [
         "Context", "Worker", "Handle", "Client", "Bucket", "Entry", "Written",
-        "BlockingHandle", "BlockingClient", "BlockingBucket",
+        "BlockingHandle", "BlockingClient", "BlockingBucket", "Lock", "BlockingLock",
     ],
 )  # fmt: skip
 def test_every_member_is_listed(name):

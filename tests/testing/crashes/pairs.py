@@ -110,13 +110,8 @@ def skip_if_locked():
 
 @task
 def wait_for_lock():
-    locks = client.bucket("locks")
-    while not (lock := locks.put("export", "mine", if_version=0, ttl=60)):
-        locks.changes({"export": lock.version}, wait=30)
-    try:
+    with client.lock("export"):
         do("export", "today")
-    finally:
-        locks.delete("export", if_version=lock.version)
 
 
 @task

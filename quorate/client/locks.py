@@ -1,0 +1,346 @@
+"""A distributed lock: a key of the store that has a `ttl`, and names its holder.
+
+Every write has `if_version`, and uses only a version whose value is this holder's name. The holder
+counts the `ttl` from before it sent the put, so it gives up the lock before the cluster does.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import logging
+import math
+import os
+import socket
+import threading
+import weakref
+from collections.abc import Coroutine
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Self, TypeVar
+
+from quorate.client.calls import Calls
+from quorate.client.current_run import current_run
+from quorate.client.errors import LockLost
+from quorate.client.store import Bucket, Written
+from quorate.cluster.errors import OutcomeUnknown
+from quorate.cluster.system.clocks import uptime_seconds
+from quorate.protocol.wire.ids import new_id
+from quorate.protocol.wire.timestamps import Duration, in_seconds, seconds_to_wait
+
+if TYPE_CHECKING:
+    from quorate.client.portal import Portal
+
+T = TypeVar("T")
+log = logging.getLogger(__name__)
+
+BUCKET = "locks"  # Programs that put their own locks there exclude ours, and ours exclude theirs.
+TTL_SECONDS = 30
+TTL_SECONDS_MIN, TTL_SECONDS_MAX = 1, 86_400
+RENEWALS_PER_TTL = 3
+TRUSTED_SHARE = 0.99  # Of the ttl, because the cluster's clock may run faster than the holder's.
+RETRY_SECONDS = 0.2  # The pause after a renewal that has failed.
+RELEASE_SECONDS_MIN = 2.0  # A release may take this long, or else the rest of the ttl.
+
+_REPLACED = "its key has expired, or was deleted or replaced"
+_NOT_RELEASED = "the lock %r was not released, and expires within %g s: %s"
+
+# The locks of this process, by the value of their key.
+_by_holder: weakref.WeakValueDictionary[str, Lock] = weakref.WeakValueDictionary()
+
+
+class Locks(Calls):
+    """Distributed locks."""
+
+    def lock(
+        self, name: str, *, ttl: Duration = TTL_SECONDS, timeout: Duration | None = None
+    ) -> Lock:
+        """Return a lock for one `async with` block, which waits until nobody else holds it.
+
+        The lock renews itself until the block ends. In a workflow, use it inside a step's function.
+
+        Args:
+            name: a text of 1 to 256 characters. It is the lock's key in the bucket `locks`.
+            ttl: the lock expires this long after its last renewal; from 1 second to 1 day.
+            timeout: how long to wait for other holders. By default for ever, and with 0 not at all.
+
+        Raises:
+            TimeoutError: on entering the block, if the lock is still held after *timeout*.
+            LockLost: on leaving the block, if the lock was lost and the block has not raised.
+            RuntimeError: on entering, if this thread or asyncio task already holds the lock.
+
+        Examples:
+            ```python
+            async with client.lock("export", timeout=60) as lock:
+                print("Exporting with the fencing token", lock.token)
+            ```
+        """
+        if not isinstance(name, str):
+            raise TypeError(f"name must be a text, not {name!r:.64}")
+        timeout_seconds = math.inf if timeout is None else seconds_to_wait("timeout", timeout)
+        return Lock(Bucket(self, BUCKET), name, _ttl_seconds(ttl), timeout_seconds)
+
+
+class Lock:
+    """One hold of a distributed lock. Renewals run on the event loop, so do not block it.
+
+    Attributes:
+        name: the lock's name.
+    """
+
+    def __init__(self, bucket: Bucket, name: str, ttl: float, timeout: float) -> None:
+        self.name = name
+        self._bucket, self._ttl, self._timeout = bucket, ttl, timeout
+        self._used = threading.Lock()  # A flag that only one of several threads can set.
+        self._owner: object = None  # The thread or asyncio task that runs the block.
+        self._pid = 0
+        self._holder = ""  # The key's value.
+        self._version = 0  # The key's last known version, or 0 if it is not ours.
+        self._token = 0
+        self._held_until = -math.inf  # By `uptime_seconds`, which counts while the host sleeps.
+        self._loss: str | None = None  # Why the lock is lost.
+        self._renewal_error: Exception | None = None
+        self._has_ended = False
+        self._last_put: asyncio.Task[Written] | None = None
+        self._renewing: asyncio.Task[None] | None = None
+
+    def __repr__(self) -> str:
+        return f"<Lock {self.name}>"
+
+    @property
+    def token(self) -> int:
+        """The fencing token. It stays the same, and is higher than that of every earlier holder."""
+        if not self._token:
+            raise RuntimeError(f"the lock {self.name!r} has no token before its `with` block")
+        return self._token
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether somebody else may have got the lock. It sends no request, and stays true."""
+        if self._token and not self._has_ended and self._loss is None:
+            if os.getpid() != self._pid:
+                self._loss = "it belongs to the process from which this one was forked"
+            elif uptime_seconds() >= self._held_until:
+                self._loss = (
+                    f"it was not renewed within its ttl of {self._ttl:g} s, because the cluster"
+                    " was unavailable, or the client was stalled or closed"
+                )
+        return self._loss is not None
+
+    async def __aenter__(self) -> Self:
+        self._begin(asyncio.current_task())
+        try:
+            await self._acquire()
+        except BaseException:
+            self._end()
+            await self._release()
+            raise
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        if self._end():
+            await self._release()
+        if kind is None:
+            self._raise_if_lost()
+
+    # `BlockingLock` calls these three on the thread of the block.
+
+    def _begin(self, owner: object) -> None:
+        if (run := current_run.get()) is not None:
+            run._begin_lock(self.name)
+        if not self._used.acquire(blocking=False):
+            raise RuntimeError(
+                f"this lock object was already used: call client.lock({self.name!r}) for each block"
+            )
+        self._owner, self._pid = owner, os.getpid()
+        self._holder = f"{socket.gethostname()}:{self._pid}:{new_id()}"
+        _by_holder[self._holder] = self
+
+    def _end(self) -> bool:
+        """Stop the clock. Returns False in a forked process, which must not release the lock."""
+        self.is_lost  # noqa: B018 - It records a loss.
+        self._has_ended = True
+        return os.getpid() == self._pid
+
+    def _raise_if_lost(self) -> None:
+        if self._loss is not None:
+            raise LockLost(
+                f"the lock {self.name!r} with the token {self._token} was lost: {self._loss}"
+            ) from self._renewal_error
+
+    async def _acquire(self) -> None:
+        until = uptime_seconds() + self._timeout
+        while True:
+            is_renewal = bool(self._version)
+            written = await self._put()
+            if not self._version:
+                await self._wait_until_free(written, until)
+            elif self._held_until - uptime_seconds() > self._ttl / 2:
+                break
+            # The response came so late that the key may be gone. The next put finds out.
+            elif is_renewal and uptime_seconds() >= until:
+                raise self._timed_out(f"the cluster is too slow for a ttl of {self._ttl:g} s")
+        self._token = self._version
+        self._renewing = _start(self._renew())
+
+    async def _wait_until_free(self, refused: Written, until: float) -> None:
+        version, holder = refused.version, refused.value
+        other = _by_holder.get(holder) if isinstance(holder, str) else None
+        if other and other._owner is self._owner and not (other._has_ended or other.is_lost):
+            raise RuntimeError(
+                f"the lock {self.name!r} is not reentrant, and this thread or asyncio task holds it"
+            )
+        while version:
+            if (left := until - uptime_seconds()) <= 0:
+                raise self._timed_out(f"it is held by {holder!r:.128}")
+            for entry in await self._bucket.changes({self.name: version}, wait=left):
+                version, holder = entry.version, entry.value
+
+    def _timed_out(self, reason: str) -> TimeoutError:
+        return TimeoutError(
+            f"timed out after {self._timeout:g} s waiting for the lock {self.name!r}: {reason}"
+        )
+
+    async def _renew(self) -> None:
+        """If this is cancelled from outside, the key must stay, because the block may still run."""
+        while True:
+            put_at = self._held_until - self._ttl * TRUSTED_SHARE
+            await asyncio.sleep(put_at + self._ttl / RENEWALS_PER_TTL - uptime_seconds())
+            if self.is_lost:
+                return
+            try:
+                await self._put()
+                self._renewal_error = None
+            except Exception as error:  # noqa: BLE001 - It becomes the cause of `LockLost`.
+                self._renewal_error = error
+                await asyncio.sleep(RETRY_SECONDS)
+
+    async def _put(self) -> Written:
+        """Take or renew the key. A cancel does not stop the put, whose outcome a release needs."""
+        if self._has_ended:  # The block's thread has got ahead of this loop.
+            raise asyncio.CancelledError
+        put = self._last_put = _start(self._send_put())
+        await asyncio.wait([put])
+        return put.result()
+
+    async def _send_put(self) -> Written:
+        sent_at = uptime_seconds()
+        written = await self._bucket.put(
+            self.name, self._holder, ttl=self._ttl, if_version=self._version
+        )
+        # A refused put finds our own value if the response to an earlier one was lost.
+        self._version = written.version if written.value == self._holder else 0
+        if written.stored and not self.is_lost:
+            self._held_until = sent_at + self._ttl * TRUSTED_SHARE
+        elif self._token and not self._version:
+            self._loss = self._loss or _REPLACED
+        return written
+
+    async def _release(self) -> None:
+        """Free the key if it is ours. A cancel does not stop that."""
+        if self._renewing is not None:
+            self._renewing.cancel()
+        if self._last_put is not None:
+            freeing = _start(self._free(self._last_put))
+            await asyncio.wait([freeing])
+            freeing.result()
+
+    async def _free(self, put: asyncio.Task[Written]) -> None:
+        seconds_left = self._held_until - uptime_seconds() if self._token else 0
+        try:
+            async with asyncio.timeout(max(seconds_left, RELEASE_SECONDS_MIN)):
+                await asyncio.wait([put])
+                is_unknown = put.cancelled() or isinstance(put.exception(), OutcomeUnknown)
+                if (self._version or is_unknown) and not await self._delete() and self._token:
+                    self._loss = self._loss or _REPLACED
+        except Exception as error:  # noqa: BLE001 - The block's work is done, so it must not fail.
+            log.warning(_NOT_RELEASED, self.name, self._ttl, str(error) or "timed out")
+        finally:
+            put.cancel()
+
+    async def _delete(self) -> bool:
+        if self._version and await self._bucket.delete(self.name, if_version=self._version):
+            return True
+        entry = await self._bucket.get(self.name)  # A put without a response may have changed it.
+        if entry is None or entry.value != self._holder:
+            return False
+        return await self._bucket.delete(self.name, if_version=entry.version)
+
+
+class BlockingLock:
+    """`Lock` for a plain `with` block. The client's own thread renews it."""
+
+    def __init__(self, original: Lock, portal: Portal, client: object) -> None:
+        self._original = original
+        self._portal = portal
+        self._client = client  # It would close the portal when it is freed.
+        self.name = original.name
+
+    def __repr__(self) -> str:
+        return repr(self._original)
+
+    @property
+    def token(self) -> int:
+        """The fencing token, as in `Lock.token`."""
+        return self._original.token
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether somebody else may have got the lock, as in `Lock.is_lost`."""
+        return self._original.is_lost
+
+    def __enter__(self) -> Self:
+        self._original._begin(threading.current_thread())
+        try:
+            self._portal.run(self._original._acquire())
+        except BaseException:  # Ctrl-C may also come when the loop has just got the lock.
+            self._release()
+            raise
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        self._release()
+        if kind is None:
+            self._original._raise_if_lost()
+
+    def _release(self) -> None:
+        lock = self._original
+        try:
+            if lock._end():
+                self._portal.run(lock._release())
+        except RuntimeError as error:  # The client is closed.
+            if lock._version:
+                log.warning(_NOT_RELEASED, self.name, lock._ttl, error)
+
+
+def _ttl_seconds(ttl: object) -> float:
+    seconds = in_seconds(ttl)
+    if isinstance(seconds, bool) or not isinstance(seconds, int | float):
+        raise TypeError(f"ttl must be seconds or a timedelta, not {ttl!r:.64}")
+    if not TTL_SECONDS_MIN <= seconds <= TTL_SECONDS_MAX:
+        raise ValueError(
+            f"ttl must be from {TTL_SECONDS_MIN} to {TTL_SECONDS_MAX:,} seconds, not {ttl!r:.64}"
+        )
+    return seconds
+
+
+def _start(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    """Start *work* with the caller's context variables, but not as a part of a handler's run.
+
+    A workflow would otherwise save its timers as steps.
+    """
+    variables = contextvars.copy_context()
+    variables.run(current_run.set, None)
+    task = asyncio.create_task(work, context=variables)
+    # If its caller was cancelled, asyncio would log an exception that nobody has retrieved.
+    task.add_done_callback(lambda _task: task.cancelled() or task.exception())
+    return task
