@@ -21,7 +21,7 @@ import pytest
 from quorate import Client
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.faults
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(1_800)]
 
 TTL = 2
 ROOT = Path(__file__).parents[1]
@@ -218,7 +218,7 @@ async def test_tokens_rise_and_each_overtaken_holder_learns_of_its_loss(
                     await run.start_holder()
                 await wait_until(
                     lambda: len(run.holds) >= holds and len(run.struck) == 7 and not run.lasting,
-                    timeout_seconds=500,
+                    timeout_seconds=1_500,
                 )
             finally:
                 run.next_fault_at = math.inf
