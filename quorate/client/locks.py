@@ -81,11 +81,7 @@ class Locks(Calls):
 
 
 class Lock:
-    """One hold of a distributed lock. Renewals run on the event loop, so do not block it.
-
-    Attributes:
-        name: the lock's name.
-    """
+    """One hold of a distributed lock. Renewals run on the event loop, so do not block it."""
 
     def __init__(self, bucket: Bucket, name: str, ttl: float, timeout: float) -> None:
         self.name = name
