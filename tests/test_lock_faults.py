@@ -205,7 +205,10 @@ def judge(holds, count):
     assert any(each.is_overtaken for each in survivors), "the faults have had no effect"
 
 
-@pytest.mark.parametrize(("processes", "holds", "holds_per_fault"), [(4, 80, 10), (20, 2_000, 70)])
+@pytest.mark.parametrize(
+    ("processes", "holds", "holds_per_fault"),
+    [(4, 80, 10), pytest.param(20, 2_000, 70, marks=pytest.mark.search)],
+)
 async def test_tokens_rise_and_each_overtaken_holder_learns_of_its_loss(
     start_cluster, processes, holds, holds_per_fault
 ):
