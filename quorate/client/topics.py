@@ -94,6 +94,9 @@ class Topics(Calls):
             on_gap: called where messages may be missing: the reader was too slow, it has moved to
                 another node, or a link between nodes has failed or is back. It may be async.
 
+        Raises:
+            NoQuorum: no node has answered for `patience_seconds`. Reading can raise it too.
+
         Examples:
             ```python
             messages = await client.subscribe("prices.")
