@@ -103,7 +103,9 @@ class MemoryCluster:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        self._stack.close()
+        with self._stack:
+            if (trial := Trial.current) is not None and trial.dead_letter is None:
+                trial.dead_letter = self._node_portal.run(self._history.take_failure())
 
     def serve(
         self,

@@ -10,6 +10,7 @@ import os
 from collections.abc import Generator, Sequence
 from types import ModuleType
 from typing import NamedTuple, NoReturn, cast
+from unittest import TestCase
 
 import pytest
 from _pytest.runner import runtestprotocol
@@ -68,6 +69,8 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
             error.add_note(f"\n{plan.trial.fault}")
         raise
     if plan.failure is not None:
+        if isinstance(getattr(item, "instance", None), TestCase):  # Its own error comes first.
+            item.add_report_section("call", "crash test", plan.failure)
         _fail(plan.failure)
     if (point := item.config.getoption("quorate_crash")) and plan.trial.fault is None:
         places = ", ".join(plan.trial.visits)
@@ -80,7 +83,7 @@ def _fail(text: str, error: BaseException | None = None) -> NoReturn:
     __tracebackhide__ = True
     if error is None:
         pytest.fail(text, pytrace=False)
-    raise pytest.fail.Exception(text).with_traceback(error.__traceback__) from error.__cause__
+    raise AssertionError(text).with_traceback(error.__traceback__) from error.__cause__
 
 
 def _plan(item: pytest.Item, marker: pytest.Mark) -> _Plan:
@@ -96,6 +99,8 @@ def _plan(item: pytest.Item, marker: pytest.Mark) -> _Plan:
     report = Report.planned(first.visits, points_max)
     for point in report.points:
         error_text = _try(item, trial := Trial(scope, point))
+        if error_text is None and trial.dead and trial.dead_letter and not first.dead_letter:
+            error_text = f"a task has become a dead letter: {trial.dead_letter!r}"
         if error_text is not None:
             is_to_blame = trial.fault and (report.broken or _try(item, Trial(scope)) is None)
             if trial.fault is None or not is_to_blame:
@@ -121,8 +126,11 @@ def _read(item: pytest.Item, marker: pytest.Mark) -> tuple[Scope, int]:
     modules = modules if isinstance(modules, list | tuple | set) else [modules]
     if not all(isinstance(each, str | ModuleType) for each in modules):
         raise ValueError(f"modules must be a list of modules or their names, not {modules!r}")
-    cancels, lost_answers = bool(given.get("cancels")), bool(given.get("lost_answers"))
-    return Scope(item.path, item.config.rootpath, list(modules), cancels, lost_answers), points_max
+    faults = {name: given.get(name, False) for name in ("cancels", "lost_answers")}
+    for name, value in faults.items():
+        if type(value) is not bool:
+            raise ValueError(f"{name} must be True or False, not {value!r}")
+    return Scope(item.path, item.config.rootpath, list(modules), **faults), points_max
 
 
 def _try(item: pytest.Item, trial: Trial) -> str | None:

@@ -15,6 +15,8 @@ from typing import NamedTuple
 
 POINTS_MAX = 100
 _NAMES_SHOWN = 8
+_LINES_SHOWN = 6
+_KINDS = ("step", "task", "checkpoint", "cancel", "lost")  # Other places begin with a file.
 
 
 class Line(NamedTuple):
@@ -41,6 +43,12 @@ class Point(NamedTuple):
     def __str__(self) -> str:
         return self.place if self.number == 1 else f"{self.place}@{self.number}"
 
+    @property
+    def file(self) -> str | None:
+        """The file, if the place is a line."""
+        start = self.place.partition(":")[0]
+        return None if start in _KINDS else start
+
     @classmethod
     def named(cls, name: str) -> Point:
         """The point whose text is *name*."""
@@ -62,7 +70,10 @@ class Fault(NamedTuple):
             return self.what if line is None else f"{self.what}\n\n{line}\n{line.quoted('>')}"
         if after.path != before.path:
             return f"{self.what}\n\n{after}\n{after.quoted()}\n{before}\n{before.quoted('>')}"
-        return f"{self.what}\n\n{after.quoted()}\n{before.quoted('>')}"
+        is_near = 0 < before.number - after.number < _LINES_SHOWN
+        numbers = range(after.number, before.number) if is_near else [after.number]
+        lines = [after._replace(number=each).quoted() for each in numbers]
+        return "\n".join([self.what, "", *lines, before.quoted(">")])
 
 
 class Broken(NamedTuple):
@@ -99,7 +110,8 @@ class Report:
 
     def summary(self) -> str:
         """What was tried, and what was not."""
-        parts = [_crashes(self.tried)]
+        files = ", ".join(sorted({each.file for each in self.points if each.file}))
+        parts = [_crashes(self.tried) + (f" in {files}" if files else "")]
         if self.broken:
             parts.append(f"it fails at {len(self.broken)}")
         if self.unreached:
@@ -133,7 +145,7 @@ class Report:
 
 def _rank(point: Point) -> tuple[bool, bool, str]:
     """Each place gets a point before any gets two. The ends of steps and tasks find most."""
-    is_line = point.place.partition(":")[0] not in ("step", "task", "cancel", "lost")
+    is_line = point.file is not None
     return point.number > 1, is_line, re.sub(r"\d+", lambda n: n[0].zfill(9), str(point))
 
 

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import inspect
 import sys
+import traceback
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextvars import ContextVar
@@ -58,6 +60,7 @@ def watch(trial: Trial, node: Node, context: Context) -> Iterator[None]:
         if not run.is_dead:
             raise
     if run.is_dead:
+        gc.collect()  # This closes the connections that only the run had, as a kill does.
         node.skip_lease()
         raise GivenBack("its worker has died in a crash test")
 
@@ -88,6 +91,8 @@ class Run:
             list
         )  # The ids of those with ttl.
         self._looks: Counter[tuple[str, str]] = Counter()
+        self._unsaved: Fault | None = None  # The crash that is due, because a checkpoint was lost.
+        context.on_checkpoint = partial(self._on_checkpoint, context.on_checkpoint)
 
     def on_line(self, line: Line, *, is_end: bool) -> None:
         """Crash here, or end a part of the run that has outlived its crash."""
@@ -96,7 +101,8 @@ class Run:
                 raise WorkerDied
             return
         last = _last_line.get()
-        _last_line.set(line)
+        if not is_end:
+            _last_line.set(line)
         if self._context.is_replaying:  # An earlier run has had this point.
             return
         if self.trial.is_at(f"{line}:end" if is_end else str(line)):
@@ -119,6 +125,16 @@ class Run:
                 self._looks[held] += 1
                 if (version and body.get("wait")) or self._looks[held] >= LOOKS_MAX:
                     self._node.expire(*held, dead._puts[held])
+
+    def _on_checkpoint(self, save: Callable[[Any], None], value: Any) -> None:
+        """A checkpoint is saved in the background, so the work after it may run without it."""
+        if self._unsaved is not None:
+            self._die(self._unsaved)
+        if not self.trial.is_at(f"checkpoint:{self._context.type}"):
+            save(value)
+            return
+        what = "the worker died after this checkpoint, which had not reached the cluster yet"
+        self._unsaved = Fault(what, _last_line.get())
 
     def on_wait(self, waiter: Waiter) -> None:
         """The steps of a wait are about to start."""
@@ -143,6 +159,10 @@ class Run:
         except Exception:
             self.on_end(step, has_returned=False)
             raise
+        except BaseException as error:
+            if self.is_dead:
+                traceback.clear_frames(error.__traceback__)
+            raise
         finally:
             if self.is_dead:
                 self._stop_steps()
@@ -150,6 +170,9 @@ class Run:
     def on_end(self, step: Single | None, *, has_returned: bool = True) -> None:
         """The function of *step*, or else the handler, has ended. That is not saved yet."""
         context, trial, last = self._context, self.trial, _last_line.get()
+        if self._unsaved is not None and not self.is_dead:
+            self._stop_steps()
+            self._die(self._unsaved)
         if self.is_dead or context.cancelled.reason not in (None, "cancelled"):
             return
         name = context.type if step is None else base_of(step.name)

@@ -36,8 +36,12 @@ class Observer:
         self._on_line(path, line, False)
 
     def inside(self, path: str, line: int) -> _Block:
-        """The body of a `with` block is about to run."""
+        """The body of a `with` block is about to run. A transaction would commit at its end."""
         return _Block(lambda: self._on_line(path, line, True))
+
+    def ahead_of(self, path: str, line: int) -> _Block:
+        """A block is about to run, after which a `finally` block begins in this line."""
+        return _Block(lambda: self.before(path, line))
 
 
 class Statements:
@@ -81,7 +85,7 @@ class Statements:
 
 
 class _Block:
-    """The end of a `with` block is a point of its own, because a transaction commits there."""
+    """Calls *on_end* when its block is left without an exception, also by `return`."""
 
     def __init__(self, on_end: Callable[[], None]) -> None:
         self._on_end = on_end
@@ -144,27 +148,33 @@ def _add_calls(node: ast.AST, path: str, *, has_fakes: bool, is_in_function: boo
         return
     if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
         is_in_function = not isinstance(node, ast.ClassDef)
+    cleanup = getattr(node, "finalbody", ())  # A crash in it would keep the test's locks taken.
     for child in ast.iter_child_nodes(node):
-        _add_calls(child, path, has_fakes=has_fakes, is_in_function=is_in_function)
-    for name in ("body", "orelse", "finalbody") if is_in_function else ():
+        if child not in cleanup:
+            _add_calls(child, path, has_fakes=has_fakes, is_in_function=is_in_function)
+    for name in ("body", "orelse") if is_in_function else ():
         if isinstance(block := getattr(node, name, None), list):
             setattr(node, name, [new for each in block for new in _observed(each, path)])
 
 
 def _observed(statement: ast.stmt, path: str) -> list[ast.stmt]:
-    is_docstring = isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant)
-    if is_docstring or isinstance(statement, _WITHOUT_EFFECT):
-        return [statement]
-
-    def call(method: str) -> ast.Call:
+    def call(method: str, line: int = statement.lineno) -> ast.Call:
         function = ast.Attribute(ast.Name(OBSERVER, ast.Load()), method, ast.Load())
-        return ast.Call(function, [ast.Constant(path), ast.Constant(statement.lineno)], [])
+        return ast.Call(function, [ast.Constant(path), ast.Constant(line)], [])
 
     def placed(new: ast.stmt) -> ast.stmt:
         new.lineno = new.end_lineno = statement.lineno
         new.col_offset = new.end_col_offset = statement.col_offset
         return new
 
+    def wrap(block: list[ast.stmt], manager: ast.Call) -> None:
+        block[:] = [placed(ast.With([ast.withitem(manager)], block[:]))]
+
     if isinstance(statement, ast.With | ast.AsyncWith):
-        statement.body = [placed(ast.With([ast.withitem(call("inside"))], statement.body))]
+        wrap(statement.body, call("inside"))
+    elif isinstance(statement, ast.Try | ast.TryStar) and statement.finalbody:
+        wrap(statement.orelse or statement.body, call("ahead_of", statement.finalbody[0].lineno))
+    is_docstring = isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant)
+    if is_docstring or isinstance(statement, _WITHOUT_EFFECT):
+        return [statement]
     return [placed(ast.Expr(call("before"))), statement]

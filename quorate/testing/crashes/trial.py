@@ -46,6 +46,7 @@ class Trial:
         self.visits: Counter[str] = Counter()
         self.fault: Fault | None = None  # What has happened at the point.
         self.dead: runs.Run | None = None
+        self.dead_letter: Exception | None = None  # The error of one that the test has not seen.
         self.losing: object = None  # The step or the child whose answers are lost.
         self.compensating: set[str] = set()  # The ids of the workflows that undo their steps.
         self._scope = scope

@@ -54,8 +54,8 @@ def send_then_mark(context: Context):
 def two_transactions():
     if count("noted"):
         return
-    with transaction() as database:  # Shown for two_transactions.
-        record(database, "credit")
+    with transaction() as database:
+        record(database, "credit")  # Shown for two_transactions.
     with transaction() as database:
         record(database, "noted")
 

@@ -5,6 +5,8 @@ import contextlib
 import functools
 import inspect
 import os
+import threading
+import weakref
 from pathlib import Path
 
 import pytest
@@ -112,6 +114,55 @@ def test_an_async_transaction_rolls_back_whole(in_step):
 
     with faulty(f"{marked(write)}:end", work):
         assert log == ["write", "rollback", "closed", "write", "commit"]
+
+
+def test_a_crash_at_a_finally_block_lets_it_free_its_lock():
+    lock, done = threading.Lock(), []
+
+    @task("work")
+    def work():
+        done.append(lock.acquire(blocking=False))
+        try:
+            return "done"
+        finally:
+            lock.release()  # Dies.
+
+    with faulty(marked(work), work):
+        assert (done, lock.locked()) == ([True, True], False)
+
+
+@pytest.mark.parametrize("in_step", [False, True])
+def test_the_objects_of_a_dead_run_are_freed_before_the_next_run(in_step):
+    sessions, found = weakref.WeakSet(), []
+
+    def write():
+        found.append(len(sessions))
+        sessions.add(session := Fake())
+        session.cycle = session
+        return session.send()  # Dies.
+
+    @task("work")
+    def work(context: Context):
+        return context.step("write", write).result() if in_step else write()
+
+    with faulty(marked(write), work):
+        assert found == [0, 0]
+
+
+@pytest.mark.parametrize(
+    ("number", "expected"), [(1, [1, 1, 2]), (2, [1, 2, 2])], ids=["next checkpoint", "end"]
+)
+def test_the_work_after_a_checkpoint_may_run_without_it(number, expected):
+    sent = []
+
+    @task("work")
+    def work(context: Context):
+        for item in range((context.last_checkpoint or 0) + 1, 3):
+            context.checkpoint(item)
+            sent.append(item)
+
+    with faulty(f"checkpoint:work@{number}", work):
+        assert sent == expected
 
 
 def test_a_handler_that_swallows_the_crash_does_not_go_on():

@@ -17,6 +17,11 @@ mails = []
 def send(count):
     for _ in range(count):
         mails.append("hello")
+
+
+@task("take", max_attempts=1)
+def take():
+    mails.pop()
 """
 TESTS = """
 import unittest
@@ -24,7 +29,7 @@ import unittest
 import pytest
 
 from quorate.testing import MemoryCluster
-from shop import mails, send
+from shop import mails, send, take
 
 crashes, opened, runs = pytest.mark.quorate_crashes, [], []
 
@@ -61,7 +66,7 @@ def test_twice(work):
 
 
 @crashes(points_max=1)
-@pytest.mark.xfail(strict=True)
+@pytest.mark.xfail(strict=True, raises=AssertionError)
 def test_known(work):
     work(1)
     assert mails == ["hello"]
@@ -78,6 +83,14 @@ def test_leak(work):
     runs.append("leak")
     work(1)
     assert runs.count("leak") == 1
+
+
+@crashes(points_max=1)
+def test_advance(quorate_cluster):
+    mails[:] = ["hello"]
+    quorate_cluster.serve(take)
+    take.submit()
+    quorate_cluster.advance(1)
 
 
 @crashes
@@ -130,13 +143,15 @@ def test_an_async_test_passes_and_keeps_its_wider_fixtures(results):
 
 def test_the_summary_names_the_points_that_were_not_tried(results):
     left_out = "3 left out by points_max=2: shop.py:10, shop.py:10@2, shop.py:10@5"
-    assert f"test_async: 2 crashes; {left_out}\n" in results.output
-    assert "test_twice: 3 crashes; it fails at 1\n" in results.output
-    assert "test_shorter: 3 crashes; 1 not reached again: shop.py:10@2\n" in results.output
+    assert f"test_async: 2 crashes in shop.py; {left_out}\n" in results.output
+    assert "test_twice: 3 crashes in shop.py; it fails at 1\n" in results.output
+    assert (
+        "test_shorter: 3 crashes in shop.py; 1 not reached again: shop.py:10@2\n" in results.output
+    )
 
 
 def test_a_failure_shows_the_output_of_one_run(results):
-    assert results.errors["test_shop.test_twice"].startswith("Failed: 1 of 3 crashes breaks it")
+    assert results.errors["test_shop.test_twice"].startswith("AssertionError: 1 of 3 crashes")
     assert results.output.count("\na run has begun") == 1
 
 
@@ -146,12 +161,17 @@ def test_a_known_failure_may_be_expected(results):
 
 def test_a_case_of_unittest_fails_too(results):
     assert "2 != 1" in results.errors["Older.test_unittest"]
+    assert "test_shop.py::Older::test_unittest --quorate-crash=task:send" in results.output
+
+
+def test_a_dead_letter_from_a_crash_fails_a_test_that_does_not_look_for_one(results):
+    assert "dead letter: IndexError(" in results.errors["test_shop.test_advance"]
 
 
 @pytest.mark.parametrize(
     ("name", "text"),
     [
-        ("leak", "Failed: the test passes in one run and fails in another, both without a crash"),
+        ("leak", "AssertionError: the test passes in one run and fails in another, both without"),
         ("wrong", "AssertionError: assert [] == ['never']"),
         ("idle", "Failed: the crash test has no point to crash at"),
         ("typo", "Failed: quorate_crashes: unknown argument 'cancel': it takes modules=, cancels="),
