@@ -15,7 +15,7 @@ from quorate import GiveUp
 
 BOOK = os.open({book!r}, os.O_WRONLY | os.O_APPEND)
 
-async def charge(customer, key):
+def charge(customer, key):
     if customer % 100 == 0:
         raise GiveUp("declined")
     os.write(BOOK, f"{{customer}} {{key}}\\n".encode())

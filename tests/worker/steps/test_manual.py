@@ -9,7 +9,7 @@ from types import ModuleType, SimpleNamespace
 
 import pytest
 
-from quorate import BlockingClient
+from quorate import BlockingClient, task
 from tests.manual.pages import ROOT, block, code
 from tests.worker.steps.trail import settle
 
@@ -25,7 +25,7 @@ PAGES = [
     "docs/reference/workflow-changes.md",
 ]
 CALLS = ("handle", "print")  # A block that begins like this needs a running worker.
-DECLINED = 13
+DECLINED, UNSHIPPABLE = 12, 13
 
 
 def execute(source, module):
@@ -41,7 +41,7 @@ def page(monkeypatch):
     def recording(name):
         return lambda *_args: module.calls.append(name) or name
 
-    async def charge(order_id, key):
+    def charge(order_id, key, **_options):
         module.keys.add(key)
         if order_id == DECLINED:
             raise ValueError(f"{key} was declined")
@@ -50,14 +50,21 @@ def page(monkeypatch):
         for token in ("re: ", messages[-1]):
             yield token
 
-    names = ("reserve", "release", "ship", "ask_manager", "remind", "alert", "print_label")
+    def ship(order_id, *_address):
+        if order_id == UNSHIPPABLE:
+            raise ValueError("the parcel is too large")
+        return recording("ship")()
+
+    names = ("reserve", "release", "ask_manager", "remind", "alert", "print_label")
     service = SimpleNamespace(charge=charge, stream=stream, **{n: recording(n) for n in names})
-    service.refund = lambda _order_id: None
+    service.ship, service.Declined = ship, ValueError
+    service.refund = service.recall = lambda _order_id: None
     service.overdue = lambda: ["bob", "ann"]
     travel = SimpleNamespace(
         **{name: recording(name) for name in ("log_in", "log_out", "reserve")},
-        pay=lambda what: {"hotel": "paid"}[what],
-        release=lambda what: module.calls.append(f"release {what}"),
+        pay=lambda _trip_id, what, **_key: {"hotel": "paid"}[what],
+        refund=lambda _trip_id, _what: None,
+        release=lambda _trip_id, what: module.calls.append(f"release {what}"),
     )
     shop = SimpleNamespace(bank=service, stock=service, mail=service, model=service, travel=travel)
     monkeypatch.setitem(sys.modules, "shop", shop)
@@ -70,7 +77,12 @@ def page(monkeypatch):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("order_id", "status", "last"),
-    [(7, "completed", "ship"), (DECLINED, "failed", "release"), (7, "cancelled", "release")],
+    [
+        (7, "completed", "ship"),
+        (DECLINED, "completed", "release"),
+        (UNSHIPPABLE, "failed", "release"),
+        (7, "cancelled", "release"),
+    ],
 )
 def test_an_order_is_shipped_or_released(quorate_cluster, page, order_id, status, last):
     quorate_cluster.serve(page, replay=True)
@@ -112,7 +124,7 @@ def test_watching_a_parent_ends_with_the_counts_of_the_page(quorate_cluster, pag
 @pytest.mark.slow
 def test_the_hotel_is_released_if_the_flight_cannot_be_paid(quorate_cluster, page):
     quorate_cluster.serve(page, replay=True)
-    handle = page.book_trip.submit()
+    handle = page.book_trip.submit(7)
 
     settle(quorate_cluster)
 
@@ -123,10 +135,10 @@ def test_the_hotel_is_released_if_the_flight_cannot_be_paid(quorate_cluster, pag
 @pytest.mark.slow
 def test_the_agent_streams_each_answer_once(quorate_cluster, page):
     quorate_cluster.serve(page)
-    handle = page.chat.submit()
 
     for message in "ab":
-        handle.signal("message", message)
+        handle = BlockingClient().handle(page.on_message("ann", message))
+        page.on_message("bob", "c")
         settle(quorate_cluster)
     quorate_cluster.advance(timedelta(days=1.5))
 
@@ -135,7 +147,7 @@ def test_the_agent_streams_each_answer_once(quorate_cluster, page):
 
 @pytest.mark.slow
 def test_the_agent_keeps_its_last_messages_when_it_restarts(quorate_cluster, page):
-    handle = page.chat.submit()
+    handle = page.chat.submit("ann")
     for number in range(51):
         handle.signal("message", str(number))
 
@@ -155,6 +167,34 @@ def test_the_replies_to_one_ticket_reach_one_task(quorate_cluster, page):
     quorate_cluster.advance(timedelta(minutes=6))
 
     assert BlockingClient().handle(task_id).result(timeout=30) == ["a", "b", "c"]
+
+
+@pytest.mark.slow
+def test_a_flood_of_replies_is_divided_among_tasks(quorate_cluster, page):
+    for number in range(101):
+        page.on_reply(7, str(number))
+
+    quorate_cluster.serve(page)
+    quorate_cluster.advance(timedelta(minutes=6))
+
+    tasks = quorate_cluster.submitted(page.collect_replies)
+    assert [len(each.result) for each in tasks] == [100, 1]
+
+
+@pytest.mark.slow
+def test_a_failed_count_and_its_total_can_be_retried_days_later(quorate_cluster, page):
+    broken = task("pages.count", max_attempts=1)(lambda page: {"a b": 2}[page])
+    quorate_cluster.serve(broken, page.total)
+    total = page.submit_book(["a b", "c"])
+    quorate_cluster.advance(timedelta(days=3))
+    quorate_cluster.stop_workers()
+
+    (failed,) = BlockingClient().tasks(type="pages.count", status="failed")
+    BlockingClient().retry(failed["id"])
+    total.retry()
+    quorate_cluster.serve(page)
+
+    assert total.result(timeout=30) == 3
 
 
 @pytest.mark.slow
@@ -195,7 +235,7 @@ def test_a_charge_has_ten_attempts_and_an_alert_is_no_compensation(quorate_clust
         ("follow_up", ["ann"], [], None, "remind"),
         ("compare", ["a", "b c"], [], 1, ""),
         ("settle", [7], [], None, ""),
-        ("reserve_flight", [], [], None, "log_in reserve log_out"),
+        ("reserve_flight", [7], [], None, "log_in reserve log_out"),
         ("post", [7], [("paid", None), ("packed", None)], "ship", "reserve ship"),
     ],
 )
@@ -216,20 +256,21 @@ def test_the_example_of_a_rule_completes(
 @pytest.mark.slow
 def test_a_failed_step_is_caught_and_an_own_error_is_compensated(quorate_cluster, page):
     quorate_cluster.serve(page)
-    billing, delivering = page.try_to_bill.submit(DECLINED), page.deliver.submit(7, {})
+    page.mail.remind = int
+    reminding, delivering = page.try_to_remind.submit("ann"), page.deliver.submit(7, {})
 
     settle(quorate_cluster)
 
-    assert billing.result(timeout=30).endswith("was declined")
+    assert reminding.result(timeout=30).startswith("perhaps not sent")
     assert (delivering.status(), page.calls) == ("failed", ["reserve", "release"])
 
 
 @pytest.mark.slow
-def test_a_cancel_stops_a_marked_fallback(quorate_cluster, page):
+def test_a_cancel_stops_the_fallback(quorate_cluster, page):
     quorate_cluster.serve(page)
     handle = page.renew.submit(DECLINED)
     settle(quorate_cluster)
-    assert handle.task()["blocked_on"] == ["dunning#1"]
+    assert handle.task()["blocked_on"] == ["grace#1"]
 
     answer = handle.cancel()
     settle(quorate_cluster)
