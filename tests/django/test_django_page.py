@@ -2,6 +2,7 @@
 
 import re
 import sys
+from datetime import timedelta
 from types import ModuleType
 
 import django
@@ -30,10 +31,10 @@ def page(database, quorate_cluster, monkeypatch):  # noqa: ARG001 - The blocks n
     # This marker needs the plugin pytest-django, which would take over all other tests.
     source = re.sub(r"@pytest.mark.django_db.*", "", "\n".join(blocks))
     if django.VERSION < (6, 0):
-        source = source.replace("from django.tasks ", "from django_tasks ")
+        source = source.replace("from django.tasks", "from django_tasks")
     module = ModuleType("page")
     monkeypatch.setitem(sys.modules, "page", module)
-    vars(module).update(Order=Order, reserve=str)
+    vars(module).update(Order=Order, reserve=str, release=str)
     OutboxRow.objects.create(id="refused", refusal="id_conflict")
 
     exec(settings, vars(module))  # noqa: S102 - Our own manual.
@@ -66,6 +67,16 @@ def test_its_view_shows_the_status_and_then_the_result(page, quorate_cluster):
     quorate_cluster.run_until_idle()
 
     assert browser.get(f"/status/{task_id}").text == block(GUIDE, "SUCCESSFUL", "text").strip()
+
+
+def test_its_view_knows_no_task_after_a_day(page, quorate_cluster):
+    browser = Client()
+    task_id = browser.post("/buy/", {"item": "tea"}).text
+    quorate_cluster.serve(*project_handlers(page.confirm.get_backend()), processes=False)
+
+    quorate_cluster.advance(timedelta(hours=25))
+
+    assert browser.get(f"/status/{task_id}").status_code == 404
 
 
 def test_its_own_test_passes(page, quorate_cluster):
