@@ -50,6 +50,7 @@ class Page(NamedTuple):
             raise self.restarted
         if (gone := self.gone) is not None:
             if on_gap is None:
+                gone.add_note("Pass `on_gap` to `output()` to read the values that are still kept.")
                 raise gone
             notices.append(lambda: on_gap(gone.missed))
         return notices

@@ -244,7 +244,7 @@ async def test_an_async_handler_that_floods_loses_only_its_oldest_values(url, cl
         handle = await client.submit(flood)
         await handle
 
-    with pytest.raises(OutputGone) as raised:
+    with pytest.raises(OutputGone, match="Pass `on_gap`") as raised:
         await anext(handle.output())
     gaps = []
     kept = [number for number, _ in await collect(handle.output(on_gap=gaps.append), [])]
