@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 from fastapi.testclient import TestClient
 
-from examples.support.agent import chat, refund
+from examples.support.agent import chat, message, refund
 from examples.support.web import app
 from quorate import BlockingClient
 from quorate.pydantic_ai import Approval
@@ -41,6 +41,30 @@ def test_a_refund_waits_for_its_approval(browser, quorate_cluster, approved, end
     assert text.startswith("Let me look that up. It is a bicycle bell for 12 euros.")
     assert ending in text
     assert len(quorate_cluster.submitted(refund)) == int(approved)
+
+
+@pytest.mark.integration
+@pytest.mark.quorate_crashes
+def test_a_crash_repeats_no_refund(quorate_cluster):
+    quorate_cluster.serve(chat, refund)
+    handle = chat.submit()
+    handle.signal(message, "Please refund order 7")
+    quorate_cluster.run_until_idle()
+
+    handle.signal(next(each for each in handle.output() if isinstance(each, Approval)).signal, True)
+    quorate_cluster.advance(timedelta(hours=25))
+
+    assert [each.status for each in quorate_cluster.submitted(refund)] == ["completed"]
+    assert "".join(map(str, handle.output())).count("Your money is on its way") == 1
+
+
+def test_a_long_chat_shows_its_newest_messages(browser, quorate_cluster):
+    handle = chat.submit()
+    for text in ("a" * 600_000, "b" * 600_000, "Hello"):  # A task keeps 1 MiB of output.
+        handle.signal(message, text)
+    quorate_cluster.advance(timedelta(hours=25))
+
+    assert '{"question": "Hello"}' in browser.get(f"/chats/{handle.id}").text
 
 
 def test_only_an_open_chat_takes_a_message(browser, quorate_cluster):

@@ -42,7 +42,9 @@ async def begin() -> dict[str, str]:
 
 
 @app.post("/chats/{chat_id}/messages", status_code=202)
-async def say(handle: Chat, text: Annotated[str, Body(embed=True, min_length=1)]) -> None:
+async def say(
+    handle: Chat, text: Annotated[str, Body(embed=True, min_length=1, max_length=10_000)]
+) -> None:
     await handle.signal(message, text)
 
 
@@ -60,7 +62,8 @@ async def follow(handle: Chat) -> StreamingResponse:
     async def events() -> AsyncIterator[str]:
         try:
             with suppress(NoResult):
-                async for value in handle.output():
+                # The cluster no longer has the beginning of a long chat.
+                async for value in handle.output(on_gap=lambda _missed: None):
                     yield f"data: {json.dumps(value, default=asdict)}\n\n"
         except Restarted:
             return  # A step runs again. The browser reconnects, and reads the chat anew.

@@ -9,6 +9,7 @@ import pytest
 
 from quorate import BlockingClient
 from tests.manual.pages import block
+from tests.manual.printed_workflows import Bank
 
 pytestmark = pytest.mark.integration
 
@@ -20,7 +21,7 @@ def page(run, monkeypatch, capsys):
     from pydantic_ai.models.test import TestModel  # noqa: PLC0415 - It takes a second to load.
 
     model = TestModel(seed=7)  # The seed is also the number that it passes to tools.
-    monkeypatch.setitem(sys.modules, "shop", SimpleNamespace(model=model))
+    monkeypatch.setitem(sys.modules, "shop", SimpleNamespace(model=model, bank=Bank()))
     module = run(PAGE)
     module.printed = capsys.readouterr().out
     return module

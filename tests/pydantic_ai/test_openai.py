@@ -15,7 +15,7 @@ from pydantic_ai.models.openai import OpenAIChatModel
 from pydantic_ai.providers.openai import OpenAIProvider
 
 from examples.support.agent import chat, message
-from quorate import Client, Context, task
+from quorate import Client, Context, Retry, task
 from quorate.pydantic_ai import Approval, QuorateDurability
 from tests.manual.pages import block
 
@@ -28,14 +28,14 @@ class Service:
     """Answers 429 at first. Then it calls `refund`, and then it says what that has returned."""
 
     def __init__(self):
-        self.times = []
+        self.times, self.refusal_headers = [], {"Retry-After": "2"}
 
     async def complete(self, request):
         body = await request.json()
         self.times.append(time.monotonic())
         if len(self.times) <= REFUSALS:
             error = {"message": "Slow down", "type": "requests", "code": "rate_limit_exceeded"}
-            return web.json_response({"error": error}, status=429, headers={"Retry-After": "2"})
+            return web.json_response({"error": error}, status=429, headers=self.refusal_headers)
         if not body["stream"]:
             said = {"role": "assistant", "content": "Dear reader"}
             choices = [{"index": 0, "message": said, "finish_reason": "stop"}]
@@ -120,6 +120,18 @@ async def test_the_recipe_for_any_client_streams_after_a_429(service, quorate_cl
     assert await handle.result() == "Dear reader"
     assert len(service.times) == REFUSALS + 1
     assert all(b - a > 1.9 for a, b in itertools.pairwise(service.times))
+
+
+@pytest.mark.parametrize("headers", [{}, {"Retry-After": "Fri, 31 Dec 1999 23:59:59 GMT"}])
+async def test_the_recipe_waits_after_a_429_without_seconds(service, headers):
+    page = {"__name__": __name__, "task": task, "Context": Context}
+    exec(block("docs/reference/pydantic-ai.md", "import openai"), page)  # noqa: S102 - Our own.
+    service.refusal_headers = headers
+
+    with pytest.raises(Retry) as raised:
+        await page["complete"](Context(), [])
+
+    assert raised.value.after == 10
 
 
 async def test_plain_handlers_share_a_client_without_losing_an_answer(service, quorate_cluster):
