@@ -96,7 +96,7 @@ def test_a_declined_card_frees_the_goods_and_is_no_dead_letter(page, services, f
 def test_the_fallback_charges_at_most_once(page, services, finish, declines):
     services.bank.declines = declines
 
-    handle = finish(page.renew, 7)
+    handle = finish(page.renew, 7, children=[page])
 
     assert services.bank.charges == [7] or handle.status() != "completed"
     assert len(services.bank.charges) <= 1
