@@ -5,6 +5,8 @@ Each case causes one trouble on a node, yields, and then ends the trouble.
 
 import json
 import os
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from urllib.request import urlopen
 
@@ -57,8 +59,20 @@ def children_fail_while_their_parent_waits(cluster, client):
 
 def a_handler_blocks_its_slot(_cluster, client):
     worker_id = client.register(name="stuck", slots=4)["worker_id"]
+    is_over = threading.Event()
+
+    def keep_session():  # On a busy host, the browser and `doctor` take longer than a lease.
+        while not is_over.wait(1):
+            client.heartbeat(worker_id, [], blocked_slots=1)
+
     client.heartbeat(worker_id, [], blocked_slots=1)
-    yield
+    with ThreadPoolExecutor(1) as thread:
+        beating = thread.submit(keep_session)
+        try:
+            yield
+        finally:
+            is_over.set()
+    beating.result()
     client.heartbeat(worker_id, [], blocked_slots=0)
 
 
