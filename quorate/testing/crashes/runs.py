@@ -142,6 +142,8 @@ class Run:
         for step in list(waiter.step.unended()):
             if step.compensates:
                 self.trial.compensating.add(task_id)
+            if step.name.startswith("timeout:"):  # Its signal has the point.
+                continue
             is_new = self.trial.cancels and self.trial.is_new(task_id, step.name)
             if is_new and self.trial.is_at(f"cancel:{base_of(step.name)}"):
                 what = f"the workflow was cancelled before the {_named(step)}"
@@ -151,9 +153,7 @@ class Run:
     @contextlib.contextmanager
     def calling(self, step: Single | None) -> Iterator[None]:
         """Wraps the function of *step*, or else the handler. If that returns, call `on_end`."""
-        if self.is_dead:
-            self._stop_steps()
-            raise WorkerDied
+        self._refuse_if_dead()
         try:
             yield
         except Exception:
@@ -214,6 +214,11 @@ class Run:
             loop = self._root.get_loop()
             loop.call_soon_threadsafe(partial(loop.call_later, UNWIND_SECONDS, self._root.cancel))
         raise WorkerDied
+
+    def _refuse_if_dead(self) -> None:
+        if self.is_dead:
+            self._stop_steps()
+            raise WorkerDied
 
     def _stop_steps(self) -> None:
         if self._context._workflow is not None:
