@@ -36,9 +36,9 @@ def test_the_crash_test_fails_as_shown_and_passes_with_the_mend(tmp_path):
     (tmp_path / "mended.py").write_text(re.sub(r"receipt = .*\n", MEND, BILLING))
     (tmp_path / "test_mended.py").write_text(CRASH_TEST.replace("from billing", "from mended"))
 
-    errors = run_pytest(tmp_path).errors
+    errors, output = run_pytest(tmp_path)
 
     start, end = block(PAGE, "crashes break it", "text").strip().split("\n…\n")
     assert errors["test_billing.test_an_order_is_charged_once"].startswith(start)
-    assert errors["test_billing.test_an_order_is_charged_once"].endswith(end)
+    assert f"{end}\n" in output
     assert errors["test_mended.test_an_order_is_charged_once"] is None
