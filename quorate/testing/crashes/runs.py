@@ -87,9 +87,8 @@ class Run:
         self._node = node
         self._context = context
         self._root = asyncio.current_task() if asyncio._get_running_loop() else None
-        self._puts: dict[tuple[str, str], list[str]] = defaultdict(
-            list
-        )  # The ids of those with ttl.
+        # For each bucket and key, the ids of the run's puts that have a ttl.
+        self._puts: dict[tuple[str, str], list[str]] = defaultdict(list)
         self._looks: Counter[tuple[str, str]] = Counter()
         self._unsaved: Fault | None = None  # The crash that is due, because a checkpoint was lost.
         context.on_checkpoint = partial(self._on_checkpoint, context.on_checkpoint)
