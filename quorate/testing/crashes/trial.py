@@ -5,6 +5,7 @@ It knows nothing of pytest. While a trial is entered, it watches the workers of 
 
 from __future__ import annotations
 
+import gc
 import threading
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
@@ -58,6 +59,8 @@ class Trial:
 
     def __enter__(self) -> Self:
         self._stack = ExitStack()
+        gc.freeze()  # The collection after a crash would take seconds in a large test process.
+        self._stack.callback(gc.unfreeze)
         self._stack.enter_context(checking(runs.check_call))
         self._stack.callback(self._statements.restore)
         self._stack.callback(setattr, Trial, "current", Trial.current)

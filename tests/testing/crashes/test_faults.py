@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import functools
+import gc
 import inspect
 import os
 import threading
@@ -147,6 +148,22 @@ def test_the_objects_of_a_dead_run_are_freed_before_the_next_run(in_step):
 
     with faulty(marked(write), work):
         assert found == [0, 0]
+
+
+def test_the_collection_after_a_crash_skips_the_objects_of_earlier_tests():
+    """A long collection would make `advance` go on without the run."""
+    earlier = Fake()
+
+    def is_collected():
+        return any(each is earlier for each in gc.get_objects())
+
+    @task("work")
+    def work():
+        return is_collected()  # Dies.
+
+    with faulty(marked(work), work) as handle:
+        assert handle.result() is False
+    assert is_collected()
 
 
 @pytest.mark.parametrize(
