@@ -4,13 +4,13 @@ The fakes are no kinder than real services. A call has its effect again, unless 
 idempotency key, or the page says that the service keeps one record for each order.
 """
 
-import importlib.util
 import sys
 from types import SimpleNamespace
 
 import pytest
 
 from tests.manual.pages import code
+from tests.manual.printed import imported
 
 CALLS = ("handle", "print(", "words")  # A block that begins like this needs a running worker.
 
@@ -23,9 +23,10 @@ class Bank:
 
     def __init__(self):
         self.charges, self.payouts, self.declines = [], [], 0
-        self._was_paid = {}
+        self.timeouts, self._was_paid = set(), {}
 
-    def charge(self, order_id, key, **_options):
+    def charge(self, order_id, key, timeout=None):
+        self.timeouts.add(timeout)
         if key not in self._was_paid:
             self._was_paid[key] = not self.declines
             if self.declines:
@@ -129,16 +130,7 @@ def printed(tmp_path, monkeypatch):
     """Imports blocks from a file, which gives a crash test a point at each of their lines."""
 
     def load(*blocks, **given):
-        # A point is named after the file and its folder, and `tmp_path` differs in each run.
-        path = tmp_path / "manual" / "page.py"
-        path.parent.mkdir(exist_ok=True)
-        path.write_text("\n\n".join(blocks))
-        spec = importlib.util.spec_from_file_location("page", path)
-        module = importlib.util.module_from_spec(spec)
-        vars(module).update(given)
-        monkeypatch.setitem(sys.modules, "page", module)
-        spec.loader.exec_module(module)
-        return module
+        return imported("\n\n".join(blocks), tmp_path / "manual/page.py", monkeypatch, **given)
 
     return load
 

@@ -5,6 +5,7 @@ from datetime import timedelta
 import pytest
 
 from quorate import BlockingClient, Context, task
+from quorate.conversion.encryption.keys import new_key
 from tests.manual import printed_workflows
 from tests.manual.pages import block
 
@@ -104,3 +105,17 @@ def test_a_tool_on_another_worker_is_one_task(quorate_cluster, agents):
 
     assert "example.com" in page.answer.submit("Draw").result(timeout=30)
     assert len(quorate_cluster.submitted(page.draw)) == 1
+
+
+@crashes
+@pytest.mark.parametrize("name", ["advise", "research", "consult", "reply"])
+def test_the_other_agents_stream_their_responses_once(quorate_cluster, agents, monkeypatch, name):
+    monkeypatch.setenv("QUORATE_ENCRYPTION_KEYS", new_key())
+    page, words = agents(f"def {name}"), []
+    quorate_cluster.serve(page)
+
+    handle = getattr(page, name).submit("Why?")
+    for text in handle.output(on_restart=words.clear):
+        words.append(text)  # noqa: PERF402 - A restart clears the list.
+
+    assert "".join(words) == handle.result() != ""

@@ -74,6 +74,12 @@ def test_an_order_is_charged_once(page, services, finish, name):
     assert services.bank.charges == [7]
 
 
+def test_the_timeout_of_a_charge_goes_to_the_library_that_can_stop_it(page, services, finish):
+    finish(page.collect, 7).result()
+
+    assert services.bank.timeouts == {30}
+
+
 @pytest.mark.slow
 @all_faults
 def test_the_saga_does_everything_or_nothing(page, services, finish):

@@ -18,9 +18,11 @@ from examples.support.agent import chat, message
 from quorate import Client, Context, Retry, task
 from quorate.pydantic_ai import Approval, QuorateDurability
 from tests.manual.pages import block
+from tests.manual.printed import printed as printed  # noqa: PLC0414 - A fixture.
 
 pytestmark = pytest.mark.integration
 
+NAMES = {"task": task, "Context": Context}  # The recipe assumes them.
 REFUSALS = 3  # The client itself tries three times, and then the step fails an attempt.
 
 
@@ -108,7 +110,7 @@ async def test_the_example_streams_after_a_429(service, start_cluster, monkeypat
 
 
 async def test_the_recipe_for_any_client_streams_after_a_429(service, quorate_cluster):
-    page = {"__name__": __name__, "task": task, "Context": Context}
+    page = {"__name__": __name__, **NAMES}
     source = block("docs/reference/pydantic-ai.md", "import openai")
     exec(source, page)  # noqa: S102 - Our own manual.
     await asyncio.to_thread(quorate_cluster.serve, page["draft"], replay=True)
@@ -122,9 +124,24 @@ async def test_the_recipe_for_any_client_streams_after_a_429(service, quorate_cl
     assert all(b - a > 1.9 for a, b in itertools.pairwise(service.times))
 
 
+@pytest.mark.quorate_crashes
+async def test_the_recipe_streams_its_text_once_wherever_it_dies(service, quorate_cluster, printed):
+    service.times += [0] * REFUSALS
+    page, words = printed("docs/reference/pydantic-ai.md", "import openai", **NAMES), []
+    await asyncio.to_thread(quorate_cluster.serve, page.draft)
+
+    handle = await page.draft.asubmit("bicycles")
+    await handle.signal("approved", True)
+    async for text in handle.output(on_restart=words.clear):
+        words.append(text)  # noqa: PERF401 - A restart clears the list.
+
+    assert "".join(words) == await handle.result() == "Dear reader"
+    assert len(service.times) - REFUSALS in (1, 2)
+
+
 @pytest.mark.parametrize("headers", [{}, {"Retry-After": "Fri, 31 Dec 1999 23:59:59 GMT"}])
 async def test_the_recipe_waits_after_a_429_without_seconds(service, headers):
-    page = {"__name__": __name__, "task": task, "Context": Context}
+    page = {"__name__": __name__, **NAMES}
     exec(block("docs/reference/pydantic-ai.md", "import openai"), page)  # noqa: S102 - Our own.
     service.refusal_headers = headers
 
