@@ -32,6 +32,11 @@ _UNLISTED = " (not retried: it is not in retry_on)"
 # (such as -15) and in the form of shells (such as 143).
 _STOPPED = frozenset(status for number in (SIGTERM, SIGINT) for status in (-number, 128 + number))
 _STOPPED |= {STATUS_CONTROL_C_EXIT}
+_AFTER_SIGNAL = 255  # ffmpeg catches the signal, and exits with this status.
+# If a signal ends a handler's process, the worker waits this long before it reports the task or the
+# step as failed. If the worker itself gets a stop signal in that time, it returns the task to its
+# queue instead.
+STOP_SIGNAL_SECONDS = 1.0
 
 
 @dataclass(slots=True)
@@ -154,15 +159,14 @@ def failure(error: BaseException, *, advises: bool = False) -> Failed:
     is_own = isinstance(error, ProcessFailedError) and not isinstance(
         error.__cause__, RaisedInProcess
     )
-    is_interrupted = _is_interruption(error)
     is_final = isinstance(error, GiveUp) or is_saved(error)
     text += advice_for_attribute(error)
-    if is_unlisted(error) and not (is_final or is_interrupted):
+    if is_unlisted(error) and not (is_final or is_interruption(error, is_certain=True)):
         is_final, text = True, text[: ERROR_CHARACTERS_MAX - len(_UNLISTED)] + _UNLISTED
     return Failed(
         _bounded(text + advice_for(error) if advises and is_final else text),
         retry=not is_final,
-        interrupted=is_interrupted,
+        interrupted=is_interruption(error),
         exception=None if is_own else describe(error),
     )
 
@@ -205,23 +209,28 @@ def unsuspended(code: object, detail: str) -> Failed:
     return Failed(f"{REJECTED}: {detail}", retry=False)
 
 
-def _is_interruption(error: BaseException | None) -> bool:
+def is_interruption(error: BaseException, *, is_certain: bool = False) -> bool:
     """Whether *error* was raised because SIGTERM or SIGINT ended a child process.
 
-    A service manager may send the signal to all processes of the worker's service.
+    A service manager may send the signal to all processes of the worker's service. Unless it
+    *is_certain*, an exit status counts too that programs also use for their own errors.
     """
-    seen = set()  # An exception may be its own cause.
-    while error is not None and id(error) not in seen:
-        seen.add(id(error))
-        match error:
+    found, seen = [error], {id(error)}  # An exception may be its own cause.
+    for each in found:
+        match each:
             case ProcessFailedError():
-                return error.interrupted
+                return each.interrupted
             case CalledProcessError():
-                return is_stopped(error.returncode)
+                is_likely = each.returncode == _AFTER_SIGNAL and not is_certain
+                return is_likely or is_stopped(each.returncode)
             # This error does not say how the process ended, so assume a signal.
             case BrokenExecutor():
                 return True
-        error = error.__cause__ or error.__context__
+        members = each.exceptions if isinstance(each, BaseExceptionGroup) else ()
+        for other in (*members, each.__cause__ or each.__context__):
+            if other is not None and id(other) not in seen:
+                seen.add(id(other))
+                found.append(other)
     return False
 
 

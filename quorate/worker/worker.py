@@ -35,7 +35,7 @@ from quorate.worker.loading.declared import limits_in
 from quorate.worker.loading.handlers import by_type, on_thread
 from quorate.worker.loading.missing_limits import create_missing
 from quorate.worker.middleware import RunMiddleware, checked
-from quorate.worker.outcomes import Completed, Failed, Outcome
+from quorate.worker.outcomes import STOP_SIGNAL_SECONDS, Completed, Failed, Outcome
 from quorate.worker.processes.process_exit import note_abandoned_run
 from quorate.worker.processes.process_pool import Processes, ProcessSetup
 from quorate.worker.processes.process_resources import open_where_needed
@@ -59,11 +59,6 @@ from quorate.worker.steps.interpreter import compensation, self_check
 from quorate.worker.steps.running.link import WorkerSteps
 from quorate.worker.steps.running.saving import Shared
 from quorate.worker.tasks import options_of, queues_of
-
-# If a signal ends a handler's process, the worker waits this long before it reports the task as
-# failed. If the worker itself gets a stop signal in that time, it returns the task to its queue
-# instead.
-STOP_SIGNAL_SECONDS = 1.0
 
 log = logging.getLogger(__name__)
 # For the resources of a worker: an event that `Worker.stop` sets.

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import multiprocessing
 import signal
 import subprocess
 import time
 
-from quorate import Context, task
+from quorate import Context, StepFailed, task
 
 fork = multiprocessing.get_context("fork")  # This is Python's default on Linux up to 3.13.
 
@@ -53,6 +54,36 @@ def runs_program_in_process(context: Context, seconds: float) -> None:
         subprocess.run(["sleep", str(seconds)], check=True)
     except subprocess.CalledProcessError as error:
         raise RuntimeError("the program failed") from error
+
+
+def sleep_in_program(context: Context, seconds: float) -> None:
+    context.progress("begun")
+    subprocess.run(["sleep", str(seconds)], check=True)
+
+
+@task("everyday.runs_program_in_step")
+def runs_program_in_step(context: Context, seconds: float) -> None:
+    try:
+        context.step("convert", sleep_in_program, context, seconds).result()
+    except StepFailed:
+        context.step("refund", int).result()
+        raise
+
+
+@task("everyday.runs_program_in_group")
+async def runs_program_in_group(context: Context, seconds: float) -> None:
+    async with asyncio.TaskGroup() as group:
+        group.create_task(asyncio.to_thread(sleep_in_program, context, seconds))
+
+
+@task("everyday.runs_program_that_catches_signals")
+def runs_program_that_catches_signals(context: Context, seconds: float) -> None:
+    """It exits as ffmpeg does."""
+    script = f"trap 'exit 255' TERM; echo; sleep {seconds} > /dev/null & wait"
+    with subprocess.Popen(["sh", "-c", script], stdout=subprocess.PIPE) as program:
+        program.stdout.readline()
+        context.progress("begun")
+        raise subprocess.CalledProcessError(program.wait(), script)
 
 
 @task("everyday.chatters")

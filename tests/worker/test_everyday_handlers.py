@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from quorate import BlockingClient, BlockingHandle
+from quorate import BlockingClient, BlockingHandle, Context, StepFailed, task
 from quorate.testing import MemoryCluster
 from tests.waiting import until
 from tests.worker import forking_handlers
@@ -100,7 +100,16 @@ def test_a_run_in_a_process_may_finish_when_the_whole_service_is_stopped(
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "handler", [forking_handlers.runs_program, forking_handlers.runs_program_in_process]
+    "handler",
+    [
+        forking_handlers.runs_program,
+        forking_handlers.runs_program_in_process,
+        forking_handlers.runs_program_in_step,
+        pytest.param(forking_handlers.runs_program_in_group, marks=pytest.mark.integration),
+        pytest.param(
+            forking_handlers.runs_program_that_catches_signals, marks=pytest.mark.integration
+        ),
+    ],
 )
 def test_a_run_whose_program_is_stopped_with_the_service_is_not_charged(
     quorate_cluster: MemoryCluster, handler: Any
@@ -114,8 +123,24 @@ def test_a_run_whose_program_is_stopped_with_the_service_is_not_charged(
         until(lambda: len(descendants(worker.pid)) >= 1 + handler.in_process)
 
         assert stop_service(worker) == 0
-        task = handle.task()
-        assert (task["status"], task["attempts"]) == ("pending", 0)
+        found = handle.task()
+        assert (found["status"], found["attempts"]) == ("pending", 0)
+        assert {each["status"] for each in handle.steps()} <= {"open"}
+
+
+@pytest.mark.slow
+def test_a_step_whose_program_alone_is_stopped_fails(quorate_cluster: MemoryCluster) -> None:
+    @task("stopped", max_attempts=1)
+    def stopped(context: Context) -> str:
+        try:
+            context.step("run", subprocess.check_call, ["sh", "-c", "kill $$"]).result()
+        except StepFailed as failure:
+            return failure.exception_type
+        return "completed"
+
+    quorate_cluster.serve(stopped)
+
+    assert stopped.submit().result(timeout=END_SECONDS) == "subprocess.CalledProcessError"
 
 
 @pytest.mark.slow

@@ -10,12 +10,19 @@ import asyncio
 import contextlib
 import contextvars
 import logging
+from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.worker.context import GiveUp
 from quorate.worker.exceptions import log_failure
-from quorate.worker.outcomes import Completed, HandlerCancelledError, failure
+from quorate.worker.outcomes import (
+    STOP_SIGNAL_SECONDS,
+    Completed,
+    HandlerCancelledError,
+    failure,
+    is_interruption,
+)
 from quorate.worker.retry import Retry
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.interpreter import blocks
@@ -48,6 +55,7 @@ class Attempts:
         self._may_be_cut_off = self._in_process or lease.get("timeout") is not None
         self._has_failed = context.attempt > 1
         self._has_lost_worker = "worker_lost" in (lease.get("steps") or ())
+        self._is_draining = False
         self._functions: dict[Single, FunctionRun] = {}  # With the losers of races.
         self._threads: set[Single] = set()  # The plain ones, without the losers.
         self._deadlines: dict[FunctionRun, float] = {}  # Of those with a timeout of their own.
@@ -90,6 +98,10 @@ class Attempts:
                 replay.backlog.add(step, {"attempt": self._attempt_fields(step)}, 0, waiter)
             else:
                 self._start(function)
+
+    def drain(self) -> None:
+        """Note that the worker is about to stop."""
+        self._is_draining = True
 
     def announce_running(self) -> None:
         """Save which functions are running, because the worker may stop before they end."""
@@ -241,6 +253,13 @@ class Attempts:
                 self._on_end(function, asyncio.CancelledError())
 
     def _on_end(self, function: FunctionRun, ended: Ended) -> None:
+        if self._is_draining or isinstance(ended, Completed) or not is_interruption(ended):
+            self._settle(function, ended)
+        else:  # The signal that has ended its subprocess may be about to reach the worker.
+            later = partial(self._loop.call_later, context=contextvars.Context())
+            call_on(self._loop, later, STOP_SIGNAL_SECONDS, self._settle, function, ended)
+
+    def _settle(self, function: FunctionRun, ended: Ended) -> None:
         step, replay = function.step, self._replay
         with self._lock:
             # 1. A plain function times out. Its thread goes on, but its attempt ends.
@@ -267,6 +286,8 @@ class Attempts:
                     # After a retry, another item's alert may get this name, and so this key.
                     replay.backlog.add(step, {"attempt": self._attempt_fields(step)})
                 replay.interrupted(step)
+            elif self._is_draining and is_interruption(ended) and failure(ended).retry:
+                replay.raised(step, ended)  # The worker then returns the task to its queue.
             else:
                 self._on_error(function, ended)
 

@@ -310,6 +310,7 @@ class Engine:
                 self._must_interrupt_root, self._suspended = False, None
                 self._end(asyncio.CancelledError())
             elif notice == "drain":
+                self.attempts.drain()
                 self.phases.take("leave")
                 if self.phases.lease != "ended":
                     self.attempts.announce_running()
