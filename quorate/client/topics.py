@@ -33,21 +33,30 @@ class Subscription:
         self._query = {"prefix": prefix} if prefix else {}
         self._unread: deque[Message] = deque()
         self._has_gap = False
+        self._noticing: asyncio.Future[object] | None = None  # An async `on_gap` that has begun.
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> Message:
-        while not self._unread or self._has_gap:
-            if not self._has_gap:
+        while not self._unread or self._has_gap or self._noticing is not None:
+            if self._has_gap:
+                self._notice_gap()
+            elif self._noticing is None:
                 await self._fetch()
-            elif inspect.isawaitable(noticing := self._tell_of_gap()):
-                try:
-                    await noticing
-                except asyncio.CancelledError:  # As by a timeout, after which the reader reads on.
-                    self._has_gap = True
-                    raise
+            else:
+                await self._finish_noticing(self._noticing)
         return self._unread.popleft()
+
+    def _notice_gap(self) -> None:
+        if inspect.isawaitable(noticing := self._tell_of_gap()):
+            self._noticing = asyncio.ensure_future(noticing)
+
+    async def _finish_noticing(self, noticing: asyncio.Future[object]) -> None:
+        """A reader's timeout must not stop `on_gap`, which might then never come to its end."""
+        await asyncio.wait([noticing])
+        self._noticing, self._has_gap = None, noticing.cancelled()
+        noticing.result()
 
     def _next_through(self, portal: Portal) -> Message:
         """`__anext__` for `BlockingClient`. A plain `on_gap` runs on the reader's thread."""

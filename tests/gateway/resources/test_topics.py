@@ -66,6 +66,29 @@ async def test_an_async_on_gap_ends_before_the_next_message(url, replica, is_blo
         await asyncio.to_thread(blocking.close)
 
 
+async def test_an_on_gap_outlasts_the_timeout_of_its_reader(url, replica):
+    calls, has_begun, may_end = [], asyncio.Event(), asyncio.Event()
+
+    async def reload():
+        has_begun.set()
+        calls.append("begun")
+        await may_end.wait()
+        calls.append("ended")
+
+    async with Client(url) as client:
+        messages = await client.subscribe(on_gap=reload)
+        replica.topics.buffer.add(GAP)
+        await client.publish("after")
+        reading = asyncio.ensure_future(anext(messages))
+        await has_begun.wait()
+        reading.cancel()
+        await asyncio.wait([reading])
+        may_end.set()
+
+        assert (await anext(messages)).topic == "after"
+        assert calls == ["begun", "ended"]
+
+
 async def test_an_on_gap_that_was_cancelled_runs_again(url, replica):
     calls = []
 
