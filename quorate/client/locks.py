@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 from quorate.client.calls import Calls
 from quorate.client.current_run import current_run
 from quorate.client.errors import LockLost
+from quorate.client.read_only import check_call
 from quorate.client.store import Bucket, Written
 from quorate.cluster.errors import OutcomeUnknown
 from quorate.cluster.system.clocks import uptime_seconds
@@ -34,6 +35,7 @@ T = TypeVar("T")
 log = logging.getLogger(__name__)
 
 BUCKET = "locks"  # Programs that put their own locks there exclude ours, and ours exclude theirs.
+LOCK_WAIT = "wait_for_lock"  # No call, but a crash test is told of it as of one.
 TTL_SECONDS = 30
 TTL_SECONDS_MIN, TTL_SECONDS_MAX = 1, 86_400
 RENEWALS_PER_TTL = 3
@@ -42,10 +44,24 @@ RETRY_SECONDS = 0.2  # The pause after a renewal that has failed.
 RELEASE_SECONDS_MIN = 2.0  # A release may take this long, or else the rest of the ttl.
 
 _REPLACED = "its key has expired, or was deleted or replaced"
+_INSIDE = (
+    "waiting for the lock %r inside the block that holds it: locks are not reentrant, so if that"
+    " block waits for this code, neither ever ends"
+)
 _NOT_RELEASED = "the lock %r was not released, and expires within %g s: %s"
 
 # The locks of this process, by the value of their key.
 _by_holder: weakref.WeakValueDictionary[str, Lock] = weakref.WeakValueDictionary()
+# The holders whose blocks this code has entered, or in whose blocks it was started.
+_entered: contextvars.ContextVar[frozenset[str]] = contextvars.ContextVar(
+    "quorate.entered_locks", default=frozenset()
+)
+
+
+def is_held_here(holder: object) -> bool:
+    """Whether the value of a key names a block that is running in this process."""
+    lock = _by_holder.get(holder) if isinstance(holder, str) else None
+    return lock is not None and not (lock._has_ended or lock.is_lost)
 
 
 class Locks(Calls):
@@ -88,6 +104,7 @@ class Lock:
         self._bucket, self._ttl, self._timeout = bucket, ttl, timeout
         self._used = threading.Lock()  # A flag that only one of several threads can set.
         self._owner: object = None  # The thread or asyncio task that runs the block.
+        self._outer = frozenset[str]()  # The holders of the blocks around it.
         self._pid = 0
         self._holder = ""  # The key's value.
         self._version = 0  # The key's last known version, or 0 if it is not ours.
@@ -155,6 +172,8 @@ class Lock:
         self._owner, self._pid = owner, os.getpid()
         self._holder = f"{socket.gethostname()}:{self._pid}:{new_id()}"
         _by_holder[self._holder] = self
+        self._outer = frozenset(filter(is_held_here, _entered.get()))
+        _entered.set(self._outer | {self._holder})
 
     def _end(self) -> bool:
         """Stop the clock. Returns False in a forked process, which must not release the lock."""
@@ -185,14 +204,18 @@ class Lock:
 
     async def _wait_until_free(self, refused: Written, until: float) -> None:
         version, holder = refused.version, refused.value
-        other = _by_holder.get(holder) if isinstance(holder, str) else None
-        if other and other._owner is self._owner and not (other._has_ended or other.is_lost):
-            raise RuntimeError(
-                f"the lock {self.name!r} is not reentrant, and this thread or asyncio task holds it"
-            )
+        # A pool's thread may serve another request between two halves of a generator.
+        if is_held_here(holder) and holder in self._outer:
+            if _by_holder[holder]._owner is self._owner:
+                raise RuntimeError(
+                    f"the lock {self.name!r} is not reentrant, and this thread or asyncio task"
+                    " holds it"
+                )
+            log.warning(_INSIDE, self.name)
         while version:
             if (left := until - uptime_seconds()) <= 0:
                 raise self._timed_out(f"it is held by {holder!r:.128}")
+            check_call(LOCK_WAIT, {"bucket": BUCKET, "key": self.name, "seconds": left})
             for entry in await self._bucket.changes({self.name: version}, wait=left):
                 version, holder = entry.version, entry.value
 

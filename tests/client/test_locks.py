@@ -5,6 +5,7 @@ No test waits for a ttl: each is long, and the tests move the holder's clock or 
 # ruff: noqa: PT012 - A lock raises at the end of its block.
 
 import asyncio
+import contextvars
 import re
 import signal
 import subprocess
@@ -408,6 +409,24 @@ async def test_a_holder_that_takes_its_lock_again_gets_an_error(client, blocking
         pytest.raises(RuntimeError, match="not reentrant"),
     ):
         blocking.lock("export", timeout=5).__enter__()
+
+
+def test_a_thread_that_serves_two_requests_waits_in_the_second(blocking):
+    """FastAPI runs each half of a dependency on any thread, with the variables of its request."""
+    first, second = blocking.lock("export", ttl=TTL), blocking.lock("export", timeout=0)
+
+    contextvars.Context().run(first.__enter__)
+    with pytest.raises(TimeoutError, match="held by"):
+        contextvars.Context().run(second.__enter__)
+    first.__exit__(None, None, None)
+
+
+async def test_a_branch_that_waits_for_the_lock_around_it_gets_a_warning(client, caplog):
+    async with client.lock("export", ttl=TTL):
+        with pytest.raises(TimeoutError):
+            await asyncio.gather(token_of(client, timeout=0))
+
+    assert "waiting for the lock 'export' inside the block that holds it" in caplog.text
 
 
 def test_a_lock_object_serves_one_block(blocking):
