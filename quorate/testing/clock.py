@@ -7,7 +7,7 @@ the log, which is safe only because the cluster has one node and never restarts.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.commands import Tick
@@ -47,8 +47,13 @@ class Clock:
         waits = [each for task in retried for each in self._waits_of(task)]
         return min(filter(None, [*waits, batches.next_ms(self._machine.state)]), default=None)
 
-    async def skip_towards(self, until_ms: int) -> bool:
-        """Skip to the next deadline, but not beyond *until_ms*. Returns False if that has come."""
+    async def skip_towards(
+        self, until_ms: int, on_skip: Callable[[int], None] = lambda _ms: None
+    ) -> bool:
+        """Skip to the next deadline, but not beyond *until_ms*. Returns False if that has come.
+
+        *on_skip* gets the skipped time, before any timer runs.
+        """
         now_ms = await self.tick()
         if now_ms >= until_ms:
             return False
@@ -56,6 +61,7 @@ class Clock:
         deadlines = (self._machine.next_deadline().wall_ms, self._opens_ms(state.flow.timers.first))
         duration_ms = min([until_ms, *(each for each in deadlines if each is not None)]) - now_ms
         if duration_ms > 0:
+            on_skip(duration_ms)
             self._host.skip(duration_ms)
             self._replica.skip_wall_time(duration_ms)
             for limiter in list(_limiters(state)):

@@ -141,6 +141,9 @@ def _try(item: pytest.Item, trial: Trial) -> str | None:
         reports = runtestprotocol(item, log=False, nextitem=cast("pytest.Item", item.parent))
     item.user_properties[:] = properties
     item._report_sections.clear()  # The captured output.
+    if getattr(item, "cls", None) is not None:  # Like each test, each run gets a new `self`.
+        vars(item).pop("_instance", None)
+        vars(item).pop("_obj", None)
     return _error_in(reports)
 
 

@@ -6,13 +6,16 @@ Any thread but the node's own may call these methods, which block until the clus
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 
+from quorate.client import locks
 from quorate.client.portal import Portal
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.store import receipts
 from quorate.cluster.state_machine.store.commands import DeleteKey, PutKey
 from quorate.cluster.state_machine.store.records import Store
 from quorate.cluster.state_machine.tasks.commands import Cancel
+from quorate.protocol.wire.encoding import decode_stored
 from quorate.testing.clock import Clock
 
 
@@ -26,13 +29,21 @@ class Node:
 
     def skip_lease(self) -> None:
         """Let the time pass in which the cluster would notice that a worker has died."""
+        self._portal.run(self._skip(self._replica.machine.state.lease_ms))
 
-        async def skip() -> None:
-            until_ms = await self._clock.tick() + self._replica.machine.state.lease_ms
-            while await self._clock.skip_towards(until_ms):
-                pass
+    def outlasts(self, bucket: str, key: str, write_ids: Iterable[str], seconds: float) -> bool:
+        """Whether a key from one of these puts outlasts a wait. If so, let that time pass."""
 
-        self._portal.run(skip())
+        async def outlasts() -> bool:
+            now_ms = await self._clock.tick()
+            item = self._replica.machine.state.of(Store).find(bucket, key)
+            if item is None or item.version != self._version(bucket, key, write_ids):
+                return False
+            if is_longer := now_ms + seconds * 1000 < (item.expires_ms or 0):
+                await self._skip(round(seconds * 1000))
+            return is_longer
+
+        return self._portal.run(outlasts())
 
     def cancel(self, task_id: str) -> None:
         """Cancel the workflow to which a task belongs, as its user would."""
@@ -49,10 +60,27 @@ class Node:
         """Remove a key as its `ttl` would, if its value is from one of these puts."""
 
         async def expire() -> None:
-            names = [receipts._name_of(PutKey(bucket, key, b"", "", each)) for each in write_ids]
-            periods = self._replica.machine.state.of(Store).receipts.values()
-            versions = [each[name].version for each in periods for name in names if name in each]
-            if any(versions):
-                await self._replica.propose(DeleteKey(bucket, key, if_version=max(versions)))
+            if version := self._version(bucket, key, write_ids):
+                await self._replica.propose(DeleteKey(bucket, key, if_version=version))
 
         self._portal.run(expire())
+
+    def _version(self, bucket: str, key: str, write_ids: Iterable[str]) -> int:
+        """The newest version that these puts have written, or 0."""
+        names = [receipts._name_of(PutKey(bucket, key, b"", "", each)) for each in write_ids]
+        periods = self._replica.machine.state.of(Store).receipts.values()
+        return max((e[name].version for e in periods for name in names if name in e), default=0)
+
+    async def _skip(self, duration_ms: int) -> None:
+        until_ms = await self._clock.tick() + duration_ms
+        while await self._clock.skip_towards(until_ms, on_skip=self._renew_locks):
+            pass
+
+    def _renew_locks(self, duration_ms: int) -> None:
+        """Their holders live, and would have done so. Like the clock, this bypasses the log."""
+        store = self._replica.machine.state.of(Store)
+        for item in [each for each in store.expiring if each.bucket == locks.BUCKET]:
+            value = item.payload if isinstance(item.payload, bytes) else None
+            if value and locks.is_held_here(decode_stored(value, item.content_type)):
+                store.remove(item)
+                store.add(replace(item, expires_ms=(item.expires_ms or 0) + duration_ms))

@@ -12,12 +12,15 @@ import gc
 import inspect
 import sys
 import traceback
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextvars import ContextVar
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
+from quorate.client.current_run import pooled_origin
+from quorate.client.locks import LOCK_WAIT
+from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.testing.crashes.node import Node
 from quorate.testing.crashes.points import Fault, Line
 from quorate.worker.context import Context, ignore
@@ -35,6 +38,7 @@ if TYPE_CHECKING:
 
 UNWIND_SECONDS = 2.0  # After this time, a crashed async handler that has not ended is cancelled.
 LOOKS_MAX = 3  # A run that asks this often for a key of the store is polling it.
+POLLING_SECONDS = 2.0  # If it only reads the key, it must also have gone on for this long.
 
 _run: ContextVar[Run | None] = ContextVar("quorate.crash_test_run", default=None)
 _last_line: ContextVar[Line | None] = ContextVar("quorate.last_line", default=None)
@@ -52,6 +56,7 @@ def watch(trial: Trial, node: Node, context: Context) -> Iterator[None]:
     """The middleware of a crash test. It must be outside the program's, which may commit."""
     run = Run(trial, node, context)
     _run.set(run)
+    trial.runs[context.task_id] = run
     try:
         with run.calling(None):
             yield
@@ -65,16 +70,21 @@ def watch(trial: Trial, node: Node, context: Context) -> Iterator[None]:
         raise GivenBack("its worker has died in a crash test")
 
 
-def on_line(path: str, number: int, is_end: bool) -> None:
+def on_line(trial: Trial, path: str, number: int, is_end: bool) -> None:
     """The handlers' code comes to a statement, or to the end of a `with` block."""
-    if (run := _run.get()) is not None:
+    if (run := _current(trial)) is not None:
         run.on_line(run.trial.line(path, number), is_end=is_end)
 
 
-def check_call(name: str, body: Mapping[str, Any]) -> None:
+def check_call(trial: Trial, name: str, body: Mapping[str, Any]) -> None:
     """A client is about to call the cluster."""
-    if (run := _run.get()) is not None:
+    if (run := _current(trial)) is not None:
         run.on_call(name, body)
+
+
+def _current(trial: Trial) -> Run | None:
+    """A job of a `ThreadPoolExecutor` has no context variables, but knows its task."""
+    return _run.get() or trial.runs.get((pooled_origin.get() or {}).get("origin", ""))
 
 
 class Run:
@@ -89,7 +99,7 @@ class Run:
         self._root = asyncio.current_task() if asyncio._get_running_loop() else None
         # For each bucket and key, the ids of the run's puts that have a ttl.
         self._puts: dict[tuple[str, str], list[str]] = defaultdict(list)
-        self._looks: Counter[tuple[str, str]] = Counter()
+        self._looks: dict[tuple[str, str], list[float]] = defaultdict(list)  # When it has asked.
         self._unsaved: Fault | None = None  # The crash that is due, because a checkpoint was lost.
         context.on_checkpoint = partial(self._on_checkpoint, context.on_checkpoint)
 
@@ -117,13 +127,21 @@ class Run:
         if name == "put_key" and body.get("ttl") is not None:
             self._puts[body["bucket"], body["key"]].append(body["id"])
         dead = self.trial.dead
-        if dead is None or name not in ("put_key", "read_keys"):
+        if dead is None or name not in ("put_key", "read_keys", LOCK_WAIT):
             return
         for key, version in (body.get("keys") or {body.get("key"): 0}).items():
-            if (held := (body["bucket"], key)) in dead._puts:
-                self._looks[held] += 1
-                if (version and body.get("wait")) or self._looks[held] >= LOOKS_MAX:
-                    self._node.expire(*held, dead._puts[held])
+            if (held := (body["bucket"], key)) not in dead._puts:
+                continue
+            if name == LOCK_WAIT:
+                if self._node.outlasts(*held, dead._puts[held], body["seconds"]):
+                    raise TimeoutError(f"timed out waiting for the lock {key!r} of a crashed run")
+            elif (version and body.get("wait")) or self._is_polling(held, is_put=name == "put_key"):
+                self._node.expire(*held, dead._puts[held])
+
+    def _is_polling(self, key: tuple[str, str], *, is_put: bool) -> bool:
+        times = self._looks[key]
+        times.append(monotonic_seconds())
+        return len(times) >= LOOKS_MAX and (is_put or times[-1] - times[0] >= POLLING_SECONDS)
 
     def _on_checkpoint(self, save: Callable[[Any], None], value: Any) -> None:
         """A checkpoint is saved in the background, so the work after it may run without it."""

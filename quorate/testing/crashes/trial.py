@@ -10,6 +10,7 @@ import threading
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from types import ModuleType
 from typing import Any, ClassVar, NamedTuple, Self
@@ -46,6 +47,7 @@ class Trial:
         self.cancels, self.lost_answers = scope.cancels, scope.lost_answers
         self.visits: Counter[str] = Counter()
         self.fault: Fault | None = None  # What has happened at the point.
+        self.runs: dict[str, runs.Run] = {}  # The newest of each task.
         self.dead: runs.Run | None = None
         self.dead_letter: Exception | None = None  # The error of one that the test has not seen.
         self.losing: object = None  # The step or the child whose answers are lost.
@@ -55,14 +57,15 @@ class Trial:
         self._lock = threading.Lock()
         self._waits: set[tuple[str, str]] = set()
         self._shown: dict[str, str] = {}
-        self._statements = Statements(Observer(runs.on_line), str(scope.test_file))
+        self._statements = Statements(Observer(partial(runs.on_line, self)), str(scope.test_file))
 
     def __enter__(self) -> Self:
         self._stack = ExitStack()
         gc.freeze()  # The collection after a crash would take seconds in a large test process.
         self._stack.callback(gc.unfreeze)
-        self._stack.enter_context(checking(runs.check_call))
+        self._stack.enter_context(checking(partial(runs.check_call, self)))
         self._stack.callback(self._statements.restore)
+        self._stack.callback(self.runs.clear)
         self._stack.callback(setattr, Trial, "current", Trial.current)
         Trial.current = self
         return self

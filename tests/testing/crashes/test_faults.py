@@ -8,6 +8,7 @@ import inspect
 import os
 import threading
 import weakref
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -252,6 +253,62 @@ def test_a_run_that_polls_for_a_dead_lock_gets_it_but_not_a_live_one():
         cluster.serve(work)
 
         assert work.submit().result() == "somebody"
+
+
+@pytest.mark.parametrize(("timeout", "expected"), [(5, "skipped"), (900, "done"), (None, "done")])
+def test_a_wait_for_a_dead_lock_times_out_if_the_lock_would_outlast_it(timeout, expected):
+    @task("work")
+    def work():
+        with (
+            contextlib.suppress(TimeoutError),
+            BlockingClient().lock("a", ttl=600, timeout=timeout),
+        ):
+            return "done"  # Dies.
+        return "skipped"
+
+    with faulty(marked(work), work) as handle:
+        assert handle.result() == expected
+
+
+def test_a_crash_takes_no_lock_from_a_holder_that_lives():
+    @task("work")
+    def work():
+        return "done"  # Dies.
+
+    with Trial(SCOPE, Point(marked(work))), MemoryCluster() as cluster, BlockingClient() as client:
+        cluster.serve(work)
+        with client.lock("other", ttl=14):  # Its end raises if the key has expired.
+            assert work.submit().result() == "done"
+            assert client.bucket("locks").get("other")
+
+
+def test_a_run_that_reads_its_own_key_again_and_again_keeps_it(monkeypatch):
+    monkeypatch.setattr(runs, "POLLING_SECONDS", 600)
+
+    @task("work")
+    def work(context: Context):
+        keys = BlockingClient().bucket("keys")
+        keys.put("key", context.deliveries, if_version=0, ttl=86_400)
+        return [keys.get("key").value for _ in range(5)]  # Dies.
+
+    with faulty(marked(work), work) as handle:
+        assert handle.result() == [1] * 5
+
+
+def test_a_job_of_a_thread_pool_has_points():
+    done = []
+
+    def job():
+        done.append("claimed")
+        done.append("charged")  # Dies.
+
+    @task("work")
+    def work():
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(job).result()
+
+    with faulty(marked(job), work):
+        assert done == ["claimed", "claimed", "charged"]
 
 
 def saga(effects):

@@ -113,6 +113,14 @@ def test_zero():
     pass
 
 
+class TestInClass:
+    @crashes(points_max=1)
+    def test_self(self, work):
+        assert not vars(self)
+        self.was_used = True
+        work(1)
+
+
 class Older(unittest.TestCase):
     @crashes(points_max=1)
     def test_unittest(self):
@@ -157,6 +165,10 @@ def test_a_failure_shows_the_output_of_one_run(results):
 
 def test_a_known_failure_may_be_expected(results):
     assert "XFAIL test_shop.py::test_known" in results.output
+
+
+def test_each_run_of_a_method_has_a_new_instance(results):
+    assert results.errors["TestInClass.test_self"] is None
 
 
 def test_a_case_of_unittest_fails_too(results):
