@@ -126,6 +126,23 @@ def pytest_runtest_setup():
     session.STALL_SECONDS = 600
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown(item, nextitem):
+    """Collect garbage between files, and never visit the rest again.
+
+    A full collection in this process takes seconds. During a test, it stalls the in-memory nodes,
+    which then take leases back.
+    """
+    try:
+        return (yield)
+    finally:
+        if item.get_closest_marker("quorate_crashes"):  # A crash test thaws all objects at its end.
+            gc.freeze()
+        if nextitem and nextitem.path != item.path:
+            gc.collect()
+            gc.freeze()
+
+
 @pytest.fixture
 def noticed_stalls() -> None:
     """Let the workers of this process notice stalls, as other workers do."""
