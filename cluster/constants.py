@@ -13,6 +13,7 @@ BATCH_SIZE_MAX: Final = 1_000
 BATCH_WAIT_SECONDS_MAX: Final = 3_600
 
 PAYLOAD_BYTES_MAX: Final = 1 << 20  # Limit for a payload, a result, an error or a progress report.
+OVER_SECONDS_MAX: Final = 7 * 86_400  # The longest time over which an operation can be spread.
 CHUNK_BYTES: Final = 256 << 10  # The most that one command adds to an upload.
 CHUNKS_MAX: Final = 256
 LARGE_BYTES_MAX: Final = CHUNKS_MAX * CHUNK_BYTES

@@ -44,6 +44,7 @@ import quorate.cluster.state_machine.searches.causes
 import quorate.cluster.state_machine.searches.failures
 import quorate.cluster.state_machine.searches.queries
 import quorate.cluster.state_machine.searches.reach
+import quorate.cluster.state_machine.searches.resume_preview
 import quorate.cluster.state_machine.searches.retry_preview
 import quorate.cluster.state_machine.searches.waits
 import quorate.cluster.state_machine.statistics.queries

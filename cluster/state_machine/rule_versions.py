@@ -265,3 +265,9 @@ STOPPING_FROM: Final = 9
 # A submission can mark the options that its caller did not choose. These may differ when it is
 # repeated (`submitting/same_id.py`, `Idempotency`).
 IMPLICIT_OPTIONS_FROM: Final = 9
+# A retry can be a *resume* (`tasks/retries.py`), and an operation can have a pace
+# (`operations/pacing.py`). A child that its dependency has cancelled has a fate of its own. A
+# signal can ask to be stored in maintenance mode.
+RESUME_FROM: Final = 9
+# The event `submitted` of a resubmitted task has the status that its timeline shows.
+FIRST_STATUS_FROM: Final = 9

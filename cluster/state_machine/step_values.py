@@ -8,7 +8,7 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from quorate.cluster.state_machine.rule_versions import REPLAY_FROM, THIRD_REPLAY_FROM
+from quorate.cluster.state_machine.rule_versions import REPLAY_FROM, RESUME_FROM, THIRD_REPLAY_FROM
 
 STEPS_MAX: Final = 20_000  # For each task.
 STEPS_BYTES_MAX: Final = 16 << 20  # The names and outcomes of a task's steps.
@@ -45,6 +45,7 @@ PATCH_PREFIX: Final = "patch:"  # Of the saved answer of `context.patched`.
 NOTE_PREFIX: Final = "note:"  # Of a step in which an adapter keeps a fact for later runs.
 REJECTION_PREFIX: Final = "invalid:"  # Of the step which saves that a signal's data do not fit.
 STOPPED: Final = "retry_stopped"  # The start of the error if a retry cannot resume a child.
+BY_DEPENDENCY: Final = "its dependency"  # The start of the error of a task that one has cancelled.
 # The error of a child that waits for its workflow to be retried: see `tasks/dormancy.py`.
 DORMANT: Final = "resubmitted: this child is from a backup, and goes on with its workflow"
 RETRIES_FROM: Final = "from:"  # The key in `StepPage.discarded` for the retries from a step.
@@ -151,10 +152,22 @@ def signal_of(step: str) -> tuple[str, int]:
     return name, int(number)
 
 
-def advice_for_failed(parent: str | None) -> str:
+def advised(rules: int, selection: str) -> str:
+    """The command that lets failed workflows go on, in a cluster with these *rules*."""
+    if rules >= RESUME_FROM:
+        return f"quorate resume {selection}"
+    return f"quorate retry {selection} --keep-keys"
+
+
+def advice_for_failed(parent: str | None, rules: int = RESUME_FROM) -> str:
     """What to tell somebody who wants to cancel a failed task, which has this *parent*."""
     if parent is None:
         return "A retry would still run it. To prevent that, delete it"
+    if rules >= RESUME_FROM:
+        return (
+            "Resuming its parent would still run it. To cancel it, pause its queue, resume it by "
+            "its id, cancel it, and resume the queue"
+        )
     return (
         "A retry would still run it. To cancel it, pause its queue, retry it by its id with "
         "--keep-keys, cancel it, and resume the queue. A retry of its parent would resume it even "

@@ -4,7 +4,8 @@ Once the archive may have a match, the leader does the operation's search, in me
 proposes the next tasks with their rows. The state machine checks each of them again.
 
 Only the leader knows which bodies no member has, so it also searches for the filter `is_damaged`.
-It always searches for an erasure and for a retry of children, which need the ancestors too.
+It always searches for an erasure, a resume and a retry of children, which need the ancestors too,
+and for an operation with a pace.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from quorate.cluster.state_machine.archive.records import Archive, Found
 from quorate.cluster.state_machine.archive.search import BLOCK_WORK, Search
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.model import FAILED
-from quorate.cluster.state_machine.operations import ancestors
+from quorate.cluster.state_machine.operations import ancestors, pacing, resumes
 from quorate.cluster.state_machine.operations.filtered_actions import (
     action_of,
     awaits_children,
@@ -52,7 +53,7 @@ from quorate.cluster.state_machine.tasks.commands import Retry
 
 BYTES_MAX: Final = 400_000  # Of the tasks that one command changes: about 400 small ones.
 ROWS_BYTES_MAX: Final = 4 << 20  # Of their rows, which repeat what tasks share in memory.
-_WITH_ANCESTORS: Final = (OperationKind.ERASE, OperationKind.RETRY_CHILDREN)
+_WITH_ANCESTORS: Final = (OperationKind.ERASE, OperationKind.RETRY_CHILDREN, OperationKind.RESUME)
 _STEPS_A_LOOK: Final = 10
 _REMOVING: Final = (OperationKind.DELETE, OperationKind.ERASE)
 
@@ -60,7 +61,7 @@ _REMOVING: Final = (OperationKind.DELETE, OperationKind.ERASE)
 def may_match(state: State, operation: Operation) -> bool:
     """Whether the archive may have a task that *operation* would change."""
     is_damaged = operation.filter is not None and operation.filter.is_damaged
-    if is_damaged or operation.kind in _WITH_ANCESTORS:
+    if is_damaged or operation.over_ms or operation.kind in _WITH_ANCESTORS:
         return True
     if not state.of(Archive).tasks or operation.kind is OperationKind.PURGE:
         return False
@@ -101,7 +102,7 @@ def act_on_found(state: State, command: ActOnFound) -> Noted:
         if task := lookups.known_task(state, task_id):
             list(relatives.lineage(task))  # This may ask for rows, so it comes before any change.
     relatives.find = lookups.known_task
-    state.actor = operation.by
+    state.actor, done = operation.by, operation.done
     for task in _targets(state, operation, command):
         if not _change(state, operation, relatives, task):
             operation.is_cut_short, end = True, None
@@ -111,6 +112,8 @@ def act_on_found(state: State, command: ActOnFound) -> Noted:
         end = 0  # The next search finds nothing, and ends the operation.
     if end is not None:
         operation.cursor = end
+        if operation.over_ms:
+            pacing.rest(operation, operation.done - done, state.now.cluster_ms)
     elif operation.kind is OperationKind.ERASE:
         operation.emptied_ms = state.now.wall_ms
     else:
@@ -126,6 +129,8 @@ def _change(state: State, operation: Operation, relatives: Relatives, task: Task
     """Return False if the cluster has no room for *task*."""
     if operation.kind is OperationKind.RETRY_CHILDREN:
         return _retry_child(state, operation, relatives, task)
+    if operation.kind is OperationKind.RESUME:
+        return _resume(state, operation, relatives, task)
     if operation.kind not in _REMOVING and restoring.refuse_retry(state, task):
         return False
     if _needs_ancestors(state, operation):
@@ -148,6 +153,19 @@ def _retry_child(state: State, operation: Operation, relatives: Relatives, child
     if retries.carry_out(state, relatives, child, path, retry):
         return False
     operation.count(child)
+    return True
+
+
+def _resume(state: State, operation: Operation, relatives: Relatives, task: Task) -> bool:
+    retry = Retry.resuming(task.id, operation.from_step, operation.visible)
+    path = resumes.plan(state, relatives, task, retry, operation.group)
+    if isinstance(path, str):
+        operation.compensated += path == "compensated"
+        operation.skipped += path == "skipped"
+        return True
+    if retries.carry_out(state, relatives, task, path, retry):
+        return False
+    operation.count(task)
     return True
 
 
@@ -240,16 +258,21 @@ def plan_action(state: State, query: PlanAction) -> Command[Noted] | None:
         return None
     wanted = _wanted(state, operation)
     search = search_of(state, operation, query.lost())
-    selection, end = Selection(state), None
+    selection, end, cursor = Selection(state), None, operation.cursor
     for look in with_content(_looks(search, operation), wanted, state.read):
         if look.task is not None and concerns(state, operation, look.task):
+            # A turn ends only at a further task, so that no rest follows the last one.
+            if operation.over_ms and len(selection.tasks) >= pacing.tasks_a_turn(operation):
+                end = cursor
+                break
             selection.add(look.task, search)
             _add_ancestors(state, operation, look.task, search, selection)
             if _needs_ancestors(state, operation):
                 selection.add_lineage(look.task)
         selection.examined += look.examined + look.surcharge
+        cursor = look.cursor
         if selection.is_full:
-            end = look.cursor
+            end = cursor
             break
     tasks = list(selection.tasks)
     if end is None and tasks and wanted.is_damaged:

@@ -49,6 +49,7 @@ from quorate.cluster.state_machine.rule_versions import (
     FILTERS_FROM,
     INCIDENTS_FROM,
     MAINTENANCE_FROM,
+    RESUME_FROM,
     TREES_FROM,
     WAKING_FROM,
 )
@@ -70,6 +71,7 @@ LATER_ACTIONS: Mapping[OperationKind, tuple[str, int]] = MappingProxyType(
         OperationKind.WAKE: ("waking", WAKING_FROM),
         OperationKind.RETRY_CHILDREN: ("retrying children", CHILD_RETRIES_FROM),
         OperationKind.RUN_NOW: ("running tasks now", INCIDENTS_FROM),
+        OperationKind.RESUME: ("resuming", RESUME_FROM),
     }
 )
 
@@ -113,6 +115,7 @@ def retry_dead(state: State, command: RetryDead) -> Started | Refused:
             total=dead.count(queue=command.queue, type_=command.type),
             visible=command.visible,
             keeps_keys=command.keeps_keys,
+            over_ms=command.over_ms,
         ),
     )
 
@@ -146,7 +149,7 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
             ("early_filter", state.machine_version),
         )
     what, since = LATER_ACTIONS.get(command.action, ("", 0))
-    if command.filter.is_of_incidents:
+    if command.filter.is_of_incidents and since < INCIDENTS_FROM:
         what, since = "this filter", INCIDENTS_FROM
     if state.machine_version < since:
         return too_early(state.machine_version, what, since)
@@ -163,13 +166,16 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
             type=wanted.type,
             cursor=0 if action.is_oldest_first else state.newest_number + 1,
             end=_end_of(state, command),
-            # The tasks are not counted in advance, because that would take as long as the action.
-            total=0,
+            # Only a pace needs a count in advance, which takes as long as an action without one.
+            total=command.total,
             filter=wanted,
             descendants_in=command.descendants_in if reaches_children else None,
             may_be_alone=command.may_be_alone,
             visible=command.visible,
             keeps_keys=command.keeps_keys,
+            over_ms=command.over_ms,
+            from_step=command.from_step,
+            group=command.group,
         ),
     )
 
@@ -214,6 +220,8 @@ def start(state: State, operation: Operation) -> Started | Refused:
     """
     if operation.keeps_keys and state.machine_version < BULK_KEYS_FROM:
         return too_early(state.machine_version, "keeping the keys of many tasks", BULK_KEYS_FROM)
+    if operation.over_ms and state.machine_version < RESUME_FROM:
+        return too_early(state.machine_version, "a pace", RESUME_FROM)
     known = state.of(Operations).find(operation.id)
     if known is not None:
         if _meaning(known) == _meaning(operation):
@@ -230,6 +238,7 @@ def start(state: State, operation: Operation) -> Started | Refused:
             ("operations_full", OPEN_MAX),
         )
     operation.by = state.actor
+    operation.due_ms = state.now.cluster_ms if operation.over_ms else 0
     if state.machine_version >= ERASING_FROM:
         operation.digest = _digest(operation)
     state.of(Operations).add(operation)
@@ -237,7 +246,8 @@ def start(state: State, operation: Operation) -> Started | Refused:
 
 
 def _meaning(operation: Operation) -> tuple[object, ...]:
-    return operation.kind, operation.queue, operation.type, _digest(operation), operation.keeps_keys
+    options = operation.keeps_keys, operation.over_ms, operation.from_step
+    return operation.kind, operation.queue, operation.type, _digest(operation), options
 
 
 def _digest(operation: Operation) -> bytes | None:
@@ -246,19 +256,24 @@ def _digest(operation: Operation) -> bytes | None:
 
 
 def next_step_ms(state: State) -> int | None:
-    """The current cluster time, if an operation can go on, or an erasure needs one more entry."""
+    """The cluster time at which an operation can go on, or an erasure needs one more entry."""
     operations = state.of(Operations)
     if operations.erase_before > state.now.index:
         return state.now.cluster_ms
     operation = operations.current
-    is_idle = operation is None or operation.awaits_matches or operation.reads_archive
-    return None if is_idle or filtered_actions.awaits_children(state) else state.now.cluster_ms
+    if operation is None or operation.awaits_matches or operation.reads_archive:
+        return None
+    if filtered_actions.awaits_children(state):
+        return None
+    return max(state.now.cluster_ms, operation.due_ms)
 
 
 def advance(state: State) -> bool:
     """Advance the oldest unfinished operation by one step. Return False if none can go on."""
     operation = state.of(Operations).current
     if operation is None or operation.awaits_matches or operation.reads_archive:
+        return False
+    if operation.due_ms > state.now.cluster_ms:
         return False
     if filtered_actions.awaits_children(state):
         return deleting.delete_next(state)

@@ -55,6 +55,7 @@ class RetryDead(Command[Started | Refused]):
     visible: tuple[str, ...] | None = field(default=None, metadata={"since": 7})  # As in `Retry`.
     ended_by: int | None = field(default=None, metadata={"since": 7})  # As in `ActOnTasks`.
     keeps_keys: bool = field(default=False, metadata={"since": 8})  # As in `Retry`.
+    over_ms: int = field(default=0, metadata={"since": 9})  # As in `ActOnTasks`.
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +67,8 @@ class ActOnTasks(Command[Started | Refused]):
 
     op: ClassVar[str] = "act_on_tasks"
     operation_id: str
-    # RETRY, CANCEL, DELETE, since version 5 WAKE, since 7 RETRY_CHILDREN, since 8 RUN_NOW.
+    # RETRY, CANCEL, DELETE, since version 5 WAKE, since 7 RETRY_CHILDREN, since 8 RUN_NOW,
+    # and since 9 RESUME.
     action: OperationKind
     filter: TaskFilter  # The times in the filter are calendar time.
     namespace: str = DEFAULT_NAMESPACE
@@ -78,6 +80,12 @@ class ActOnTasks(Command[Started | Refused]):
     # `State.newest_arrival` when the sender checked the matches. Tasks that ended later stay.
     ended_by: int | None = field(default=None, metadata={"since": 7})
     keeps_keys: bool = field(default=False, metadata={"since": 8})  # As in `Retry`.
+    # The *pace* of a retry, a resume or RUN_NOW: `total` tasks take this long.
+    over_ms: int = field(default=0, metadata={"since": 9})
+    total: int = field(default=0, metadata={"since": 9})
+    # For a resume: as in `Retry`, and the only `compensations.group_of` that it takes then.
+    from_step: str | None = field(default=None, metadata={"since": 9})
+    group: str | None = field(default=None, metadata={"since": 9})
 
     def described(self) -> dict[str, Any]:
         """The fields for `/cluster/log`, without the text that is searched for."""

@@ -1,4 +1,4 @@
-"""Actions on the tasks that match a filter: retry, cancel, delete, wake, run now and erase.
+"""Actions on the tasks that match a filter: retry, resume, cancel, delete, wake, run now, erase.
 
 An action checks each task against the filter when it reaches that task. It skips the tasks that
 were submitted, replaced by debounce or ended after the action was requested.
@@ -225,11 +225,17 @@ ACTIONS: Mapping[OperationKind, Action] = MappingProxyType(
             lambda of: of.status in retries.RETRYABLE and not of.is_child,
             is_oldest_first=True,
         ),
-        # `archived_tasks.py` carries this out, because it needs the ancestors too.
+        # `archived_tasks.py` carries out the next two, because they need the ancestors too.
         OperationKind.RETRY_CHILDREN: Action(
             lambda _state, task: task.status in retries.RETRYABLE and task.spec.is_child,
             retries.begin_anew,
             lambda of: of.status in retries.RETRYABLE and of.is_child,
+            is_oldest_first=True,
+        ),
+        OperationKind.RESUME: Action(
+            lambda _state, task: task.status in retries.RETRYABLE,
+            retries.begin_anew,
+            lambda of: of.status in retries.RETRYABLE,
             is_oldest_first=True,
         ),
         OperationKind.CANCEL: Action(

@@ -31,6 +31,7 @@ _OPERATIONS = Layout(
         5: "erase_before",
         6: "hidden",
         7: "visible",
+        8: "keeps_keys",
     },
     namespace_at=1,
 )

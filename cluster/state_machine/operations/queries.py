@@ -38,6 +38,8 @@ class OperationView(NamedTuple):
     children: int = 0
     unfinished: int = 0
     hidden: int = 0
+    over_ms: int = 0
+    compensated: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,4 +91,6 @@ def _operation(operation: Operation) -> OperationView:
         children=operation.children,
         unfinished=operation.unfinished,
         hidden=operation.hidden,
+        over_ms=operation.over_ms,
+        compensated=operation.compensated,
     )

@@ -32,6 +32,7 @@ class OperationKind(StrEnum):
     ERASE = "erase"  # See `erasing/`.
     RETRY_CHILDREN = "retry_children"
     RUN_NOW = "run_now"
+    RESUME = "resume"  # See `resumes.py`.
 
 
 @dataclass(slots=True, eq=False)
@@ -79,6 +80,11 @@ class Operation:
     may_be_alone: bool = False  # As in `Retry`, like the next two.
     visible: tuple[str, ...] | None = None
     keeps_keys: bool = False
+    over_ms: int = 0  # As in `ActOnTasks`, like the next two.
+    from_step: str | None = None
+    group: str | None = None
+    due_ms: int = 0  # With `over_ms`, the cluster time of its next turn: see `pacing.py`.
+    compensated: int = 0  # How many workflows a resume has left out, besides those in `skipped`.
 
     def count(self, task: Task) -> None:
         """Count a task that the operation has changed."""
@@ -105,12 +111,19 @@ class Operations:
 
     @property
     def current(self) -> Operation | None:
-        """The oldest unfinished operation that is not held, and has tasks to examine."""
-        if self.open:
-            for operation in self.open.values():
-                if not operation.is_held and operation.emptied_ms is None:
-                    return operation
-        return None
+        """The oldest unfinished operation that is not held, and has tasks to examine.
+
+        Those with a pace come last, so that they delay no other. The one that is due first leads.
+        """
+        paced = None
+        for operation in self.open.values() if self.open else ():
+            if operation.is_held or operation.emptied_ms is not None:
+                continue
+            if not operation.over_ms:
+                return operation
+            if paced is None or operation.due_ms < paced.due_ms:
+                paced = operation
+        return paced
 
     def set_held(self, *, is_held: bool) -> None:
         """Hold all unfinished operations, or let them go on."""

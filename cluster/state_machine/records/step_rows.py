@@ -24,7 +24,7 @@ _OF_STEPS: Final = (
     "discarded", "signal_counts", "signal_ids", "former_children",
     "warnings", "seen", "failed_token", "was_cut_off",
     "resumable", "resumed_at", "anew", "keeps_keys", "hand_overs", "next_task",
-    "source", "dormant_at", "visible", "is_alone", "is_withdrawn",
+    "source", "dormant_at", "visible", "is_alone", "is_withdrawn", "is_resume",
 )  # fmt: skip
 _OF_STEP: Final = (
     "finished_ms", "shared", "added", "changed", "position", "task_id", "is_dated", "code_version",

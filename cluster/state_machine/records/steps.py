@@ -81,6 +81,7 @@ ABANDONED: Final = 1  # Its parent has cancelled it.
 WITHDRAWN: Final = 2  # Somebody else has cancelled or deleted it.
 RETRIED: Final = 3  # It was retried by itself.
 DETACHED: Final = 4  # No plain retry of its parent discards its step.
+STRANDED: Final = 5  # Its dependency has not completed. Before version 9, this is `WITHDRAWN`.
 
 
 class Resumable(NamedTuple):
@@ -274,6 +275,7 @@ class Steps:
         "has_restarted_cancelled",
         "horizon",
         "is_alone",
+        "is_resume",
         "is_withdrawn",
         "keeps_keys",
         "memory",
@@ -334,6 +336,7 @@ class Steps:
         # The options of retries, which apply to all descendants. See `Retry`.
         self.anew: tuple[str, ...] = ()
         self.keeps_keys = False
+        self.is_resume = False
         self.visible: tuple[str, ...] | None = None
         self.is_alone = False  # Whether it is a child that was retried without its parent.
         self.is_withdrawn = False  # Whether it is a child that has had the fate `WITHDRAWN`.

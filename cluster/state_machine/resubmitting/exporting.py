@@ -33,7 +33,7 @@ from quorate.cluster.state_machine.resubmitting.commands import (
     SavedRun,
     SavedStep,
 )
-from quorate.cluster.state_machine.rule_versions import BULK_KEYS_FROM
+from quorate.cluster.state_machine.rule_versions import BULK_KEYS_FROM, RESUME_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import DORMANT, OPEN, StepKind, StepStatus
 from quorate.cluster.state_machine.uploads.queries import whole
@@ -81,7 +81,8 @@ def _command(state: State, root: Task, records: list[_Record], error: str) -> Re
 
 
 def _error(state: State, root: Task, time: str) -> str:
-    keys = " --keep-keys" if state.machine_version >= BULK_KEYS_FROM else ""
+    keys = " --keep-keys" if BULK_KEYS_FROM <= state.machine_version < RESUME_FROM else ""
+    verb = "resume" if state.machine_version >= RESUME_FROM else "retry"
     earlier = (root.run or Run()).error if root.status is FAILED else f"it was {root.status}"
     return (
         f"{RESUBMITTED} this workflow is from a backup of {time}, which lacks all that came later. "
@@ -89,7 +90,7 @@ def _error(state: State, root: Task, time: str) -> str:
         "that were deleted may have compensated: check each that had not completed, also the "
         "failed ones. One that has, even with nothing to undo, has used up its step keys. Pause "
         "the queues before the retry. After it, run `quorate cancel --force CHILD` unless the "
-        "child has failed, and, if its work is still wanted, `quorate retry CHILD --from STEP`. "
+        f"child has failed, and, if its work is still wanted, `quorate {verb} CHILD --from STEP`. "
         "Name the first step that the compensation undoes. If the child lacks that step, first let "
         "it run as far as it had come, with the retries that it had; if it still lacks the step, "
         "name the one at which it waits. If a task was retried after the backup, its next retry "
@@ -97,7 +98,7 @@ def _error(state: State, root: Task, time: str) -> str:
         "be missing or repeated: check that afterwards. "
         "Tenants that were erased or cancelled since are back: erase them before the retry, "
         "and pause the queues until you have cancelled them after it. If that is safe, go on with "
-        f"`quorate retry {root.id}{keys}`. In the backup: {earlier}"
+        f"`quorate {verb} {root.id}{keys}`. In the backup: {earlier}"
     )[:_ERROR_CHARACTERS_MAX]
 
 

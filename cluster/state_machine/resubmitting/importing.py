@@ -36,7 +36,7 @@ from quorate.cluster.state_machine.resubmitting.commands import (
     SavedRun,
     SavedStep,
 )
-from quorate.cluster.state_machine.rule_versions import RESUBMIT_FROM
+from quorate.cluster.state_machine.rule_versions import FIRST_STATUS_FROM, RESUBMIT_FROM
 from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import StepKind, StepStatus, signal_of
@@ -50,6 +50,7 @@ from quorate.cluster.state_machine.tasks import (
     transitions,
     uploads,
 )
+from quorate.cluster.state_machine.tasks.queries import first_status
 from quorate.cluster.state_machine.workflows import kept_children
 from quorate.cluster.state_machine.workflows.records import Workflows
 
@@ -229,6 +230,8 @@ def _add_task(state: State, news: Resubmit, new: NewTask, run: Run, status: Task
         task.is_past_date = not task.is_dated
     if spec.policy.ttl_ms is not None and not spec.has_steps:
         task.expires_at_ms = state.now.wall_ms + spec.policy.ttl_ms
+    if state.machine_version >= FIRST_STATUS_FROM:
+        task.status = first_status(task)
     state.submitted(spec, [task])
     task.status, task.run, task.sort_key = status, run, transitions.next_sort_key(state)
     run.is_kept = spec.is_child

@@ -121,7 +121,7 @@ def preview_retry(state: State, query: PreviewRetry) -> RetryPreview | None:
             discarded += count if child.action == "anew" else 0
             about = task.status, task.spec.type, tenant_of(task), count
             found.append(Child(*child[:9], *about, _last_compensation(own) is not None))
-            pending += list(_below(task, own, child, anew))[::-1]
+            pending += list(_below(task, own, child, anew, query.retry))[::-1]
     following = Place(queue, anew, tuple(pending)) if pending else None
     return RetryPreview(queue, tuple(found), discarded, following)
 
@@ -135,7 +135,7 @@ def _begin(state: State, task: Task, retry: Retry) -> RetryPreview:
     remembered = [own.anew for own in map(steps_of, relatives.lineage(task)) if own is not None]
     anew = {id_: None for ids in (retry.anew, *remembered) for id_ in ids}
     own, start = steps_of(task) or Steps(0), retries.start_of(task, retry)
-    pending = tuple(_children(task, own, start, anew))[::-1]
+    pending = tuple(_children(task, own, start, anew, retry))[::-1]
     kept = None if start is None else step_retries.kept_before_compensation(own, start)
     return RetryPreview(
         queue,
@@ -157,16 +157,20 @@ def _last_compensation(own: Steps) -> str | None:
     return None if last is None or last.compensates in (None, CLEANUP) else last.name
 
 
-def _below(task: Task, own: Steps, above: Child, anew: dict[str, None]) -> Iterator[Child]:
+def _below(
+    task: Task, own: Steps, above: Child, anew: dict[str, None], retry: Retry
+) -> Iterator[Child]:
     start = next(iter(own.by_name.values()), None) if above.action == "anew" else None
-    for child in () if above.action == "stay" else _children(task, own, start, anew):
+    for child in () if above.action == "stay" else _children(task, own, start, anew, retry):
         action = "anew" if above.action == "anew" else child.action
         yield child._replace(step=f"{above.step}/{child.step}", action=action)
 
 
-def _children(task: Task, own: Steps, start: Step | None, anew: dict[str, None]) -> Iterator[Child]:
+def _children(
+    task: Task, own: Steps, start: Step | None, anew: dict[str, None], retry: Retry
+) -> Iterator[Child]:
     """The children that have not completed, and those that a retry from *start* discards."""
-    lost = dict.fromkeys(step_retries.lost_steps(own, start))
+    lost = dict.fromkeys(step_retries.lost_steps(own, start, is_resume=retry.is_resume))
     is_revived = start is None and own.dormant_at is not None
     if is_revived:
         lost = dict.fromkeys(own.interrupted_steps() + dormancy.replaced_steps(own, anew))

@@ -55,7 +55,7 @@ def cancel(state: State, command: Cancel) -> Accepted | Refused:
     if task.status.is_final and task.status is not TaskStatus.CANCELLED:
         return Refused(
             Refusal.NOT_CANCELLABLE,
-            f"task {task.id} is {task.status}: it has ended already{_advice(task)}",
+            f"task {task.id} is {task.status}: it has ended already{_advice(state, task)}",
             ("not_cancellable", task.id, task.status),
         )
     if task.run and task.run.steps and task.run.steps.dormant_at is not None:
@@ -83,9 +83,9 @@ def _of_dormant(state: State, task: Task) -> str:
     )
 
 
-def _advice(task: Task) -> str:
-    parent = (task.extras or NO_EXTRAS).parent
-    return f". {advice_for_failed(parent)}" if task.status is TaskStatus.FAILED else ""
+def _advice(state: State, task: Task) -> str:
+    advice = advice_for_failed((task.extras or NO_EXTRAS).parent, state.machine_version)
+    return f". {advice}" if task.status is TaskStatus.FAILED else ""
 
 
 def is_cancellable(task: Task) -> bool:

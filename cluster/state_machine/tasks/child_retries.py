@@ -25,8 +25,9 @@ from quorate.cluster.state_machine.records.steps import (
     Steps,
 )
 from quorate.cluster.state_machine.records.tasks import Task, key_of, steps_of
+from quorate.cluster.state_machine.rule_versions import RESUME_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import CANCEL, THIRD_REPLAY, StepStatus
+from quorate.cluster.state_machine.step_values import CANCEL, THIRD_REPLAY, StepStatus, advised
 from quorate.cluster.state_machine.tasks import family
 
 _NO_STEPS: Final = Steps(0)
@@ -46,13 +47,13 @@ class Obstacle(NamedTuple):
     instead: str | None = None  # The ancestor whose retry would resume it.
     is_resumed: bool = False  # Whether such a retry is under way.
 
-    def message(self, task_id: str) -> str:
+    def message(self, task_id: str, rules: int) -> str:
         """The reason, and what the user can do."""
         text = f"task {task_id} is a child, and {self.reason}"
         if self.instead is not None:
             text += (
                 ". To resume it with all other uncompleted children, retry that ancestor: "
-                f"quorate retry {self.instead} --keep-keys"
+                f"{advised(rules, self.instead)}"
             )
         if self.allows_alone:
             text += (
@@ -164,7 +165,7 @@ def _reaction(state: State, relatives: Relatives, parent: Task, child: Task) -> 
     elif step.status is StepStatus.COMPLETED:
         return None  # That child is the obstacle.
     elif step.position <= own.horizon:
-        what, instead = _after_further_step(parent), None
+        what, instead = _after_further_step(state, parent), None
     elif state.of(DebounceKeys).may_be_outdated(parent) and parent.status.is_final:
         what, instead = "is debounced, and its key may have newer data", None
     elif parent.spec.plain.replay < THIRD_REPLAY:
@@ -178,10 +179,11 @@ def _reaction(state: State, relatives: Relatives, parent: Task, child: Task) -> 
     return Obstacle(f"its ancestor {parent.id} {what}", allows_alone=True, instead=instead)
 
 
-def _after_further_step(parent: Task) -> str:
+def _after_further_step(state: State, parent: Task) -> str:
     """If the child ran alone after a refund, the parent's fresh start would repeat its work."""
     what = "has added a step after the failure, and may have undone its work"
-    advice = f". To see first whether it must start over: quorate retry {parent.id} --dry-run"
+    verb = "resume" if state.machine_version >= RESUME_FROM else "retry"
+    advice = f". To see first whether it must start over: quorate {verb} {parent.id} --dry-run"
     return what + advice * parent.status.is_final
 
 

@@ -218,6 +218,22 @@ class Retry(Command[Accepted | Refused]):
     may_be_alone: bool = field(default=False, metadata={"since": 7})
     # The patterns of the queues whose ancestors and descendants it may change. None means all.
     visible: tuple[str, ...] | None = field(default=None, metadata={"since": 7})
+    # Whether it leaves out a task that has compensated, and children that somebody has cancelled.
+    is_resume: bool = field(default=False, metadata={"since": 9})
+
+    @classmethod
+    def resuming(
+        cls, task_id: str, from_step: str | None = None, visible: tuple[str, ...] | None = None
+    ) -> Retry:
+        """A *resume*: the retry with the safe choice for each option."""
+        return cls(
+            task_id,
+            from_step=from_step,
+            discards_signals=from_step is not None,
+            keeps_keys=from_step is None,
+            visible=visible,
+            is_resume=True,
+        )
 
 
 class Removed(NamedTuple):

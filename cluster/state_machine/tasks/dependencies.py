@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.rule_versions import STEPS_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
+    BY_DEPENDENCY,
     DEPENDENCY_PREFIX,
     STEPS_BYTES_MAX,
     StepKind,
@@ -140,7 +141,7 @@ def copy_ending(state: State, task: Task, step: Step, ending: Ending) -> None:
     steps.end(state, task, step, status, outcome, ending.key if is_shared else 0)
     is_needed = step.is_dependency and not (task.extras or NO_EXTRAS).runs_anyway
     if is_needed and status is not StepStatus.COMPLETED:
-        error = f"its dependency {ending.task_id} {_verb(ending.status)}"
+        error = f"{BY_DEPENDENCY} {ending.task_id} {_verb(ending.status)}"
         transitions.finish(state, task, TaskStatus.CANCELLED, error=error)
 
 

@@ -126,7 +126,11 @@ def _position(events: Iterator[Event], kind: str) -> Position | None:
 def _submission(task: Task) -> Entry:
     """The first entry of the timeline, derived from the task's own fields."""
     created = task.created
-    status = TaskStatus.SCHEDULED if calendar.was_early(task) else TaskStatus.PENDING
+    return Entry(created.index, created.term, created.cluster_ms, "submitted", first_status(task))
+
+
+def first_status(task: Task) -> TaskStatus:
+    """The status with which *task* was submitted."""
     if task.extras is not None and task.extras.depends_on:
-        status = TaskStatus.BLOCKED
-    return Entry(created.index, created.term, created.cluster_ms, "submitted", status)
+        return TaskStatus.BLOCKED
+    return TaskStatus.SCHEDULED if calendar.was_early(task) else TaskStatus.PENDING

@@ -1,4 +1,7 @@
-"""Retrying ended tasks on request."""
+"""Retrying ended tasks on request.
+
+A *resume* is a retry with fixed options: see `Retry.resuming`.
+"""
 
 from __future__ import annotations
 
@@ -18,15 +21,17 @@ from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
     CHILD_RETRIES_FROM,
     DISCARDED_SIGNALS_FROM,
+    RESUME_FROM,
     THIRD_REPLAY_FROM,
 )
 from quorate.cluster.state_machine.scope import (
     of_task,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import CANCEL
+from quorate.cluster.state_machine.step_values import CANCEL, advised
 from quorate.cluster.state_machine.tasks import (
     child_retries,
+    compensations,
     dependencies,
     dormancy,
     exceptions,
@@ -62,6 +67,8 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
         return too_early(state.machine_version, "this option of a retry", THIRD_REPLAY_FROM)
     if (command.may_be_alone or command.visible) and state.machine_version < CHILD_RETRIES_FROM:
         return too_early(state.machine_version, "this option of a retry", CHILD_RETRIES_FROM)
+    if command.is_resume and state.machine_version < RESUME_FROM:
+        return too_early(state.machine_version, "resuming", RESUME_FROM)
     task = lookups.named_task(state, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
@@ -77,10 +84,12 @@ def check(state: State, relatives: Relatives, task: Task, command: Retry) -> Pat
     if task.status not in RETRYABLE:
         own, advice = steps_of(task), ""
         if own is not None and own.failed and own.children:
-            advice = f". To retry its failed children: quorate retry --parent {task.id} --keep-keys"
+            command_line = advised(state.machine_version, f"--parent {task.id}")
+            advice = f". To retry its failed children: {command_line}"
         return Refused(
             Refusal.NOT_RETRYABLE,
-            f"task {task.id} is {task.status}: only a failed, cancelled or expired one is retried"
+            f"task {task.id} is {task.status}: only a failed, cancelled or expired one is "
+            + ("resumed" if command.is_resume else "retried")
             + advice,
             ("not_retryable", task.id, task.status),
         )
@@ -100,10 +109,18 @@ def check(state: State, relatives: Relatives, task: Task, command: Retry) -> Pat
         )
     if command.from_step is not None and start_of(task, command) is None:
         return unknown_step(task, command.from_step)
+    if command.is_resume and command.from_step is None and compensations.has_compensated(task):
+        return Refused(
+            Refusal.NOT_RETRYABLE,
+            f"task {task.id} has compensated, so it cannot go on from its failure. To start over,"
+            f" name the first step that was undone: quorate resume {task.id} --from STEP",
+        )
     path = child_retries.plan(
         state, relatives, task, command.visible, may_be_alone=command.may_be_alone
     )
-    return path if isinstance(path, Path) else Refused(Refusal.NOT_RETRYABLE, path.message(task.id))
+    if isinstance(path, Path):
+        return path
+    return Refused(Refusal.NOT_RETRYABLE, path.message(task.id, state.machine_version))
 
 
 def start_of(task: Task, command: Retry) -> Step | None:
@@ -137,6 +154,7 @@ def carry_out(
         discards_signals=command.discards_signals,
         keeps_keys=command.keeps_keys,
         visible=command.visible,
+        is_resume=command.is_resume,
     )
     for at in range(1, len(line)):
         holds.add_children(state, line[at - 1], [line[at]])
@@ -177,6 +195,7 @@ def begin_anew(
     discards_signals: bool = False,
     keeps_keys: bool = False,
     visible: Patterns = None,
+    is_resume: bool = False,
 ) -> None:
     """Return an ended task to its queue, as if it had just been submitted.
 
@@ -189,11 +208,12 @@ def begin_anew(
     awaited: dict[str, str] = {}
     stopping: list[str] = []  # The steps of children that must end before they can be resumed.
     if run.steps is not None:
-        run.steps.keeps_keys = keeps_keys
+        run.steps.keeps_keys, run.steps.is_resume = keeps_keys, is_resume
         step_retries.note_visible(state, task, run.steps, visible)
         later_signals.remember_places(state, run.steps)
         signals = later_signals.since(run.steps, start) if start and discards_signals else []
         awaited = step_retries.discard(state, task, run.steps, start)
+        run.steps.keeps_keys |= is_resume  # For the children before *start*, which go on.
         if signals:
             later_signals.discard(state, task, run.steps, signals)
         stopping = [step.name for step in run.steps.open_steps()]

@@ -13,6 +13,7 @@ from quorate.cluster.state_machine.records.steps import (
     ID_AT_STAKE,
     NO_STAKE,
     STEPS_AT_STAKE,
+    WITHDRAWN,
     Resumable,
     Step,
     Steps,
@@ -58,7 +59,7 @@ def discard(state: State, task: Task, own: Steps, start: Step | None) -> dict[st
 
     Returns the dependencies to wait for again: see `dependencies.begin`.
     """
-    lost = lost_steps(own, start)
+    lost = lost_steps(own, start, is_resume=own.is_resume)
     if task.spec.plain.replay >= THIRD_REPLAY:
         if start is not None:
             _warn_of_undone_steps(state, task, own, start)
@@ -75,7 +76,7 @@ def discard(state: State, task: Task, own: Steps, start: Step | None) -> dict[st
     }
 
 
-def lost_steps(own: Steps, start: Step | None) -> list[Step]:
+def lost_steps(own: Steps, start: Step | None, *, is_resume: bool = False) -> list[Step]:
     """The steps that a retry from *start*, or a plain one, does not keep."""
     if own.dormant_at is not None:
         return own.interrupted_steps()
@@ -83,7 +84,10 @@ def lost_steps(own: Steps, start: Step | None) -> list[Step]:
     cancel = own.by_name.get(CANCEL)
     if start is not None and cancel is not None and cancel.added >= start.added:
         horizon = min(horizon, cancel.position)  # What the request has cancelled goes with it.
-    return [step for step in own.by_name.values() if _is_lost(step, horizon, start)]
+    lost = [step for step in own.by_name.values() if _is_lost(step, horizon, start)]
+    if is_resume:
+        return [e for e in lost if e.fate != WITHDRAWN or (start and e.added >= start.added)]
+    return lost
 
 
 def discard_unseen(state: State, task: Task, own: Steps) -> None:
@@ -168,8 +172,12 @@ def options_of(state: State, lineage: list[Task]) -> Steps:
 
 def completed_work(found: Iterable[Step]) -> int:
     """How many of these steps are completed functions or children, which could have an effect."""
-    done = [e for e in found if e.status is StepStatus.COMPLETED and e.kind in _WORK]
-    return len([step for step in done if not step.name.startswith(_NOTES)])
+    return len([step for step in found if step.status is StepStatus.COMPLETED and is_work(step)])
+
+
+def is_work(step: Step) -> bool:
+    """Whether *step* is a function or a child of the handler, and no note of Quorate's."""
+    return step.kind in _WORK and not step.name.startswith(_NOTES)
 
 
 def kept_before_compensation(own: Steps, start: Step) -> tuple[str, str] | None:
@@ -318,8 +326,8 @@ def _on_a_path(state: State, task: Task, own: Steps, lost: list[Step]) -> dict[s
     has_patch = any(name.startswith(PATCH_PREFIX) for name in own.by_name)
     found: dict[str, None] = {}
     for step in lost:
-        is_work = step.kind in _WORK and not step.is_dependency
-        if is_work and (has_patch or _may_have_had_effect(state, task, own, step)):
+        is_own = step.kind in _WORK and not step.is_dependency
+        if is_own and (has_patch or _may_have_had_effect(state, task, own, step)):
             found[step.name] = None
             if len(found) == _TRACES_MAX and not has_patch:
                 break

@@ -102,7 +102,13 @@ def add(
 
 def _resume(state: State, child: Task, options: Steps) -> None:
     restoring.restore(state, child)
-    retries.begin_anew(state, child, keeps_keys=options.keeps_keys, visible=options.visible)
+    retries.begin_anew(
+        state,
+        child,
+        keeps_keys=options.keeps_keys,
+        visible=options.visible,
+        is_resume=options.is_resume,
+    )
     if child.spec.has_steps:
         own = steps.of(state, child)
         own.resumed_at = own.ended

@@ -147,3 +147,5 @@ class Signal(Command[Signalled | Refused]):
     content_type: str = UNKNOWN_CONTENT_TYPE
     signal_id: str | None = None
     namespace: str = DEFAULT_NAMESPACE
+    # Whether it is stored in maintenance mode too. No timer runs then, so it beats any timeout.
+    in_maintenance: bool = field(default=False, metadata={"since": 9})

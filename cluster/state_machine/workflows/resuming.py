@@ -24,6 +24,7 @@ from quorate.cluster.state_machine.records.steps import (
     ERASED,
     ERASURE_AT_STAKE,
     STEPS_AT_STAKE,
+    STRANDED,
     WITHDRAWN,
     Resumable,
     Step,
@@ -31,9 +32,14 @@ from quorate.cluster.state_machine.records.steps import (
     Steps,
 )
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
-from quorate.cluster.state_machine.rule_versions import BULK_KEYS_FROM, CHILD_RETRIES_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    BULK_KEYS_FROM,
+    CHILD_RETRIES_FROM,
+    RESUME_FROM,
+)
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
+    BY_DEPENDENCY,
     CANCEL,
     CLEANUP,
     OPEN,
@@ -200,7 +206,7 @@ def child_ended(state: State, parent: Task, step: Step, child: Task) -> None:
         return
     step.stake = max(step.stake, step_retries.stake_of(child))
     if step.status is StepStatus.CANCELLED and state.machine_version >= CHILD_RETRIES_FROM:
-        _note_withdrawal(step, child)
+        _note_withdrawal(state, step, child)
     # A child with an erased descendant cannot start anew, so its failure is final.
     may_stop = step.stake < ERASURE_AT_STAKE and step.name not in (own.resumable or ())
     if may_stop and _has_compensated(child):
@@ -227,8 +233,12 @@ def _queue_of(state: State, child: Task | None, submitted: NewTask) -> str:
     return state.of(OptionsByType).apply((submitted,))[0].spec.queue
 
 
-def _note_withdrawal(step: Step, child: Task) -> None:
-    if step.fate != ABANDONED:
+def _note_withdrawal(state: State, step: Step, child: Task) -> None:
+    error = "" if child.run is None else child.run.error or ""
+    is_stranded = error.startswith(BY_DEPENDENCY) and state.machine_version >= RESUME_FROM
+    if step.fate != ABANDONED and is_stranded:
+        step.fate = STRANDED
+    elif step.fate != ABANDONED:
         step.fate, own = WITHDRAWN, steps_of(child)
         if own is not None and not _has_compensated(child):  # Otherwise the request is an old one.
             own.is_withdrawn = True
@@ -320,15 +330,20 @@ def _warning(stops: list[Stop]) -> str:
 
 
 def _error(state: State, root: Task, stops: list[Stop]) -> str:
-    how, keys = ", and also with", ""
-    if state.machine_version >= BULK_KEYS_FROM:
-        keys = " --keep-keys"
+    keys = " --keep-keys" if state.machine_version >= BULK_KEYS_FROM else ""
+    if state.machine_version >= RESUME_FROM:
+        advice = (
+            "A child that is not gone can go on with the data that it has: `quorate resume CHILD`."
+            " If it has compensated, add `--from STEP`, with the first step that was undone."
+        )
+    else:
         how = f": `quorate retry CHILD{keys}`. If it has compensated, it needs"
-    text = (
-        f"{_told(stops, _NAMED_MAX)}\n`quorate retry {root.id} --dry-run` lists all uncompleted "
-        "children. One that is not gone can be retried by its own id, with the data that it has"
-        f"{how} `--from STEP`, which keeps its earlier steps."
-    )
+        advice = (
+            f"`quorate retry {root.id} --dry-run` lists all uncompleted children. One that is not "
+            "gone can be retried by its own id, with the data that it has"
+            f"{how if keys else ', and also with'} `--from STEP`, which keeps its earlier steps."
+        )
+    text = f"{_told(stops, _NAMED_MAX)}\n{advice}"
     if advised := [each.task_id for each in stops[:_NAMED_MAX] if _REPEATS in each.reason]:
         options = "".join([_OPTION + each for each in advised])
         text += f"\nTo repeat those steps in new tasks: quorate retry {root.id}{keys}{options}"

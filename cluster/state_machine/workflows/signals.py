@@ -10,11 +10,12 @@ from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import SUBMISSION, handles
-from quorate.cluster.state_machine.rule_versions import STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import RESUME_FROM, STEPS_FROM
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
@@ -37,7 +38,7 @@ def signal(state: State, command: Signal) -> Signalled | Refused:
 
     Refused: TASK_ENDED, TOO_LARGE, STEPS_FULL, CLUSTER_FULL and IN_MAINTENANCE.
     """
-    if refused := state.of(Maintenance).refuse_work():
+    if not command.in_maintenance and (refused := state.of(Maintenance).refuse_work()):
         return refused
     task = runs.find(state, command.task_id)
     if not isinstance(task, Task):
@@ -102,7 +103,10 @@ def excess(state: State, task_id: str, own: Steps, count: int, size: int) -> Ref
 
 def _refusal(state: State, task: Task, own: Steps, content: bytes) -> Refused | None:
     if task.status.is_final:
-        return Refused(Refusal.TASK_ENDED, f"task {task.id} is {task.status}: it reads no signals")
+        detail = f"task {task.id} is {task.status}: it reads no signals"
+        if task.status is FAILED and state.machine_version >= RESUME_FROM:
+            detail += ". Send this one again when the task has been resumed"
+        return Refused(Refusal.TASK_ENDED, detail)
     return lack_of_room(state, task.id, own, content)
 
 

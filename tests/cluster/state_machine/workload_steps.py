@@ -67,6 +67,12 @@ def draw(rng, machine, new_task):
         if machine.version < 6:
             return command
         return workload_attempts.vary_third(rng, _resuming(rng, machine, command, new_task))
+    return _of_user(rng, machine, tasks)
+
+
+def _of_user(rng, machine, tasks):
+    if machine.version >= 9 and rng.random() < 0.15 and (resume := _resume(rng, machine, tasks)):
+        return resume
     if machine.version >= 7 and rng.random() < 0.3 and (retry := _child_retry(rng, tasks)):
         return replace(retry, keeps_keys=machine.version >= 8 and rng.random() < 0.5)
     if machine.version >= 6 and rng.random() < 0.4 and (retry := _tree_retry(rng, tasks)):
@@ -145,6 +151,19 @@ def _child_retry(rng, tasks):
     if ids and rng.random() < 0.2:
         return ActOnTasks(str(rng.random()), OperationKind.RETRY_CHILDREN, TaskFilter(), **options)
     return ids and Retry(rng.choice(ids), **options)
+
+
+def _resume(rng, machine, tasks):
+    """A resume of one ended task or of all, perhaps from a step, or with a pace."""
+    ended = [task for task in tasks if task.status in {"failed", "cancelled"} and task.run.steps]
+    if not ended:
+        return None
+    task = rng.choice(ended)
+    step = rng.choice([None, None, *list(task.run.steps.by_name)[:2]])
+    if rng.random() < 0.7:
+        return Retry.resuming(task.id, step)
+    pace = {"over_ms": rng.choice((0, 1_000)), "total": rng.randrange(4), "from_step": step}
+    return ActOnTasks(f"resume{machine.applied_index}", OperationKind.RESUME, TaskFilter(), **pace)
 
 
 def _tree_retry(rng, tasks):

@@ -79,7 +79,7 @@ def driver():
 def test_a_child_goes_on_in_place_while_its_sibling_waits(driver):
     driver.fail_child(new("c"))
     sibling = driver.task("c")
-    assert "quorate retry --parent a --keep-keys" in driver.do(Retry("a")).detail
+    assert "quorate resume --parent a" in driver.do(Retry("a")).detail
 
     driver.do(Retry("b"))
 
@@ -148,9 +148,9 @@ def _complete_without_it(driver):
     [
         (lambda driver: driver.succeed("a"), "has completed"),
         (lambda driver: driver.break_down("a", saved("refund")), "has added a step"),
-        (lambda driver: driver.break_down("a", saved("refund")), "quorate retry a --dry-run."),
+        (lambda driver: driver.break_down("a", saved("refund")), "quorate resume a --dry-run."),
         (lambda driver: driver.do(Cancel("a")), "was cancelled"),
-        (lambda driver: driver.do(Cancel("a", force=True)), "quorate retry a --keep-keys."),
+        (lambda driver: driver.do(Cancel("a", force=True)), "quorate resume a."),
         (lambda driver: driver.delete("a", queues=("other",)), "is gone"),
         (_restart, "has restarted"),
         (_complete_without_it, "has completed without it"),
@@ -230,7 +230,7 @@ def test_only_siblings_that_the_parent_has_cancelled_need_its_retry(driver, is_b
 
     reply = driver.do(Retry("b"))
 
-    assert ("quorate retry a --keep-keys." in getattr(reply, "detail", "")) == is_by_parent
+    assert ("quorate resume a." in getattr(reply, "detail", "")) == is_by_parent
     assert driver.status("c") == "cancelled"
 
 

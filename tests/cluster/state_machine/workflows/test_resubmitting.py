@@ -215,7 +215,7 @@ def test_nothing_else_is_retried_before_the_workflow_goes_on(driver):
     resubmit(driver)
 
     for command in (Retry("waiting"), Retry("declined"), Retry("run", from_step="paid")):
-        assert "with `quorate retry run --keep-keys`" in driver.do(command).detail
+        assert "with `quorate resume run`" in driver.do(command).detail
 
 
 def test_a_cancel_that_the_retry_would_undo_is_refused(driver):

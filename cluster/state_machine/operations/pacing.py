@@ -1,0 +1,27 @@
+"""The pace of an operation, which changes a few tasks in each *turn*, and rests in between.
+
+The leader searches for each turn (`archived_tasks.py`), so each task is checked at its turn.
+A rest counts from the turn before it. Time that was lost, as in a failover, is never made up.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.cluster.state_machine.operations.records import Operation
+
+TURN_MS_MIN: Final = 200  # Each turn costs two log entries.
+LATENESS_MS_MAX: Final = 100  # A rest is shortened by this much for the time that its turn took.
+
+
+def tasks_a_turn(operation: Operation) -> int:
+    """How many tasks one turn may change."""
+    return max(1, -(-TURN_MS_MIN * operation.total // operation.over_ms))
+
+
+def rest(operation: Operation, changed: int, now_ms: int) -> None:
+    """End a turn that has *changed* so many tasks. After none, the search goes on at once."""
+    if changed:
+        began_ms = max(operation.due_ms, now_ms - LATENESS_MS_MAX)
+        operation.due_ms = began_ms + changed * operation.over_ms // operation.total
+        operation.reads_archive = False
