@@ -2,26 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.records.task_filter import ANY_TASK
+from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
 from quorate.cluster.state_machine.rule_versions import (
     CHILD_RETRIES_FROM,
     DAMAGED_FROM,
     FILTERS_FROM,
     INCIDENTS_FROM,
+    RESUME_FROM,
     STEPS_FROM,
     WAKING_FROM,
 )
 from quorate.cluster.state_machine.searches.queries import CountTasks
 from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.gateway.access.roles import OPERATE
-from quorate.gateway.resources.operations import started
+from quorate.gateway.resources.operations import OVER, started
 from quorate.gateway.resources.previews import preview
 from quorate.gateway.resources.retries import ALONE, KEEP_KEYS, checked_bulk
 from quorate.gateway.resources.search_steps import end_of_search, next_step
@@ -83,11 +84,12 @@ class _Action(NamedTuple):
     is_dry_run: bool
 
 
-def _action_shape(
+def action_shape(
     name: str,
     *statuses: TaskStatus,
     more: tuple[Field[Any], ...] = (),
     options: tuple[Field[Any], ...] = (),
+    only_with: Mapping[str, str] | None = None,
 ) -> Shape:
     """Build the request schema for a bulk action on tasks with these *statuses*.
 
@@ -101,17 +103,25 @@ def _action_shape(
             {"not": some, "required": [ALL.name], "properties": {ALL.name: {"const": True}}},
         ]
     }
-    return Shape(name, *fields, *options, ALL, DRY_RUN, OPERATION_ID, rule=rule)
+    return Shape(
+        name, *fields, *options, ALL, DRY_RUN, OPERATION_ID, rule=rule, only_with=only_with or {}
+    )
 
 
-def _action_of(members: Members, kind: OperationKind) -> _Action:
-    """Check the filters of an action. A retry without a `status` applies to failed tasks only."""
+def selection_of(members: Members) -> TaskFilter:
+    """Check the members of an `action_shape`, and return its filters."""
     wanted = filter_of(members)
     if members[ALL] and wanted != ANY_TASK:
         members.refuse(ALL.name, "cannot be combined with filters")
     elif not members[ALL] and wanted == ANY_TASK and not members.has_errors:
         members.refuse("", 'give at least one filter, or "all": true for all tasks')
     problems.raise_errors(members)
+    return wanted
+
+
+def _action_of(members: Members, kind: OperationKind) -> _Action:
+    """A retry without a `status` applies to failed tasks only."""
+    wanted = selection_of(members)
     if kind is OperationKind.RETRY and wanted.status is None:
         wanted = wanted._replace(status=TaskStatus.FAILED)
     elif kind is OperationKind.WAKE:  # An index finds these.
@@ -120,7 +130,8 @@ def _action_of(members: Members, kind: OperationKind) -> _Action:
         wanted = wanted._replace(skips_children=not members[WITH_CHILDREN])
     operation_id = members.get(OPERATION_ID, "") or new_id()
     keeps_keys = kind is OperationKind.RETRY and members[KEEP_KEYS]
-    command = ActOnTasks(operation_id, kind, wanted, keeps_keys=keeps_keys)
+    over_ms = members.get(OVER, 0) if kind in (OperationKind.RETRY, OperationKind.RUN_NOW) else 0
+    command = ActOnTasks(operation_id, kind, wanted, keeps_keys=keeps_keys, over_ms=over_ms)
     if kind is OperationKind.RETRY and (members[ONLY_CHILDREN] or wanted.parent is not None):
         command = replace(command, action=OperationKind.RETRY_CHILDREN, may_be_alone=members[ALONE])
     return _Action(command, members[DRY_RUN])
@@ -147,22 +158,22 @@ def _action_route(
     )
 
 
-_RETRY = _action_shape(
+_RETRY = action_shape(
     "TaskRetry",
     TaskStatus.FAILED,
     TaskStatus.CANCELLED,
     TaskStatus.EXPIRED,
-    options=(ONLY_CHILDREN, ALONE, KEEP_KEYS),
+    options=(ONLY_CHILDREN, ALONE, KEEP_KEYS, OVER),
 )
-_CANCELLATION = _action_shape("TaskCancellation", *(s for s in TaskStatus if not s.is_final))
-_DELETION = _action_shape(
+_CANCELLATION = action_shape("TaskCancellation", *(s for s in TaskStatus if not s.is_final))
+_DELETION = action_shape(
     "TaskDeletion",
     *(s for s in TaskStatus if s != TaskStatus.PROCESSING),
     more=(DAMAGED,),
     options=(WITH_CHILDREN,),
 )
-_WAKING = _action_shape("TaskWaking", TaskStatus.BLOCKED)
-_RUNNING_NOW = _action_shape("TaskRunNow", TaskStatus.RETRYING, TaskStatus.BLOCKED)
+_WAKING = action_shape("TaskWaking", TaskStatus.BLOCKED)
+_RUNNING_NOW = action_shape("TaskRunNow", TaskStatus.RETRYING, TaskStatus.BLOCKED, options=(OVER,))
 
 
 @_action_route("/retry", OperationKind.RETRY, _RETRY)
@@ -223,10 +234,14 @@ async def _act(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
         await call.service.check_rules(INCIDENTS_FROM, what)
     if command.action is OperationKind.DELETE:
         command = replace(command, descendants_in=await call.service.deletable_queues())
+    if command.over_ms:
+        await call.service.check_rules(RESUME_FROM, "an action with over")
+        command = replace(command, total=(await _matches(call.service, command))[0])
     return await started(call, command)
 
 
-async def _count(service: Service, command: ActOnTasks) -> Reply[types.Matching]:
+async def _matches(service: Service, command: ActOnTasks) -> tuple[int, Mapping[str, str]]:
+    """How many tasks match, and the headers of that read."""
     query = CountTasks(command.action, command.filter, lost=service.replica.reads.lost)
     until = end_of_search()
     answered = await service.read(query, FRESH)
@@ -235,9 +250,14 @@ async def _count(service: Service, command: ActOnTasks) -> Reply[types.Matching]
         query = replace(query, cursor=answered.value.next)
         answered = await next_step(service, query, answered.index, until)
         matching += answered.value.matching
+    return matching, read_headers(answered)
+
+
+async def _count(service: Service, command: ActOnTasks) -> Reply[types.Matching]:
+    matching, headers = await _matches(service, command)
     answer: types.Matching = {"matching": matching}
-    if matching and query.action not in (OperationKind.WAKE, OperationKind.RUN_NOW):
-        reach = CountReach(query.action, query.filter, lost=query.lost)
+    if matching and command.action not in (OperationKind.WAKE, OperationKind.RUN_NOW):
+        reach = CountReach(command.action, command.filter, lost=service.replica.reads.lost)
         reach = replace(reach, may_be_alone=command.may_be_alone, visible=command.visible)
         answer = await preview(service, reach, matching)
-    return Reply(answer, headers=read_headers(answered))
+    return Reply(answer, headers=headers)

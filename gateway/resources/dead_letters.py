@@ -6,12 +6,14 @@ from dataclasses import replace
 
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import RetryDead
+from quorate.cluster.state_machine.rule_versions import RESUME_FROM
 from quorate.cluster.state_machine.searches.queries import GetStatus, ListDead
+from quorate.cluster.state_machine.step_values import advised
 from quorate.cluster.state_machine.tasks.commands import RemoveDead, Retry
 from quorate.gateway import time_slices
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import retries, searches, task_filters
-from quorate.gateway.resources.operations import started
+from quorate.gateway.resources.operations import OVER, started
 from quorate.gateway.resources.previews import deleted
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.tasks import shown_task
@@ -34,7 +36,7 @@ PAGING = queries.paging_by_number("d", limit=queries.LIST_LIMIT)
 
 QUEUE = Field("queue", check_name, "Only dead letters of this queue.")
 TYPE = Field("type", check_type, "Only dead letters of this type.")
-FILTER = Shape("DeadFilter", QUEUE, TYPE, retries.KEEP_KEYS)
+FILTER = Shape("DeadFilter", QUEUE, TYPE, retries.KEEP_KEYS, OVER)
 
 
 def _listing_of(members: Members) -> tuple[ListDead, Reading]:
@@ -80,12 +82,10 @@ async def retry_dead_letter(call: Call, task_id: str, body: Members) -> Reply[ty
     if task is not None and task.status is not TaskStatus.FAILED:
         raise Problem("not_retryable", f"task {task_id} is {task.status}, not a dead letter")
     if task is not None and task.is_child:
-        detail = (
-            f"task {task_id} is a child, not a dead letter: quorate retry {task_id} --keep-keys"
-        )
-        raise Problem("not_retryable", detail)
+        advice = advised(call.service.rules, task_id)
+        raise Problem("not_retryable", f"task {task_id} is a child, not a dead letter: {advice}")
     command = Retry(task_id, keeps_keys=body[retries.KEEP_KEYS])
-    return await retries.plain_retry(call, await retries.checked(call, command))
+    return await retries.committed(call, await retries.checked(call, command))
 
 
 @resource.route(
@@ -118,4 +118,7 @@ async def retry_dead_letters(call: Call, body: Members) -> Reply[types.Started]:
     """Retry all dead letters, or those of one queue or type."""
     queue, type_ = body.get(QUEUE, None), body.get(TYPE, None)
     command = RetryDead(new_id(), queue, type_, keeps_keys=body[retries.KEEP_KEYS])
+    if over_ms := body.get(OVER, 0):
+        await call.service.check_rules(RESUME_FROM, "an action with over")
+        command = replace(command, over_ms=over_ms)
     return await started(call, await retries.checked_bulk(call.service, command))

@@ -5,6 +5,7 @@ The request that starts an operation gets its id. A finished operation can be re
 
 from __future__ import annotations
 
+from quorate.cluster.constants import OVER_SECONDS_MAX
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.operations.bulk_operations import unknown
 from quorate.cluster.state_machine.operations.commands import CancelOperation, Started
@@ -22,9 +23,17 @@ from quorate.gateway.schema.problems import of_refusal
 from quorate.gateway.schema.queries import READING, Reading
 from quorate.gateway.schema.responses import Reply
 from quorate.protocol import types
+from quorate.protocol.validation import field_types
+from quorate.protocol.validation.fields import Field
 from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/operations", key=path_id("operation_unknown"))
+
+OVER = Field(
+    "over",
+    field_types.thousandths(1, OVER_SECONDS_MAX),
+    "Spread the tasks evenly over this many seconds, instead of starting all at once.",
+)
 
 
 @resource.get("", roles=MONITOR, scope=OWN_QUEUES, query=READING)
@@ -95,6 +104,10 @@ def _shown(view: OperationView) -> types.Operation:
         shown["cancelled"] = True
     if view.skipped:
         shown["skipped"] = view.skipped
+    if view.compensated:
+        shown["compensated"] = view.compensated
+    if view.over_ms:
+        shown["over"] = field_types.number(view.over_ms)
     if view.children:
         shown["children"] = view.children
     if view.unfinished:

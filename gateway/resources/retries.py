@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from typing import cast
 
@@ -100,8 +101,14 @@ async def retry(call: Call, task_id: str, body: Members) -> Reply[types.RetriedT
         await call.service.check_rules(CHILD_RETRIES_FROM, "a retry with alone")
     command = Retry(task_id, from_step=start, discards_signals=discards, anew=anew)
     command = await checked(call, replace(command, keeps_keys=keeps_keys, may_be_alone=body[ALONE]))
+    return await committed(call, command)
+
+
+async def committed(call: Call, command: Retry) -> Reply[types.RetriedTask]:
+    """Commit a `checked` retry, and say which keys and signals it changes."""
+    task_id, start, discards = command.task_id, command.from_step, command.discards_signals
     if start is None:
-        return await plain_retry(call, command)
+        return await _plain_retry(call, command)
     await call.service.check_rules(STEPS_FROM, "a retry from a step")
     if discards:
         await call.service.check_rules(DISCARDED_SIGNALS_FROM, "discarding signals")
@@ -138,7 +145,7 @@ async def checked_bulk(service: Service, command: Bulk) -> Bulk:
     return await retry_previews.confined(service, command)
 
 
-async def plain_retry(call: Call, command: Retry) -> Reply[types.RetriedTask]:
+async def _plain_retry(call: Call, command: Retry) -> Reply[types.RetriedTask]:
     """Commit a retry without `from`, and name the functions that get new keys."""
     names = [] if command.keeps_keys else await _new_keys(call, command.task_id)
     reply = cast("Reply[types.RetriedTask]", await moved(call, command))
@@ -170,12 +177,17 @@ async def _check_descendants(call: Call, task_id: str, ids: tuple[str, ...]) -> 
 )
 async def get_retry_preview(call: Call, task_id: str, query: Members) -> Reply[types.RetryPreview]:
     """List what a retry would do with the uncompleted children, and count the steps it repeats."""
+    with await as_operator(call, task_id):
+        return await _preview(call, task_id, query)
+
+
+async def as_operator(call: Call, task_id: str) -> AbstractContextManager[object]:
+    """Lets a preview see the queues that the action would, if the caller may take the action."""
     if (caller := renewed_caller()) is not None and caller.grants:
         task = (await call.service.read(GetStatus(task_id), queries.FRESH)).value
         if task is not None and caller.has_in(OPERATE, task.queue):
-            with acting_as(OPERATE):
-                return await _preview(call, task_id, query)
-    return await _preview(call, task_id, query)
+            return acting_as(OPERATE)
+    return nullcontext()
 
 
 async def _preview(call: Call, task_id: str, query: Members) -> Reply[types.RetryPreview]:

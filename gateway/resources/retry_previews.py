@@ -36,10 +36,11 @@ _ACTIONS = {
     "stop": ("stops the retry", "stop the retry"),
     "stay": ("stays as it is", "stay as they are"),
 }
-_OF_BACKUP = (
+OF_BACKUP = (
     "all that was done after the backup runs again; if a task was retried after the backup, its"
     " next retry may get the same step keys, even from a step, so work that was undone since may"
-    " stay undone"
+    " stay undone; overdue timeouts fire at once, so to deliver a signal first, resume by id in"
+    " maintenance mode, and use `quorate signal --in-maintenance`"
 )
 
 
@@ -142,7 +143,8 @@ def _shown_child(child: Child) -> types.PreviewedChild:
     }
 
 
-def _fates(children: list[Child]) -> list[str]:
+def fates(children: list[Child]) -> list[str]:
+    """What becomes of these uncompleted children, in words."""
     parts = []
     for (status, action), count in Counter([(e.status, e.action) for e in children]).items():
         word, (one, many) = "missing" if status == "gone" else status, _ACTIONS[action]
@@ -151,7 +153,7 @@ def _fates(children: list[Child]) -> list[str]:
     if count := sum(each.has_compensated for each in resumed):
         parts.append(
             f"{counted(count, 'child has', 'children have')} compensated, and may stop the retry:"
-            " if a child's work is still wanted, retry it from the first step that was undone"
+            " if a child's work is still wanted, resume it from the first step that was undone"
         )
     if any((each.status, each.action) == ("completed", "stay") for each in children):
         parts.append("if a child has completed alone, its parent still gets its failure")
@@ -159,12 +161,12 @@ def _fates(children: list[Child]) -> list[str]:
 
 
 def _summary(retry: Retry, found: RetryPreview, children: list[Child]) -> str:
-    parts = _fates(children)
+    parts = fates(children)
     if count := len(found.ancestors):
         parts.append(counted(count, "failed ancestor goes on too", "failed ancestors go on too"))
     if found.undone is not None:
         parts.append(
-            f"it has compensated with {found.undone!r}, and does not go back: to start over, retry"
+            f"it has compensated with {found.undone!r}, and does not go back: to start over, resume"
             " from the first step that was undone"
             + ", or from 'cancel' if that is earlier"
             * found.was_cancelled
@@ -173,7 +175,7 @@ def _summary(retry: Retry, found: RetryPreview, children: list[Child]) -> str:
         kept, undoing = found.kept_before_compensation
         parts.append(
             f"the steps up to {kept!r} do not run again: if {undoing!r} has undone one of them,"
-            " retry from that step instead"
+            " start from that step instead"
         )
     if found.alone is not None:
         parts.append("its parent does not learn the outcome")
@@ -182,9 +184,9 @@ def _summary(retry: Retry, found: RetryPreview, children: list[Child]) -> str:
             counted(found.discarded, "completed step runs again", "completed steps run again")
         )
     if found.is_from_backup:
-        parts.append(_OF_BACKUP)
+        parts.append(OF_BACKUP)
     elif any(each.is_withdrawn and each.action != "stay" for each in children):
-        parts.append("to leave out cancelled and missing ones, retry only the failed children")
+        parts.append("to leave the cancelled ones as they are, resume instead")
     if any(each.type is None and each.action == "anew" for each in found.children):
         parts.append("what the children that are gone have done is repeated")
     elif not (found.discarded or found.is_from_backup) and found.next is None:

@@ -9,6 +9,7 @@ from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.model import FINAL
 from quorate.cluster.state_machine.rule_versions import (
     LARGE_STEPS_FROM,
+    RESUME_FROM,
     STEP_LIMITS_FROM,
     STEPS_FROM,
     WAKING_FROM,
@@ -26,7 +27,7 @@ from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, 
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.redaction import hides_content
-from quorate.gateway.access.roles import MONITOR, OPERATE, SUBMIT, WORK
+from quorate.gateway.access.roles import ADMIN, MONITOR, OPERATE, SUBMIT, WORK
 from quorate.gateway.resources import polls
 from quorate.gateway.resources.attempts import LEASE_PROBLEMS, LEASE_TOKEN, SIGNALS_READ, settled
 from quorate.gateway.resources.new_steps import (
@@ -253,15 +254,22 @@ SIGNAL_ID = Field(
     field_types.text(characters_max=255),
     "Any text. A signal with the id of one of the task's newest 1,000 signals is not stored again.",
 )
-SIGNAL = Shape("Signal", DATA, SIGNAL_ID)
+IN_MAINTENANCE = Field(
+    "in_maintenance",
+    field_types.boolean,
+    "`true`: store it in maintenance mode too, where it wins over an overdue timeout. This is for "
+    "a signal that a restore has lost, and needs the role `admin`.",
+    default=False,
+)
+SIGNAL = Shape("Signal", DATA, SIGNAL_ID, IN_MAINTENANCE)
 
-_Sent = tuple[bytes, str, str | None]  # The data, its format, and the signal's id.
+_Sent = tuple[bytes, str, str | None, bool]  # The data, its format, and the other two fields.
 
 
 def _signal_of(body: Body) -> _Sent:
     members = problems.parse(SIGNAL, body.value)
     payload = bounded(encode(members[DATA], body.written_in), DATA.name)
-    return payload, str(body.written_in), members.get(SIGNAL_ID, None)
+    return payload, str(body.written_in), members.get(SIGNAL_ID, None), members[IN_MAINTENANCE]
 
 
 # Over `/connect`, path and body share one map, in which `id` is the signal's.
@@ -275,11 +283,23 @@ def _signal_of(body: Body) -> _Sent:
     inner_key=path_name(check_signal_name),
     body=BodyParser(SIGNAL, _signal_of, stored=DATA.name),
     statuses=[201, 200],
-    problems=["task_unknown", "task_ended", "steps_full", "cluster_full", "in_maintenance"],
+    problems=[
+        "task_unknown",
+        "task_ended",
+        "steps_full",
+        "cluster_full",
+        "in_maintenance",
+        "upgrade_pending",
+    ],
 )
 async def signal(call: Call, task_id: str, name: str, sent: _Sent) -> Reply[types.Signalled]:
     """Send a signal to an unfinished task."""
-    committed = await call.service.propose(Signal(task_id, name, *sent))
+    command = Signal(task_id, name, *sent[:3], in_maintenance=sent[3])
+    if command.in_maintenance:
+        if (caller := renewed_caller()) is not None:
+            caller.check_roles(ADMIN)
+        await call.service.check_rules(RESUME_FROM, "a signal with in_maintenance")
+    committed = await call.service.propose(command)
     step, headers = committed.reply.step, write_headers(committed)
     if committed.reply.is_duplicate:
         return Reply({"step": step, "duplicate": True}, 200, headers)

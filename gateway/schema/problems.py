@@ -66,6 +66,7 @@ PROBLEM_TYPES: Mapping[str, ProblemType] = {
     "not_cancellable": ProblemType(409, "The task has already ended"),
     "task_ended": ProblemType(409, "The task has ended, and takes no more signals"),
     "not_retryable": ProblemType(409, "Only failed, cancelled or expired tasks can be retried"),
+    "compensations_differ": ProblemType(409, "The workflows have not all compensated alike"),
     "not_removable": ProblemType(409, "The task cannot be deleted"),
     "limit_unused": ProblemType(409, "A task can pause only its own limits"),
     "idempotency_conflict": ProblemType(409, "The idempotency key was used with a different body"),

@@ -28,7 +28,8 @@ KEPT_FIELDS = frozenset({
     # Actions on tasks, and their filters.
     "force", "signals", "all", "status", "queue", "type", "worker", "code_version", "schedule",
     "tenant", "origin", "parent", "needs_limit", "damaged", "children", "alone", "keep_keys",
-    "created_after", "created_before", "finished_after", "finished_before",
+    "created_after", "created_before", "finished_after", "finished_before", "over", "group",
+    "in_maintenance",
     # Queues and limits.
     "max_concurrency", "rate", "max_length", "weight", "tenant_concurrency", "tenant_rate",
     "tenant_weights", "concurrency", "per", "only_if_missing", "owners",

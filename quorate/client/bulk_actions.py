@@ -10,10 +10,13 @@ from quorate.client.calls import (
     ActionFilters,
     Calls,
     DeletionFilters,
+    PacedFilters,
     PreviewFilters,
+    ResumeFilters,
     RetryFilters,
     as_members,
 )
+from quorate.client.failover import ANSWER_SECONDS
 from quorate.protocol import types
 from quorate.protocol.wire.ids import new_id
 
@@ -21,12 +24,52 @@ from quorate.protocol.wire.ids import new_id
 class BulkActions(Calls):
     """Operations on many tasks."""
 
+    async def resume_tasks(self, **filters: Unpack[ResumeFilters]) -> str:
+        """Start resuming the failed workflows and children that match. Returns the operation's id.
+
+        The operation leaves out the workflows that have compensated, and counts them in
+        `compensated`. With *from_step*, it takes only those.
+
+        Args:
+            **filters: the `ResumeFilters` that a task must match, or `all=True`.
+
+        Raises:
+            InvalidRequest: there is neither a filter nor `all=True`.
+            RequestRefused: with *from_step*, the workflows are of several groups
+                (`compensations_differ`). Or too many operations are in progress.
+
+        Examples:
+            ```python
+            operation_id = await client.resume_tasks(type="orders.fulfil", over=600)
+            print((await client.operation(operation_id))["done"])
+            ```
+        """
+        return await self._act_on_tasks("resume_tasks", filters)
+
+    async def resume_preview(
+        self, task_id: str | None = None, **filters: Unpack[ResumeFilters]
+    ) -> types.ResumePreview:
+        """Return which steps a resume would run again, which stay, and the compensations.
+
+        Args:
+            task_id: the id of one workflow.
+            **filters: those of `resume_tasks`. With an id, only `from_step`.
+
+        Raises:
+            RequestRefused: a resume of this task would be refused, and not for its compensations.
+            TaskUnknown: there is no task with this id, or it is no longer kept.
+        """
+        name, body = "resume_tasks", {"dry_run": True, "id": new_id()}
+        if task_id is not None:
+            name, body = "resume_preview", {"id": task_id}
+        return await self.call(name, as_members(filters) | body, answer_seconds=SEARCH_SECONDS)
+
     async def retry_tasks(self, **filters: Unpack[RetryFilters]) -> str:
         """Start an operation that retries all matching failed tasks. Returns the operation's id.
 
         To retry cancelled or expired tasks instead, set *status* to "cancelled" or "expired". To
-        retry children, give their *parent* or `children=True`. For workflows, first try
-        `keep_keys=True`, because a new `step_key` can repeat a step's side effect.
+        retry children, give their *parent* or `children=True`. For workflows, use
+        `resume_tasks`, because a new `step_key` can repeat a step's side effect.
 
         Args:
             **filters: the `RetryFilters` that a task must match, or `all=True`.
@@ -37,7 +80,7 @@ class BulkActions(Calls):
 
         Examples:
             ```python
-            operation_id = await client.retry_tasks(type="shop.charge", keep_keys=True)
+            operation_id = await client.retry_tasks(type="mail.welcome", over=600)
             print((await client.operation(operation_id))["done"])
             ```
         """
@@ -79,11 +122,11 @@ class BulkActions(Calls):
         """
         return await self._act_on_tasks("wake_tasks", filters)
 
-    async def run_tasks_now(self, **filters: Unpack[ActionFilters]) -> str:
+    async def run_tasks_now(self, **filters: Unpack[PacedFilters]) -> str:
         """Start ending the backoff of all matching tasks and steps. Returns the operation's id.
 
         Args:
-            **filters: the `ActionFilters` that a task must match, or `all=True`.
+            **filters: the `PacedFilters` that a task must match, or `all=True`.
 
         Raises:
             InvalidRequest: there is neither a filter nor `all=True`.
@@ -134,4 +177,7 @@ class BulkActions(Calls):
 
     async def _act_on_tasks(self, name: str, filters: Mapping[str, Any]) -> str:
         # The id makes the request safe to repeat on another node.
-        return str((await self._action(name, {**as_members(filters), "id": new_id()}))["operation"])
+        body = {**as_members(filters), "id": new_id()}
+        counts_first = name == "resume_tasks" or "over" in body
+        answer = await self._action(name, body, SEARCH_SECONDS if counts_first else ANSWER_SECONDS)
+        return str(answer["operation"])

@@ -19,7 +19,13 @@ from quorate.conversion.values import plain
 from quorate.protocol import types
 from quorate.protocol.types.values import StatusAlias
 from quorate.protocol.wire.ids import new_id
-from quorate.protocol.wire.timestamps import Duration, PointInTime, of_caller, seconds_to_wait
+from quorate.protocol.wire.timestamps import (
+    Duration,
+    PointInTime,
+    in_seconds,
+    of_caller,
+    seconds_to_wait,
+)
 
 if TYPE_CHECKING:
     from quorate.client.sendable import Sendable
@@ -167,7 +173,20 @@ class DeletionFilters(ActionFilters, total=False):
     children: bool  # False: children do not match by themselves, but go with their parents.
 
 
-class RetryFilters(ActionFilters, total=False):
+class PacedFilters(ActionFilters, total=False):
+    """Filters for an action that lets many tasks start."""
+
+    over: Duration  # Spread the tasks evenly over this time, instead of starting all at once.
+
+
+class ResumeFilters(PacedFilters, total=False):
+    """Filters for resuming many workflows."""
+
+    from_step: str  # Take those that have compensated, and run them again from this step.
+    group: str  # With `from_step`: only those of this `group` of the preview.
+
+
+class RetryFilters(PacedFilters, total=False):
     """Filters for a retry of many tasks."""
 
     children: bool  # The children that match, instead of the other tasks. `parent` implies this.
@@ -195,6 +214,10 @@ def as_parameters(filters: Mapping[str, Any]) -> dict[str, object]:
 def as_members(filters: Mapping[str, Any]) -> dict[str, object]:
     """Return *filters* as members of a request body."""
     members = {name: of_caller(each) if name in _DATES else each for name, each in filters.items()}
+    if "over" in members:
+        members["over"] = in_seconds(members["over"])
+    if "from_step" in members:
+        members["from"] = members.pop("from_step")
     if arguments := filters.get("arguments"):
         members["arguments"] = {name: _as_text(name, each) for name, each in arguments.items()}
     return members
@@ -372,6 +395,24 @@ class Pages(Calls):
         """
         return await self.call("cancel", {"id": task_id, **({"force": True} if force else {})})
 
+    async def resume(self, task_id: str, *, from_step: str | None = None) -> types.RetriedTask:
+        """Continue a failed workflow or child, with its old step keys. Returns the task.
+
+        No completed step runs again, and a child that somebody has cancelled stays cancelled.
+
+        Args:
+            task_id: the task's id.
+            from_step: for a workflow that has compensated, the first step that was undone. It and
+                all later steps run again with new keys, and later signals are discarded.
+
+        Raises:
+            RequestRefused: the task has not failed, or has compensated (`not_retryable`).
+            OutcomeUnknown: the response was lost. The client does not repeat the call.
+            TaskUnknown: there is no task with this id, or it is no longer kept.
+        """
+        body = {"id": task_id} if from_step is None else {"id": task_id, "from": from_step}
+        return await self.call("resume", body)
+
     async def retry(
         self,
         task_id: str,
@@ -383,6 +424,8 @@ class Pages(Calls):
         alone: bool = False,
     ) -> types.RetriedTask:
         """Queue a failed, cancelled or expired task again. Returns the task.
+
+        For a workflow, use `resume`, whose defaults cannot repeat a payment.
 
         Args:
             task_id: the task's id.

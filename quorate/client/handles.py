@@ -363,6 +363,25 @@ class Handle(Generic[R]):
         """
         return await self._client.cancel(self.id, force=force)
 
+    async def resume(self, *, from_step: str | None = None) -> types.RetriedTask:
+        """Continue the failed workflow, as `Client.resume` does. Returns the task.
+
+        Args:
+            from_step: if it has compensated, the first step that was undone, such as "reserve".
+        """
+        self._known_index = None
+        return await self._client.resume(self.id, from_step=from_step)
+
+    async def resume_preview(self, *, from_step: str | None = None) -> types.ResumePreview:
+        """Return which steps `resume` would run again, which stay, and the compensations.
+
+        Args:
+            from_step: as in `resume`.
+        """
+        if from_step is None:
+            return await self._client.resume_preview(self.id)
+        return await self._client.resume_preview(self.id, from_step=from_step)
+
     async def retry(
         self,
         *,

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from quorate.client.calls import Calls
+from quorate.client.signals import Signal, as_sent
 from quorate.protocol import types
+from quorate.protocol.wire.ids import new_id
 
 
 class Maintenance(Calls):
@@ -44,3 +48,30 @@ class Maintenance(Calls):
             task_type: the name of the type.
         """
         return await self.call("accept_type", {"type": task_type})
+
+    async def signal_in_maintenance(
+        self,
+        task_id: str,
+        name: Signal[Any] | str,
+        data: Any = None,
+        *,
+        id: str | None = None,  # noqa: A002 - The field's own name.
+    ) -> types.Signalled:
+        """Deliver a signal that a restore has lost, while `signal` is still refused.
+
+        It wins over a timeout that is overdue, because no timer runs in maintenance mode.
+
+        Args:
+            task_id: the task's id.
+            name: a `Signal`, or the signal's name.
+            data: what the workflow's `context.signal` returns.
+            id: the id of the lost signal, so that the task ignores a further delivery of it.
+
+        Raises:
+            Forbidden: the token lacks the role `admin`.
+            TaskEnded, StepsFull: the signal was not stored.
+            TaskUnknown: there is no task with this id, or it is no longer kept.
+        """
+        name, data = as_sent(name, data)
+        signal = {"name": name, "data": data, "id": new_id() if id is None else id}
+        return await self.call("signal", {"task_id": task_id, "in_maintenance": True, **signal})

@@ -8,6 +8,7 @@ from typing import TypedDict, Unpack
 from quorate.client.calls import Calls, page_body
 from quorate.protocol import types
 from quorate.protocol.wire.ids import new_id
+from quorate.protocol.wire.timestamps import Duration, in_seconds
 
 
 class DeadFilters(TypedDict, total=False):
@@ -118,18 +119,25 @@ class Queues(Calls):
         return answer.get("reach")
 
     async def retry_dead_letters(
-        self, *, keep_keys: bool = False, **filters: Unpack[DeadFilters]
+        self,
+        *,
+        keep_keys: bool = False,
+        over: Duration | None = None,
+        **filters: Unpack[DeadFilters],
     ) -> str:
         """Start an operation that retries all matching dead letters. Returns the operation's id.
 
         Args:
             keep_keys: whether the local steps that have failed keep their `step_key`.
+            over: spread the tasks evenly over this time, instead of starting all at once.
             **filters: only those of this `queue` or `type`.
 
         Raises:
             RequestRefused: too many operations are in progress (`operations_full`).
         """
         body = {**filters, "keep_keys": keep_keys}
+        if over is not None:
+            body["over"] = in_seconds(over)
         return str((await self._action("retry_dead_letters", body))["operation"])
 
     async def operation(self, operation_id: str) -> types.Operation:

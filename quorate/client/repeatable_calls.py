@@ -14,7 +14,7 @@ READS = frozenset({
     "schedules", "task", "task_events", "task_logs", "task_output", "task_path", "tasks",
     "steps", "watch_task", "worker", "workers", "buckets", "key", "keys", "read_keys", "subscribe",
     "later_signals", "maintenance", "operations", "waits", "audit", "erasure", "preview",
-    "retry_preview", "read_results",
+    "retry_preview", "resume_preview", "read_results",
     "task_chunk", "statistics", "type_statistics", "tenant_statistics", "queue_statistics",
     "symptoms", "error_groups",
     "encryption_rules", "issuer", "issuers",
@@ -32,6 +32,7 @@ _ALWAYS = READS | {
 _IF_NAMED = (
     "cancel_tasks", "delete_tasks", "register", "retry_tasks", "run_schedule", "signal", "submit",
     "clear_bucket", "delete_key", "put_key", "wake_tasks", "erase_tenant", "send", "run_tasks_now",
+    "resume_tasks",
 )  # fmt: skip
 _RETRY_SAFETY = {
     **dict.fromkeys(_ALWAYS, RetrySafety.ALWAYS),

@@ -22,6 +22,7 @@ const CALLS: Record<string, (typeOrQueue: string, id: string) => Promise<unknown
 	},
 	signal: (type, id) => client.handle(type, id).signal("answer", 1),
 	cancel: (type, id) => client.handle(type, id).cancel(),
+	resume: (type, id) => client.handle(type, id).resume(),
 	retry: (type, id) => client.handle(type, id).retry(),
 };
 

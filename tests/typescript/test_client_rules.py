@@ -33,6 +33,7 @@ CALLS = {
     "task_output": lambda client, _, task_id: list(client.handle(task_id).output()),
     "signal": lambda client, _, task_id: client.handle(task_id).signal("answer", 1) and None,
     "cancel": lambda client, _, task_id: client.handle(task_id).cancel()["status"],
+    "resume": lambda client, _, task_id: client.handle(task_id).resume()["status"],
     "retry": lambda client, _, task_id: client.handle(task_id).retry()["status"],
 }
 
@@ -110,13 +111,14 @@ def test_a_submission_is_no_duplicate_of_its_own_first_attempt(connect, proxy):
 
 
 @everywhere
-def test_a_retry_is_repeated_only_if_it_was_not_executed(connect, client, proxy):
+@pytest.mark.parametrize("verb", ["retry", "resume"])
+def test_a_retry_is_repeated_only_if_it_was_not_executed(connect, client, proxy, verb):
     call = connect()
     for fault in PASSING.values():
         if fault.is_executed or fault.code:
-            proxy.faults["retry"], proxy.seen = fault, []
+            proxy.faults[verb], proxy.seen = fault, []
 
-            outcome = call("retry", "parked", cancelled(client)), len(proxy.requests("retry"))
+            outcome = call(verb, "parked", cancelled(client)), len(proxy.requests(verb))
 
             assert outcome == (("OutcomeUnknown", 1) if fault.is_executed else ("pending", 2))
 

@@ -37,6 +37,11 @@ export interface CancelOptions extends Abortable {
 	onSpared?: (compensations: string[]) => unknown;
 }
 
+export interface ResumeOptions extends Abortable {
+	/** The first step that was undone. It and all later ones run again, with new step keys. */
+	from?: string;
+}
+
 export interface RetryOptions extends Abortable {
 	/** Run this step, such as `reserve#1`, and all later ones again. */
 	from?: string;
@@ -177,6 +182,17 @@ export class Handle<T extends TaskTypes = AnyTask> {
 		const task = await this.#call<Task>("cancel", { force: force ? "true" : null }, { signal });
 		if (Array.isArray(task.spared)) await onSpared?.(task.spared);
 		return task.status;
+	}
+
+	/**
+	 * Continue a failed workflow with its old step keys, and return its status. If it has
+	 * compensated, `from` must name the first step that was undone.
+	 */
+	async resume({ signal, ...options }: ResumeOptions = {}): Promise<Status> {
+		if ("id" in options) throw new TypeError("unknown option 'id'");
+		const body = plain(options, "options") as Members;
+		await this.#confirmType(signal);
+		return (await this.#call<Task>("resume", body, { signal })).status;
 	}
 
 	/** Queue a failed, cancelled or expired task again, and return its status. */

@@ -15,5 +15,12 @@ export {
 	TaskExpired,
 	TaskFailed,
 } from "./errors.js";
-export type { Abortable, CancelOptions, Handle, OutputOptions, RetryOptions } from "./handle.js";
+export type {
+	Abortable,
+	CancelOptions,
+	Handle,
+	OutputOptions,
+	ResumeOptions,
+	RetryOptions,
+} from "./handle.js";
 export type { Status, SubmitOptions, Task } from "./tasks.js";

@@ -12,6 +12,7 @@ export const ROUTES = {
 	watch_task: "GET /tasks/{id}/watch",
 	signal: "POST /tasks/{task_id}/signals/{name}",
 	cancel: "DELETE /tasks/{id}",
+	resume: "POST /tasks/{id}/resume",
 	retry: "POST /tasks/{id}/retry",
 	register: "POST /workers",
 	lease: "POST /workers/{id}/lease",
@@ -71,5 +72,5 @@ export function unanswered(status: number, detail: string): Answer {
 
 /** Whether a second execution does no harm. */
 export function isRepeatable(name: Operation): boolean {
-	return name !== "retry";
+	return name !== "retry" && name !== "resume";
 }

@@ -3,11 +3,11 @@
 from typing import Annotated, Literal, NotRequired, TypedDict
 
 from quorate.protocol.types.tasks import Task
-from quorate.protocol.types.values import Count, Cursor, Id, Keywords, Named, Time
+from quorate.protocol.types.values import Count, Cursor, Id, Keywords, Named, Seconds, Time
 
 OperationKind = Literal[
     "purge", "retry_dead", "retry", "cancel", "delete", "wake", "erase", "retry_children",
-    "run_now",
+    "run_now", "resume",
 ]  # fmt: skip
 
 
@@ -126,9 +126,13 @@ class Operation(TypedDict):
             Count,
             "Set if matching tasks are left: a deletion skips those that run or have ended since "
             "the request, and a purge skips started workflows. Both, and a cancel, skip "
-            "compensations. A retry of children skips those that a retry by id would refuse.",
+            "compensations. A resume and a retry of children skip what they would refuse by id.",
         ]
     ]
+    compensated: NotRequired[
+        Annotated[Count, "For a resume: the workflows that it left out, as they have compensated."]
+    ]
+    over: NotRequired[Annotated[Seconds, "Set if it has a pace: the time for all its tasks."]]
     children: NotRequired[Annotated[Count, "For a deletion: how many of `done` were children."]]
     unfinished: NotRequired[
         Annotated[Count, "For a deletion: children that are deleted once they have ended."]
@@ -192,5 +196,41 @@ class Deleted(TypedDict):
 TaskActionStarted = Annotated[
     Started | Matching,
     Named("TaskActionStarted"),
+    Keywords(oneOf=[{"required": ["operation"]}, {"required": ["matching"]}]),
+]
+
+
+class ResumeGroup(TypedDict):
+    """Workflows of one type that a resume treats alike. A list of over 50 steps ends with `…`."""
+
+    type: str
+    count: Count
+    example: Id
+    resumed: Annotated[bool, "False if they are left out, because they have compensated."]
+    group: Annotated[
+        str | None, "If they have compensated: the value of `group` that selects them."
+    ]
+    again: Annotated[list[str], "The steps that run again."]
+    stay: Annotated[list[str], "The steps that keep their outcomes, without compensations."]
+    compensations: Annotated[list[str], "The compensations that have completed."]
+    unfinished_compensations: Annotated[list[str], "Those that have only begun."]
+    discarded_signals: list[str]
+
+
+class ResumePreview(TypedDict):
+    summary: Annotated[str, "The counts in words, and for one task what becomes of its children."]
+    matching: Annotated[Count, "How many tasks would be resumed."]
+    compensated: Annotated[Count, "How many are left out, because they have compensated."]
+    skipped: Annotated[Count, "How many others are left out, because a resume by id is refused."]
+    reason: Annotated[str | None, "That refusal, for the first of `skipped`."]
+    warning: Annotated[str | None, "With `from`: what to check before you resume."]
+    signals_advice: Annotated[str | None, "For workflows: which signals must be sent again."]
+    groups: Annotated[list[ResumeGroup], "The 20 largest groups."]
+    other_groups: Annotated[Count, "How many more there are."]
+
+
+ResumeStarted = Annotated[
+    Started | ResumePreview,
+    Named("ResumeStarted"),
     Keywords(oneOf=[{"required": ["operation"]}, {"required": ["matching"]}]),
 ]

@@ -36,7 +36,7 @@ TASK = {"type": "report", "data": PRIVATE, "meta": {PRIVATE: PRIVATE}, "key": PR
 SHOP = {"owners": ["shop"]}
 # Requests that succeed in this order. The parameter in their paths is "x".
 SETTINGS = (
-    *[(f"{verb}_tasks", SEARCH) for verb in ("cancel", "retry", "delete", "wake")],
+    *[(f"{verb}_tasks", SEARCH) for verb in ("cancel", "resume", "retry", "delete", "wake")],
     ("run_tasks_now", {"arguments": {PRIVATE: PRIVATE}, "error_group": PRIVATE}),
     ("retry_dead_letters", {}),
     ("send", {"task": TASK, "data": PRIVATE, "id": PRIVATE}),
@@ -103,7 +103,7 @@ async def act_on_single_tasks(user):
         return {"lease_token": leased["lease_token"]}
 
     task = (await user.do("submit", {**TASK, "queue": "own"}))["id"]
-    for action in ("cancel", "retry"):
+    for action in ("cancel", "retry", "cancel", "resume"):
         await user.do(action, on=task)
     await user.do("signal", {"data": PRIVATE, "id": PRIVATE}, task)
     await user.do("suspend", {**await lease(), "until": [["signal:other#1"]]}, task)

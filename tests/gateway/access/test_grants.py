@@ -94,7 +94,7 @@ class World:
                 ["retry_tasks", "cancel_tasks", "delete_tasks", "wake_tasks"], in_queue
             ),
             **dict.fromkeys(["tasks", "dead_letters", "retry_dead_letters", "failures"], in_queue),
-            **dict.fromkeys(["run_tasks_now", "error_groups"], in_queue),
+            **dict.fromkeys(["run_tasks_now", "resume_tasks", "error_groups"], in_queue),
             "put_schedule": {"every": 86_400, "task": TASK},
             "send": {"task": TASK},
             "put_key": {"value": 1},

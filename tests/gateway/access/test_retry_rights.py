@@ -16,7 +16,12 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 by_filters = pytest.mark.parametrize(
     ("path", "options"),
-    [("/tasks/retry", {}), ("/tasks/retry", {"dry_run": True}), ("/dlq/retry", {})],
+    [
+        ("/tasks/retry", {}),
+        ("/tasks/retry", {"dry_run": True}),
+        ("/dlq/retry", {}),
+        ("/tasks/resume", {}),
+    ],
 )
 
 
@@ -112,3 +117,12 @@ async def test_a_preview_is_refused_like_its_retry_although_the_child_can_be_rea
     root = await teams.failed_line([3], "billing")
 
     assert (await teams.ask(teams.docs, "GET", f"/tasks/{root}/retry-preview"))[0] == 403
+
+
+async def test_only_an_administrator_signals_in_maintenance_mode(teams, guarded):
+    (task, _), _ = await teams.line([3], "docs")
+    sender = guarded.issue("sender", ["submit", "operate"])
+    path, body = f"/tasks/{task}/signals/paid", {"in_maintenance": True}
+
+    assert (await teams.ask(sender, "POST", path, body))[0] == 403
+    assert (await teams.do("POST", path, **body))["step"] == "signal:paid#1"

@@ -187,8 +187,10 @@ async def test_a_retry_reaches_no_relative_in_another_queue(session, http, queue
         await call(own, "POST", f"/tasks/{parent}/retry", anew=[child]),
         await call(own, "POST", f"/dlq/failed-tasks/{parent}/retry"),
         await call(own, "GET", f"/tasks/{parent}/retry-preview"),
+        await call(own, "POST", f"/tasks/{parent}/resume"),
+        await call(own, "GET", f"/tasks/{parent}/resume-preview"),
         await call(session("operate", "secret"), "POST", f"/tasks/{child}/retry", alone=True),
     ]
 
-    assert [status for status, _ in answers] == [403, 403, 403, 403, 409]
+    assert [status for status, _ in answers] == [403] * 6 + [409]
     assert "secret" not in str(answers)
