@@ -71,9 +71,9 @@ async def _judge(client: Client, step: Object, run: LocalRun) -> Finding | None:
         return None
     if has_steps:
         text = f"a retry would stop at the child {name!r}, because its {change} changed"
-        return Finding("stops", f"{text}: retry that child by its id, with --keep-keys")
+        return Finding("stops", f"{text}: resume that child by its id")
     text = f"a retry would not resume the child {name!r}, because its {change} changed"
-    return Finding("warning", f"{text}: retry that child by its id, with --keep-keys")
+    return Finding("warning", f"{text}: resume that child by its id")
 
 
 def _new_types(run: LocalRun) -> set[str]:

@@ -65,6 +65,7 @@ COMMANDS = {
         "workflows", "send_message", "Signal a unique task, and start it if there is none"
     ),
     "cancel": Home("task_actions", "cancel", "Cancel tasks"),
+    "resume": Home("resume", "resume", "Continue failed workflows and their children"),
     "retry": Home("task_actions", "retry", "Retry failed, cancelled or expired tasks"),
     "run-now": Home("task_actions", "run_now", "End the backoff of retrying tasks"),
     "copy": Home("copies", "copy", "Submit completed tasks once more, as new tasks"),
@@ -109,6 +110,7 @@ GROUPS = {
         "signal",
         "send",
         "cancel",
+        "resume",
         "retry",
         "run-now",
         "copy",

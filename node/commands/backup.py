@@ -24,9 +24,11 @@ from quorate.cluster.snapshots.file import contents, frames
 from quorate.cluster.snapshots.offline import THE_END, Until, read_directory
 from quorate.cluster.snapshots.restore import Backup, check_empty
 from quorate.cluster.snapshots.restore import restore as write_data
+from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.node.backup_storage import age, places
 from quorate.node.backup_storage.s3 import S3Object, S3Path
+from quorate.node.commands import restored_workflows
 from quorate.node.commands.backup_options import BACKUP_FILE, encryption_option, identity_option
 from quorate.node.commands.calls import number_of_tasks, with_client
 from quorate.node.commands.maintenance import prepare_maintenance
@@ -154,8 +156,8 @@ def restore(
     _check_retired(content, replaced, is_replacing=is_replacing)
     verdict = "can be restored" if content.missing_bodies else "is complete"
     echo(f"{places.name_of(source)} {verdict}: {_summary(content)}")
+    host = RealHost()
     if data is not None:
-        host = RealHost()
         replaced += (_source_id(content),) if is_replacing else ()
         cluster_id = lineage.successor_id(host.token(), replaced)
         prepare_maintenance(content.machine, is_asked=is_held, date_ms=host.wall_ms())
@@ -166,6 +168,10 @@ def restore(
         )
         if replaced:
             echo(f"It replaces the cluster {', '.join(replaced)}, whose nodes stop if they meet it")
+    state = content.machine.state
+    is_in_mode = None if data is None else state.of(Maintenance).mode is not None
+    for line in restored_workflows.lines_about(state, date_ms=host.wall_ms(), is_held=is_in_mode):
+        echo(line)
     copies.check_bodies(content.missing_bodies)
     return 0
 

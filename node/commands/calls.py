@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
@@ -11,6 +12,8 @@ from click.core import ParameterSource
 
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused, TaskUnknown
+from quorate.cluster.constants import OVER_SECONDS_MAX
+from quorate.node.commands.options import Span
 from quorate.node.commands.output import as_json
 from quorate.protocol import types
 from quorate.runtime.terminal import echo, echo_progress, escaped_line
@@ -82,6 +85,11 @@ async def cluster_name(client: Client) -> str | None:
     return name
 
 
+def is_terminal() -> bool:
+    """Whether somebody can see a question, and answer it."""
+    return sys.stdin.isatty() and sys.stderr.isatty()
+
+
 def confirm(question: str, *, cluster: str | None) -> None:
     """Ask on the terminal, and return only if the answer is yes. *cluster* is a `cluster_name`.
 
@@ -102,8 +110,9 @@ def confirm(question: str, *, cluster: str | None) -> None:
 
 
 SKIPPED = {
-    "retry_children": "their parents cannot wait for them again; `quorate retry ID --dry-run` says "
-    "why, and whether --alone helps",
+    "retry_children": "their parents cannot wait for them again; `quorate resume ID --dry-run` "
+    "says why",
+    "resume": "a resume by id would be refused; `quorate resume ID --dry-run` says why",
     "cancel": "a compensation is not cancelled by a filter; to stop it, cancel it by its id",
     "delete": "a task that is running is not deleted, nor are its children or a compensation; "
     "cancel it or wait, and delete again",
@@ -117,6 +126,12 @@ wait_option = click.option(
     default=True,
     show_default=True,
     help="Wait for the operation to finish, or print its id at once.",
+)
+over_option = click.option(
+    "--over",
+    type=Span(1, OVER_SECONDS_MAX),
+    help="With filters or --all: spread the tasks evenly over this time, such as 10m, instead of "
+    "starting all at once.",
 )
 strict_option = click.option(
     "--strict", "is_strict", is_flag=True, help="Exit with 1 if a matching task is skipped."
@@ -173,6 +188,13 @@ async def operated(
         echo(f"{number_of_tasks(skipped)} skipped: {SKIPPED[operation['kind']]}", err=True)
         return int(is_strict)
     return 0
+
+
+def paced(over: float | None, task_ids: tuple[str, ...]) -> dict[str, Any]:
+    """The client's argument for `over_option`."""
+    if over is not None and task_ids:
+        raise click.UsageError("--over requires filters or --all")
+    return {} if over is None else {"over": over}
 
 
 def check_strict(*, is_strict: bool, waits: bool) -> None:

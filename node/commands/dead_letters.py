@@ -12,6 +12,8 @@ from quorate.node.commands.calls import (
     ListGroup,
     hand_down,
     operated,
+    over_option,
+    paced,
     wait_option,
     with_client,
     yes_option,
@@ -85,6 +87,7 @@ def dlq(
 @queue_option
 @type_option
 @key_options
+@over_option
 @wait_option
 @client_options
 def retry(
@@ -94,6 +97,7 @@ def retry(
     queue: str | None,
     type_: str | None,
     keep_keys: bool | None,
+    over: float | None,
     waits: bool,
     url: str,
     patience: float,
@@ -105,6 +109,7 @@ def retry(
     filters = _filters(queue=queue, type=type_)
     if task_ids and filters:
         raise click.UsageError("--queue and --type require --all")
+    pace = paced(over, task_ids)
 
     async def work(client: Client) -> int:
         if task_ids:
@@ -112,7 +117,7 @@ def retry(
             return await each(task_ids, one, wants_json=wants_json)
         if await warn_of_workflows(client, filters) and keep_keys is None:
             warn_of_new_keys()
-        operation_id = await client.retry_dead_letters(keep_keys=bool(keep_keys), **filters)
+        operation_id = await client.retry_dead_letters(keep_keys=bool(keep_keys), **filters, **pace)
         return await operated(client, operation_id, "retried", waits=waits, wants_json=wants_json)
 
     return with_client(url, patience, work)

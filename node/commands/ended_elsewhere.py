@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import shlex
 from collections.abc import Iterator
 from datetime import datetime
-from itertools import islice
+from itertools import chain, islice
 
 from quorate.client.client import Client
 from quorate.client.errors import TaskUnknown
@@ -13,9 +15,11 @@ from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.archive.blocks import finished_ms
 from quorate.cluster.state_machine.model import COMPLETED, FAILED, FINAL
+from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import StepKind
+from quorate.cluster.state_machine.step_values import StepKind, signal_of
+from quorate.cluster.state_machine.tasks import compensations
 from quorate.cluster.state_machine.uploads.queries import whole
 from quorate.node.commands.calls import LOOKUPS_MAX, number_of_tasks, task_if_known
 from quorate.node.commands.output import as_json
@@ -26,6 +30,20 @@ from quorate.protocol.wire.timestamps import written
 from quorate.runtime.terminal import echo
 
 _OPEN = "completed or cancelled in the source, but STILL TO RUN here; `quorate cancel ID` stops one"
+_FINISHED = (
+    "ended in the source as workflows, but STILL TO RUN here; end them by force, because a plain"
+    " cancel would compensate"
+)
+_UNDONE = "undone in the source, but STILL TO RUN here as if they were not; end them by force"
+_HALF_UNDONE = (
+    "partly undone in the source, but STILL TO RUN here as if they were not; cancel them, so that"
+    " they compensate here"
+)
+_FAILED = "failed in the source, but still to run here; if the cause is not fixed, they fail again"
+_OPEN_CHILD = (
+    "completed in the source as children, but still to run here; they run again with the same ids"
+    " and step keys. Do not cancel one alone, because its parent would take that for a failure"
+)
 _TWICE = "completed in the source AND here; look for double effects"
 _UNWANTED = "cancelled in the source, but completed here; undo the effects if you must"
 _NEEDLESS = "completed or cancelled in the source, but failed here; do not retry"
@@ -35,10 +53,17 @@ _EXPIRED = "expired in the source, and unknown here; submit anew what you still 
 _REMOVED = "ended and removed in the source, but STILL TO RUN here; look for their effects"
 _CHILD = "completed in the source as children; a parent that runs here repeats them under new ids"
 _AHEAD = (
-    "with steps or signals that only the source has; send those signals again. Those children"
-    " RUN AGAIN here under new ids and keys, unless you cancel or delete the task"
+    "with steps or signals that only the source has; send any such signals again, in maintenance"
+    " mode with --in-maintenance. Any such children RUN AGAIN here under new ids and keys, unless"
+    " you cancel or delete the task"
 )
-_KINDS = (_DONE, _EXPIRED, _DEAD, _NEEDLESS, _CHILD, _UNWANTED, _TWICE, _OPEN)  # By rising urgency.
+_KINDS = (
+    *(_DONE, _EXPIRED, _DEAD, _NEEDLESS, _CHILD, _OPEN_CHILD, _FAILED, _UNWANTED, _TWICE),
+    *(_OPEN, _FINISHED, _HALF_UNDONE, _UNDONE),
+)  # By rising urgency.
+_REMEDIES = {_FINISHED: "cancel --force", _UNDONE: "cancel --force", _HALF_UNDONE: "cancel"}
+_IDS_A_COMMAND = 100
+_SIGNAL_CHARACTERS_MAX = 1_000
 _NAMED_MAX = 10
 _DATA_CHARACTERS_MAX = 60
 
@@ -62,27 +87,57 @@ async def compare(
             if kind := _difference(task, found.get(twin or task.id), has_twin=twin is not None):
                 lines[kind].append(describe(state, task, twin, found.get(twin or task.id)))
     for kind, listed in lines.items():
-        if listed:
-            for line in (f"{number_of_tasks(len(listed))} {kind}:", *listed):
-                echo(line, err=True)
+        _print(kind, listed)
+
+
+def _print(kind: str, listed: list[str]) -> None:
+    """Print the lines of `describe`, and the commands that mend their tasks."""
+    if listed:
+        echo(f"{number_of_tasks(len(listed))} {kind}:", *listed, err=True)
+    ids = [line.split()[0] for line in listed] if kind in _REMEDIES else []
+    for start in range(0, len(ids), _IDS_A_COMMAND):
+        echo(f"quorate {_REMEDIES[kind]} {' '.join(ids[start : start + _IDS_A_COMMAND])}", err=True)
 
 
 async def list_ahead(client: Client, state: State, twins: Twins, tasks: list[Task]) -> None:
     """Print those of the *tasks* that both sides have, and that came further in the source."""
-    lines = []
+    lines, undone = [], []
     for task in tasks:
         if (own := steps_of(task)) is None:
             continue
+        task_id = twins.id_here(task.id)
         try:
-            here = {(e["name"], e["task_id"]) for e in await client.steps(twins.id_here(task.id))}
+            here = {(e["name"], e["task_id"]) for e in await client.steps(task_id)}
         except TaskUnknown:
             continue
         made = (e for e in own.by_name.values() if e.kind is not StepKind.SLEEP and "#" in e.name)
-        if names := [each.name for each in made if (each.name, each.task_id) not in here]:
+        ahead = [each for each in made if (each.name, each.task_id) not in here]
+        line = describe(state, task, twins.ids.get(task.id))
+        if compensations.ends_with_one(own) and any(map(compensations.is_compensation, ahead)):
+            undone.append(line)
+        elif names := [each.name for each in ahead]:
             named = as_json(names[:_NAMED_MAX]) + " and more" * (len(names) > _NAMED_MAX)
-            lines.append(f"{describe(state, task, twins.ids.get(task.id))}  {named}")
+            signals = (_signal(state, task_id, own, e) for e in ahead if e.kind is StepKind.SIGNAL)
+            lines.append((f"{line}  {named}", *filter(None, signals)))
     if lines:
-        echo(f"{number_of_tasks(len(lines))} {_AHEAD}:", *lines, err=True)
+        echo(f"{number_of_tasks(len(lines))} {_AHEAD}:", *chain(*lines), err=True)
+    _print(_HALF_UNDONE, undone)
+
+
+def _signal(state: State, task_id: str, own: Steps, step: Step) -> str | None:
+    """The command that sends the signal of *step* again, if its data is short, and is JSON."""
+    body, content_type, _, _ = step.outcome or StepOutcome()
+    try:
+        stored = state.answer(State.read, body or b"", {})
+        value = decode_stored(stored, content_type) if stored and content_type else None
+        text = json.dumps(value, ensure_ascii=False, allow_nan=False)
+    except (StorageDamaged, TypeError, ValueError):
+        return None
+    ids = [f"--id={id_}" for id_, name in (own.signal_ids or {}).items() if name == step.name]
+    words = ["--in-maintenance", *ids, "--", task_id, signal_of(step.name)[0], text]
+    line = shlex.join(["quorate", "signal", *words])
+    is_exact = line.isprintable() and json.loads(text) == value
+    return line if is_exact and len(text) <= _SIGNAL_CHARACTERS_MAX else None
 
 
 async def list_unfinished(client: Client, ids: list[str]) -> None:
@@ -129,6 +184,8 @@ async def _look_up(client: Client, ids: list[str]) -> dict[str, types.Task | Non
 
 
 def _difference(task: Task, here: types.Task | None, *, has_twin: bool) -> str | None:
+    if here is not None and here["status"] not in FINAL:
+        return _still_open(task)
     if task.status not in SETTLED:
         kind = _DEAD if task.status is FAILED else _EXPIRED
         return None if here or has_twin or task.spec.is_child else kind
@@ -136,11 +193,21 @@ def _difference(task: Task, here: types.Task | None, *, has_twin: bool) -> str |
     if here is None:
         unknown = _CHILD if task.spec.is_child and task.status is COMPLETED else _DONE
         return ran if has_twin else unknown  # A twin that was removed has probably run.
-    if here["status"] not in FINAL:
-        return _OPEN
     if here["status"] != "completed":
         return _NEEDLESS if here["status"] == "failed" else None
     return None if task.status is COMPLETED and not has_twin and _is_same_end(task, here) else ran
+
+
+def _still_open(task: Task) -> str | None:
+    """The kind of a task that has ended in the source, and has not in the cluster."""
+    own = steps_of(task) or Steps(0)
+    if task.status is not COMPLETED and compensations.ends_with_one(own):
+        return _UNDONE if compensations.has_compensated(task) else _HALF_UNDONE
+    if task.status not in SETTLED:
+        return _FAILED if task.status is FAILED else None
+    if task.spec.is_child and task.status is COMPLETED:
+        return _OPEN_CHILD
+    return _FINISHED if task.spec.has_steps else _OPEN
 
 
 def _is_same_end(task: Task, here: types.Task) -> bool:

@@ -10,11 +10,10 @@ import click
 from quorate.client.calls import PAGE_LIMIT
 from quorate.client.client import Client
 from quorate.node.commands.calls import with_client
-from quorate.node.commands.filters import as_arguments, filter_options
+from quorate.node.commands.filters import advised_resume, as_arguments, filter_options
 from quorate.node.commands.listings import limit_options, note_more_groups
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, print_table
-from quorate.node.commands.step_keys import advised_retry
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
@@ -47,8 +46,7 @@ def list_errors(
             note_more_groups(len(groups), tasks=answer["others"], otherwise="add a filter")
         if groups and not wants_json:
             words = as_arguments({**filters, "error_group": "GROUP", "error_variant": "VARIANT"})
-            retry = advised_retry(*["--children"] * options["children"], *words)
-            echo("", f"When you have fixed a cause, retry its row: {retry}", err=True)
+            echo("", f"When you have fixed the cause of a row: {advised_resume(*words)}", err=True)
         return 0
 
     return with_client(url, patience, work)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Iterable, Mapping
 from functools import wraps
 from typing import Any
@@ -151,6 +152,11 @@ def as_arguments(filters: Mapping[str, Any]) -> list[str]:
     for field, flag in _PAIRS.items():
         pairs += [(flag, f"{name}={value}") for name, value in filters.get(field, {}).items()]
     return [word for name, value in pairs for word in (f"--{name.replace('_', '-')}", value)]
+
+
+def advised_resume(*words: str) -> str:
+    """The command that repairs the tasks which *words* select. It is safe for plain tasks too."""
+    return shlex.join(["quorate", "resume", *words])
 
 
 def _entries(flag: str, pairs: Iterable[str]) -> dict[str, str] | None:

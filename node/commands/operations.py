@@ -10,7 +10,7 @@ from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json, print_table
 from quorate.runtime.terminal import echo
 
-COLUMNS = ("id", "kind", "queue", "type", "done", "total", "held", "by")
+COLUMNS = ("id", "kind", "queue", "type", "done", "total", "over", "held", "by")
 
 
 @click.group(cls=ListGroup)
@@ -23,7 +23,11 @@ def operations(context: click.Context, *, url: str, patience: float, wants_json:
 
     async def work(client: Client) -> int:
         found = await client.operations()
-        rows = found if wants_json else [{"held": False, "by": None, **each} for each in found]
+        rows = (
+            found
+            if wants_json
+            else [{"over": None, "held": False, "by": None, **each} for each in found]
+        )
         print_table(rows, COLUMNS, wants_json=wants_json)
         return 0
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import math
 import os
+import re
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -26,6 +27,8 @@ BYTES_MAX = 1 << 50
 SECONDS_MAX = 30 * 86_400  # The longest duration that an option accepts.
 # The shortest lease allowed. Workers send three heartbeats per lease period.
 LEASE_SECONDS_MIN = 0.3
+_UNIT_SECONDS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
+_SPAN = re.compile(r"(\d+(?:\.\d+)?) ?(|s|secs?|seconds?|m|mins?|minutes?|h|hours?|d|days?)")
 
 
 class Number(click.FloatRange):
@@ -51,6 +54,22 @@ class Size(click.IntRange):
             limits = f"from {self.min} to {self.max} bytes"
             self.fail(f"{value!r} is not a size {limits}, {sizes.EXAMPLES}.", param, ctx)
         return size
+
+
+class Span(Number):
+    """A number of seconds, which may be given in another unit, as in 10m."""
+
+    name = "duration"
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> float:
+        found = _SPAN.fullmatch(str(value).strip().lower())
+        seconds = float(found[1]) * _UNIT_SECONDS[found[2][:1] or "s"] if found else math.nan
+        if not (self.min or 0) <= seconds <= (self.max or math.inf):
+            limits = f"from {self.min:g} to {self.max:,.0f} seconds"
+            self.fail(f"{value!r} is not a time {limits}, such as 90s, 10m or 2h.", param, ctx)
+        return seconds
 
 
 class FileName(click.Path):

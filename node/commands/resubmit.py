@@ -84,6 +84,9 @@ _MAY_BE_REMOVED = (
     "a task that the cluster has finished and forgotten looks like a lost one, and runs again"
 )
 _UNFINISHED = "quorate: repeat this command with --removed: the cluster may have keys without tasks"
+_IN_MAINTENANCE = (
+    "the cluster takes no tasks in maintenance mode: use --dry-run, or `quorate maintenance off`"
+)
 _ERRORS = (_DAMAGED, _INCOMPLETE, _SURVIVED, _REMOVED)
 _REASONS = (
     *(_SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _COMPLETED, _DEBOUNCED, _REPLACED),
@@ -119,7 +122,7 @@ _COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name n
     "has_workflows",
     is_flag=True,
     help="Also workflows, with their steps and descendants. Each is a dead letter until you "
-    "retry it, and then continues where it was.",
+    "resume it, and then continues where it was.",
 )
 @click.option(
     "--repeat-steps",
@@ -195,6 +198,8 @@ async def _resubmit(
     async for lacked in selection.among(tasks, is_visible):
         if is_dry_run:
             selection.lines["new"] += [describe(machine.state, task) for task in lacked]
+        elif lacked and view.get("maintenance"):  # It would take their keys, but not the tasks.
+            raise click.ClickException(_IN_MAINTENANCE)
         for task in lacked if is_dry_run else await selection.send(lacked):
             echo(as_json({"task_id": task.id}) if wants_json else task.id)
     counts, time = selection.counts, whole_workflows.time_of(machine.state)
@@ -262,7 +267,7 @@ def _report(
         lines.append(
             f"workflows among them: {counts['workflows']:,}, with {counts['children']:,} "
             f"descendants, as of {time}. Each is a dead letter: read its error with "
-            "`quorate task ID`, and go on with `quorate retry ID --keep-keys`"
+            "`quorate task ID`, and go on with `quorate resume ID`"
         )
     if counts["repeated"] or counts["replaced"]:
         lines.append(

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import shlex
 from contextlib import aclosing, suppress
 from typing import Any, NamedTuple
 
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
 from quorate.node.commands.calls import cluster_name, confirm
+from quorate.node.commands.filters import advised_resume
 from quorate.node.commands.output import as_json, table_lines
-from quorate.node.commands.step_keys import SECOND_STEP, advised_retry, ask_to_keep_keys
+from quorate.node.commands.step_keys import ask_to_keep_keys
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
@@ -25,7 +27,7 @@ async def warn_of_workflows(client: Client, filters: Any) -> bool:
         return False
     echo(
         "quorate: a retried workflow runs its cancelled and deleted children again. One that has"
-        " compensated fails again, and needs --from. With an ID, --dry-run shows this for one task",
+        " compensated fails again. `quorate resume` leaves both out",
         err=True,
     )
     return True
@@ -101,7 +103,7 @@ class Previewer(NamedTuple):
         for each, found in () if self.wants_json else previews.items():
             echo(f"{each} would be retried: {found['summary']}", *self._details(found, None))
             if self._has_choice(found):
-                echo(f"To keep the step keys: {self._command(each)}", SECOND_STEP)
+                echo(f"To keep the step keys: {self._command(each)}")
         return 0
 
     def _details(self, found: types.RetryPreview, most: int | None) -> list[str]:
@@ -118,7 +120,10 @@ class Previewer(NamedTuple):
 
     def _command(self, task_id: str) -> str:
         anew = [word for each in self.anew for word in ("--anew", each)]
-        return advised_retry(task_id, *anew, *["--alone"] * self.is_alone)
+        rare = [*anew, *["--alone"] * self.is_alone]
+        if rare:
+            return shlex.join(["quorate", "retry", task_id, *rare, "--keep-keys"])
+        return advised_resume(task_id)
 
 
 def _child_lines(found: types.RetryPreview, most: int | None) -> list[str]:

@@ -1,12 +1,11 @@
 """The choice between the old step keys and new ones, in the commands that retry.
 
-An old key can at worst repeat an error, while a new one can repeat a payment. So all advice begins
-with the old keys.
+An old key can at worst repeat an error, while a new one can repeat a payment. So all advice says
+`quorate resume`, which keeps the keys.
 """
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable
 from functools import wraps
 from typing import Any
@@ -15,10 +14,6 @@ import click
 
 from quorate.runtime.terminal import echo
 
-SECOND_STEP = (
-    "If the same error comes back, and you have checked that the step had no side effect, use"
-    " --new-keys instead."
-)
 _KEEP = click.option(
     "--keep-keys",
     is_flag=True,
@@ -56,15 +51,10 @@ def ask_to_keep_keys() -> bool:
     return bool(click.prompt("Step keys", type=choices, default="keep", err=True) == "keep")
 
 
-def advised_retry(*arguments: str) -> str:
-    """The command to try first."""
-    return shlex.join(["quorate", "retry", *arguments, "--keep-keys"])
-
-
 def warn_of_new_keys() -> None:
     """Tell a user who has not chosen what a retry of many tasks does."""
     echo(
         "quorate: in workflows, a step that has raised gets a new step key, which can repeat its"
-        f" side effect. To prevent that, use --keep-keys. {SECOND_STEP}",
+        " side effect. `quorate resume` keeps the keys",
         err=True,
     )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress
 from functools import partial
@@ -19,8 +18,11 @@ from quorate.node.commands.calls import (
     check_strict,
     cluster_name,
     confirm,
+    is_terminal,
     number_of_tasks,
     operated,
+    over_option,
+    paced,
     strict_option,
     wait_option,
     with_client,
@@ -39,9 +41,11 @@ ActionName = Literal["cancel", "retry", "run_now", "wake", "delete"]
 _PREVIEWED_MAX = 100  # The ids in one request.
 _OTHER_VERBS = {"retrying": "run-now", "completed": "copy"}  # What a retry does not take.
 
-_ids = click.argument("task_ids", metavar="[ID]...", nargs=-1)
-_all = click.option("--all", is_flag=True, help="Select all tasks that this command can change.")
-_dry_run = click.option(
+ids_argument = click.argument("task_ids", metavar="[ID]...", nargs=-1)
+all_option = click.option(
+    "--all", is_flag=True, help="Select all tasks that this command can change."
+)
+dry_run_option = click.option(
     "--dry-run", is_flag=True, help="Change nothing, and print what would be changed."
 )
 
@@ -66,15 +70,15 @@ _DELETE = _Action(
 
 
 @click.command(short_help="Cancel tasks.")
-@_ids
+@ids_argument
 @click.option(
     "--force",
     is_flag=True,
     help="With IDs: end the tasks and their descendants at once, without running a compensation.",
 )
 @filter_options()
-@_all
-@_dry_run
+@all_option
+@dry_run_option
 @yes_option
 @wait_option
 @client_options
@@ -90,7 +94,7 @@ def cancel(*, force: bool, **given: Any) -> int:
 
 
 @click.command(short_help="Retry failed, cancelled or expired tasks.")
-@_ids
+@ids_argument
 @click.option(
     "--from",
     "from_step",
@@ -123,9 +127,10 @@ def cancel(*, force: bool, **given: Any) -> int:
     is_flag=True,
     help="Run a child even if its parent cannot wait for it again, and so never learns of it.",
 )
+@over_option
 @filter_options()
-@_all
-@_dry_run
+@all_option
+@dry_run_option
 @yes_option
 @wait_option
 @client_options
@@ -140,6 +145,8 @@ def retry(
     **given: Any,
 ) -> int:
     """Run the tasks with the given IDs again, or all failed tasks that match the filters.
+
+    For workflows, use `quorate resume`, whose defaults cannot repeat a payment.
 
     With IDs or --status, cancelled and expired tasks can be retried too. A task keeps its completed
     steps, and so do its children. The retry of a child leaves its siblings as they are.
@@ -162,7 +169,7 @@ def retry(
         given["filters"] |= dict.fromkeys(["children"] * children + ["alone"] * alone, True)
         given["filters"] |= {} if keep_keys is None else {"keep_keys": keep_keys}
     preview = Previewer(from_step, anew, alone, keep_keys, given["wants_json"])
-    asks = not given["yes"] and _is_terminal()
+    asks = not given["yes"] and is_terminal()
 
     async def one(client: Client, task_id: str) -> types.RetriedTask:
         choice = signals or (await _ask_about_signals(client, task_id, from_step))
@@ -177,7 +184,7 @@ def retry(
 
 
 async def _ask_about_signals(client: Client, task_id: str, step: str | None) -> SignalChoice | None:
-    if step is None or not _is_terminal():
+    if step is None or not is_terminal():
         return None
     try:
         later = await client.later_signals(task_id, step)
@@ -193,10 +200,11 @@ async def _ask_about_signals(client: Client, task_id: str, step: str | None) -> 
 
 
 @click.command("run-now", short_help="End the backoff of retrying tasks.")
-@_ids
+@ids_argument
+@over_option
 @filter_options()
-@_all
-@_dry_run
+@all_option
+@dry_run_option
 @wait_option
 @client_options
 def run_now(**given: Any) -> int:
@@ -209,10 +217,10 @@ def run_now(**given: Any) -> int:
 
 
 @click.command(short_help="Let blocked workflows replay.")
-@_ids
+@ids_argument
 @filter_options()
-@_all
-@_dry_run
+@all_option
+@dry_run_option
 @wait_option
 @client_options
 def wake(**given: Any) -> int:
@@ -225,11 +233,11 @@ def wake(**given: Any) -> int:
 
 
 @click.command(short_help="Delete tasks permanently.")
-@_ids
+@ids_argument
 @filter_options()
 @click.option("--damaged", is_flag=True, help="Only tasks whose data is damaged on all members.")
-@_all
-@_dry_run
+@all_option
+@dry_run_option
 @yes_option
 @wait_option
 @strict_option
@@ -256,6 +264,7 @@ def _run(
     patience: float,
     wants_json: bool,
     is_strict: bool = False,
+    over: float | None = None,
     **chosen: bool,
 ) -> int:
     check_strict(is_strict=is_strict, waits=waits)
@@ -263,6 +272,7 @@ def _run(
         filters = {**filters, "all": True}
     if bool(task_ids) == bool(filters):
         raise click.UsageError("give either IDs, or filters or --all")
+    pace = paced(over, task_ids)
     previewed_max = 0 if action in (_WAKE, _RUN_NOW) else _PREVIEWED_MAX
     if dry_run and len(task_ids) > previewed_max:
         most = f", or up to {previewed_max} IDs" if previewed_max else ""
@@ -278,7 +288,7 @@ def _run(
             return int(skips and is_strict)
         if dry_run:
             return await _dry(client, action, task_ids, filters, wants_json=wants_json)
-        operation_id = await action.many(client, **filters)
+        operation_id = await action.many(client, **filters, **pace)
         return await operated(
             client,
             operation_id,
@@ -338,10 +348,6 @@ async def _ask(client: Client, action: _Action, filters: Any) -> bool | None:
     return None
 
 
-def _is_terminal() -> bool:
-    return sys.stdin.isatty() and sys.stderr.isatty()
-
-
 def _in_words(found: types.Matching) -> tuple[str, str]:
     """The tasks that an action reaches, and the remarks that follow them."""
     summary = found["reach"]["summary"] if "reach" in found else number_of_tasks(found["matching"])
@@ -356,7 +362,7 @@ def _question(action: ActionName, found: types.Matching) -> str:
 
 async def confirm_children(client: Client, action: ActionName, task_ids: tuple[str, ...]) -> None:
     """Ask before an action on these tasks if it reaches their children. No script is asked."""
-    for start in range(0, len(task_ids) if _is_terminal() else 0, _PREVIEWED_MAX):
+    for start in range(0, len(task_ids) if is_terminal() else 0, _PREVIEWED_MAX):
         try:
             found = await client.preview(action, *task_ids[start : start + _PREVIEWED_MAX])
         except RequestRefused:  # The action reports the reason, unless the node is only too old.
@@ -391,7 +397,7 @@ async def _warn_of_ended(client: Client, filters: Any) -> None:
         if task := await _first_match(client, filters, status="cancelled", error=DORMANT):
             echo(
                 f"quorate: children from a backup match, such as {task['id']}. They go on when"
-                " their workflow is retried: pause their queue, and cancel them after that retry."
+                " their workflow is resumed: pause their queue, and cancel them after that."
                 " One that starts anew is another task, which exists only once its parent has run",
                 err=True,
             )
@@ -407,7 +413,11 @@ async def _first_match(client: Client, filters: Any, **further: Any) -> types.Ta
 
 
 async def each(
-    task_ids: tuple[str, ...], do: Callable[[str], Awaitable[Row]], *, wants_json: bool
+    task_ids: tuple[str, ...],
+    do: Callable[[str], Awaitable[Row]],
+    *,
+    wants_json: bool,
+    is_quiet: bool = False,
 ) -> int:
     """Call *do* for each task and print its new status; return 1 if any call was refused."""
     status = 0
@@ -417,6 +427,8 @@ async def each(
         except RequestRefused as error:
             echo(f"quorate: {error}", err=True)
             status = 1
+            continue
+        if is_quiet:
             continue
         echo(as_json(told) if wants_json else f"{task_id}  {told['status']}")
         if spared := ", ".join(told.get("spared", ())):

@@ -20,11 +20,10 @@ from quorate.node.checking.exports import write_export
 from quorate.node.checking.saved_tasks import read_task
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.events import when
-from quorate.node.commands.filters import as_arguments, filter_options
+from quorate.node.commands.filters import advised_resume, as_arguments, filter_options
 from quorate.node.commands.listings import limit_options, note_more_groups, print_pages
 from quorate.node.commands.options import FILE, client_options
 from quorate.node.commands.output import Row, abridged, as_json, as_value, print_object, print_table
-from quorate.node.commands.step_keys import SECOND_STEP, advised_retry
 from quorate.node.commands.waiting import finished, wait_options
 from quorate.node.commands.workflows import print_steps, print_tree
 from quorate.protocol import types
@@ -32,10 +31,6 @@ from quorate.runtime.terminal import echo, echo_text, escaped_line
 
 COLUMNS = ("id", "type", "queue", "priority", "status", "attempts", "created_at", "error")
 LEAST_FIRST = ("error", "attempts", "queue", "priority", "created_at")
-_AFTER_COMPENSATION = (
-    "A workflow that has compensated fails again. Retry it by its id, with --from and the first"
-    " step that was undone."
-)
 FAILURE_COLUMNS = ("count", "type", "error", "first_at", "last_at", "last_task_id")
 FAILURE_LEAST_FIRST = ("first_at", "last_task_id")
 # The values of a task, and the options that print them whole.
@@ -220,7 +215,7 @@ def list_failures(
     tenants.
     """
 
-    advice: list[str] = []
+    types_seen: set[str] = set()
 
     async def show(client: Client, *, of_children: bool) -> None:
         body = {
@@ -239,25 +234,17 @@ def list_failures(
             command = "tasks --status failed" if of_children else "dlq"
             rest = f"add a filter, or list the tasks with `quorate {command} --all`"
             note_more_groups(len(rows), tasks=answer["others"], otherwise=rest)
-        if rows:  # Children come first, because a parent's retry resumes cancelled children too.
-            advice.insert(0, _how_to_retry(rows, filters, of_children=of_children))
+        types_seen.update(each["type"] for each in rows)
 
     async def work(client: Client) -> int:
         await show(client, of_children=children)
         if not (children or wants_json):
             with suppress(InvalidRequest):  # Nodes of 0.5 and earlier cannot list children.
                 await show(client, of_children=True)
-        if advice and not wants_json:
-            echo("", "When you have fixed the cause, retry", *advice, err=True)
-            echo(_AFTER_COMPENSATION, SECOND_STEP, err=True)
+        if types_seen and not wants_json:
+            first, *others = types_seen
+            words = as_arguments({**filters, "type": "TYPE" if others else first})
+            echo("", f"When you have fixed the cause: {advised_resume(*words)}", err=True)
         return 0
 
     return with_client(url, patience, work)
-
-
-def _how_to_retry(groups: list[Row], filters: Any, *, of_children: bool) -> str:
-    first, *others = {each["type"] for each in groups}
-    arguments = as_arguments({**filters, "type": "TYPE" if others else first})
-    if of_children:
-        return f"  the children: {advised_retry('--children', *arguments)}"
-    return f"  the dead letters: {advised_retry(*arguments)}"

@@ -67,6 +67,12 @@ def list_waits(*, url: str, patience: float, wants_json: bool, **selection: Any)
 @click.option(
     "--id", "signal_id", help="An id for this signal. Repeating it stores no second signal."
 )
+@click.option(
+    "--in-maintenance",
+    is_flag=True,
+    help="Deliver a signal that a restore has lost, while the maintenance mode refuses all others. "
+    "It wins over an overdue timeout. This needs the role admin.",
+)
 @client_options
 def send_signal(
     *,
@@ -74,6 +80,7 @@ def send_signal(
     name: str,
     data: str | None,
     signal_id: str | None,
+    in_maintenance: bool,
     url: str,
     patience: float,
     wants_json: bool,
@@ -86,9 +93,14 @@ def send_signal(
     value = json_value(data)
 
     async def work(client: Client) -> int:
-        answer = await client.signal(task_id, name, value, id=signal_id)
+        send = client.signal_in_maintenance if in_maintenance else client.signal
+        answer = await send(task_id, name, value, id=signal_id)
         if answer.get("duplicate") and signal_id is not None and not wants_json:
-            echo("No new signal was stored, because this one already exists.", err=True)
+            echo(
+                "No new signal was stored, because the task has had one with this id. If that was"
+                " discarded, and the task must get it again, use another id or none.",
+                err=True,
+            )
         echo(as_json(answer) if wants_json else answer["step"])
         return 0
 

@@ -8,7 +8,7 @@ from quorate.client.failover import Object
 from quorate.node.doctor.findings import Finding, Level
 from quorate.node.doctor.survey import Survey
 
-_FAILURES = "`quorate failures` shows the errors, and how to retry the tasks."
+_FAILURES = "`quorate failures` shows the errors, and how to resume the tasks."
 # For each kind: what follows the count 1, what follows other counts, and the advice.
 _TEXTS = {
     "failed_children": (

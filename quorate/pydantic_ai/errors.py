@@ -106,7 +106,7 @@ def as_final(error: BaseException, last_answer: str = "") -> BaseException:
     vars(final).update(vars(error))
     final.__cause__, final.__suppress_context__ = error.__cause__, True
     if isinstance(error, exceptions.UnexpectedModelBehavior):
-        final.advise(f"{last_answer!r} (from_step in Python), which asks the model again")
+        final.advise(f"{last_answer!r}, which asks the model again")
     return final.with_traceback(error.__traceback__)
 
 

@@ -30,8 +30,10 @@ async def end_maintenance(site):
     await site.run(script)
 
 
-async def restore(site, runbook, arguments="rescue.backup"):
-    """Run steps 1 to 4 with a backup that exists already."""
+async def restore(site, runbook, arguments="rescue.backup", *, is_held=False):
+    """Run all steps with a backup that exists already. If it *is_held*, leave out the last."""
     await stop_nodes(site, runbook)
     await restore_first_node(site, runbook, arguments)
     await start_other_nodes(site, runbook)
+    if not is_held:
+        await end_maintenance(site)

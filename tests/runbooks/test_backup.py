@@ -105,7 +105,7 @@ async def test_a_cluster_is_restored_in_maintenance_mode_and_a_type_deleted(site
         await client.submit("send_invoice")
     await site.run("quorate backup queue.backup")
 
-    await restore(site, runbook, "queue.backup --maintenance")
+    await restore(site, runbook, "queue.backup", is_held=True)
     await site.run(runbook("maintenance.md#block-a-task-type").script("delete") + " --yes")
     await end_maintenance(site)
 

@@ -43,7 +43,7 @@ async def test_all_nodes_halt_and_go_on_from_the_entry_before(site, tasks, runbo
     await restoring.stop_nodes(site, runbook)
     save = runbook("disaster-recovery.md#from-before-a-log-entry").script("--until")
     await site.run(save.replace("4711", index))
-    await restoring.restore_first_node(site, runbook, "rescue.backup --maintenance")
+    await restoring.restore_first_node(site, runbook)
     await restoring.start_other_nodes(site, runbook)
     delete = runbook("disaster-recovery.md#remove-the-cause").script("quorate delete")
     await site.run(delete.replace("ID", culprit))
@@ -81,6 +81,5 @@ async def test_the_only_node_that_serves_becomes_the_new_cluster(site, tasks, ru
 
     await runbook("disaster-recovery.md#no-majority-agrees").run("rescue.backup")
     await restoring.restore(site, runbook)
-    await restoring.end_maintenance(site)
 
     await tasks.check()

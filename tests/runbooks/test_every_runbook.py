@@ -10,6 +10,7 @@ NO_RUNBOOKS = {
     "access.md#roles",
     "audit.md#what-is-recorded",
     "disaster-recovery.md#a-majority-is-lost",
+    "disaster-recovery.md#check-the-unfinished-workflows",  # See `test_restored_workflows.py`.
     "distance.md#where-to-put-the-leader",
     "kubernetes.md#uninstall",
 }

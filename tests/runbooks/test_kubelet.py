@@ -193,15 +193,17 @@ async def test_a_lost_volume_is_replaced(site, tasks, runbook):
     await tasks.check()
 
 
-async def restore(site, runbook, command=None):
-    """Run steps 2 to 4 of the restore. *command* takes the place of step 3. Return step 5."""
+async def restore(site, runbook, command=None, *, is_held=False):
+    """Run steps 2 to 5 of the restore. *command* takes the place of step 3. Return step 6."""
     book = runbook("disaster-recovery.md#restore-on-kubernetes")
     from_file, _from_s3 = book.script("quorate.backup"), book.script("s3://")
-    rename, *_, clean_up = book.blocks
+    rename, *_, end_maintenance, clean_up = book.blocks
     await site.wait_for("Running", *NODES)
     await site.run(rename)
     await site.run(command or from_file)
     await site.run(pages.blocks("kubernetes.md#stop-all-nodes")[1])
+    if not is_held:
+        await site.run(end_maintenance)
     return clean_up
 
 
@@ -313,7 +315,7 @@ async def test_all_nodes_halt_and_go_on_from_the_entry_before(site, tasks, runbo
     await stop_all(runbook)
     await site.wait_for("Running", *NODES)
     await site.run(book.script("--until").replace("4711", index))
-    await restore(site, runbook, book.script("--maintenance"))
+    await restore(site, runbook, book.script("--maintenance"), is_held=True)
     await site.run(book.script("quorate delete").replace("ID", culprit))
     await book.run("maintenance off")
 

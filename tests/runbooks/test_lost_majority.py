@@ -63,6 +63,7 @@ async def test_the_tools_lead_to_the_runbook_which_brings_all_tasks_back(site, t
     await site.run("until curl -fsS http://10.0.0.1:5000/cluster; do sleep 0.2; done")
     assert not [each for each in await findings(site) if PAGE in (each["advice"] or "")]
     await restoring.start_other_nodes(site, runbook)
+    await restoring.end_maintenance(site)
 
     await tasks.check()
     assert {each["level"] for each in await findings(site)} == {"ok"}
@@ -89,6 +90,7 @@ async def return_after_a_rescue(site, tasks, runbook):
     await runbook("disaster-recovery.md#from-a-surviving-disk").run("quorate backup")
     await restoring.restore_first_node(site, runbook)
     await restoring.start_other_nodes(site, runbook)
+    await restoring.end_maintenance(site)
     returning = site.hosts[2], site.hosts[3]
     for host in returning:  # A node that is stopped later would forget whom it has retired.
         await host.stop()

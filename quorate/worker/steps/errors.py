@@ -18,7 +18,7 @@ class SavedError(QuorateError):
 
     def advise(self, start: str) -> None:
         """Note that only a retry from the step that *start* describes discards this error."""
-        self._advice = f". A plain retry would fail again: retry with `from` set to {start}"
+        self._advice = f". To start over, use `quorate resume ID --from STEP` with {start}"
 
 
 class StepFailed(SavedError):

@@ -244,7 +244,9 @@ class Signal(Part):
             assert self._timeout is not None, "only a timeout makes a signal late"
             message = f"no signal {self.signal!r} arrived before step {self._timeout.name!r} ended"
             self.error = SignalTimeout(message)
-            self.error.advise(f"{self._timeout.name!r}, or to the first step that was undone")
+            self.error.advise(
+                f"the first step that was undone, or {self._timeout.name!r} if none was"
+            )
             return
         self._read(replay)  # First, because a signal that cannot be decrypted stays unread.
         self.is_settled = True

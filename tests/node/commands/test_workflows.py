@@ -157,7 +157,7 @@ def test_a_terminal_asks_before_a_retry_reuses_a_signal(quorate_cluster, client,
 def test_a_failed_child_is_no_dead_letter(run, ids):
     refused = run("dlq", "retry", ids.pay)
 
-    assert (refused.returncode, f"quorate retry {ids.pay}" in refused.stderr) == (1, True)
+    assert (refused.returncode, f"quorate resume {ids.pay}" in refused.stderr) == (1, True)
     assert cells(run("dlq")) == []
 
 

@@ -78,7 +78,7 @@ def test_mended_code_does_not_go_on_past_a_compensation(quorate_cluster, undo):
     handle.retry()
     ended = handle.ended(timeout=30)
     assert (ended["status"], calls) == ("failed", ["reserve", "release"])
-    assert "from_step" in ended["error"]
+    assert "quorate resume" in ended["error"]
     handle.retry(from_step="reserve")
 
     assert (handle.ended(timeout=30)["status"], calls[2:]) == ("completed", ["reserve", "ship"])

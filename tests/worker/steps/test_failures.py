@@ -104,7 +104,7 @@ def test_a_retry_does_not_resume_behind_a_compensation(quorate_cluster):
     BlockingClient().retry_dead_letters()
     settle(quorate_cluster)
     assert (handle.status(), calls) == ("failed", ["charge", "release"])
-    assert "retry with `from`" in handle.task()["error"]
+    assert "quorate resume ID --from STEP" in handle.task()["error"]
     handle.retry(from_step="reserve")
     settle(quorate_cluster)
 

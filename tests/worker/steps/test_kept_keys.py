@@ -76,7 +76,7 @@ def run(quorate_cluster, command_line):
 
 
 def first_advice(text):
-    return re.search(r"quorate (retry [-\w =']+)", text)[1].replace("TYPE", "bill")
+    return re.search(r"quorate ((?:retry|resume) [-\w =']+)", text)[1].replace("TYPE", "bill")
 
 
 @pytest.mark.parametrize("count", [5, pytest.param(1_000, marks=pytest.mark.integration)])
@@ -86,7 +86,7 @@ def test_the_advice_for_failed_children_charges_nobody_twice(shop, run, count):
     said = run(first_advice(run("failures")))
 
     assert shop.charges() == {1: count}
-    assert said.startswith(f"{count:,} tasks retried\n")
+    assert said.startswith(f"{count:,} tasks resumed\n")
 
 
 @pytest.mark.parametrize(
@@ -97,7 +97,6 @@ def test_the_advice_for_failed_children_charges_nobody_twice(shop, run, count):
         "retry {month} --dry-run",
         "retry {child} --dry-run",
         "dlq retry {child}",
-        "cancel {child}",
     ],
 )
 def test_all_other_advice_keeps_the_keys_too(shop, run, command):
@@ -113,7 +112,7 @@ def test_the_advice_selects_no_more_than_was_listed(shop, run):
 
     said = run("failures --queue default --meta 'month=May 1'")
 
-    assert "retry --queue default --type month --meta 'month=May 1' --keep-keys" in said
+    assert "resume --queue default --type month --meta 'month=May 1'\n" in said
 
 
 @pytest.mark.parametrize(("option", "times"), [("--keep-keys", 1), ("--new-keys", 2), ("", 2)])
@@ -154,7 +153,7 @@ def test_a_workflow_behind_many_newer_failures_gets_its_warning(shop, run, clien
     for each in client.lease(client.register(types=["mail"], slots=100)["worker_id"], slots=100):
         client.fail(each["id"], each["lease_token"], "broken")
 
-    assert "--keep-keys" in run("retry --all --dry-run")
+    assert "`quorate resume` keeps the keys" in run("retry --all --dry-run")
 
 
 def test_the_audit_trail_has_the_choice(run):

@@ -9,7 +9,7 @@ from types import ModuleType, SimpleNamespace
 
 import pytest
 
-from quorate import BlockingClient, task
+from quorate import BlockingClient, RequestRefused, task
 from tests.manual.pages import ROOT, block, code
 from tests.worker.steps.trail import settle
 
@@ -301,8 +301,8 @@ def test_a_compensated_order_begins_again_only_from_a_step(quorate_cluster, page
     execute(printing, page)
     assert [capsys.readouterr().out] == code(FAILURES, "text")
 
-    page.handle.retry()
-    assert page.handle.ended(timeout=30)["status"] == "failed"
+    with pytest.raises(RequestRefused, match="has compensated"):
+        page.handle.resume()
     execute(block(FAILURES, "from_step"), page)
     settle(quorate_cluster)
 
@@ -310,14 +310,10 @@ def test_a_compensated_order_begins_again_only_from_a_step(quorate_cluster, page
 
 
 @pytest.mark.slow
-def test_a_retry_changes_the_key_unless_it_is_kept(quorate_cluster, page, command_line):
+def test_a_resume_keeps_the_key_and_a_retry_changes_it(quorate_cluster, page, command_line):
     quorate_cluster.serve(page)
     page.handle = page.bill.submit(DECLINED)
     settle(quorate_cluster)
-
-    execute(block(FAILURES, "keep_keys"), page)
-    settle(quorate_cluster)
-    assert len(page.keys) == 1
 
     for option, keys in (("--dry-run", 1), ("--new-keys", 2)):
         for line in block(FAILURES, option, "sh").replace("ID", page.handle.id).splitlines():

@@ -69,7 +69,7 @@ def run(quorate_cluster, command_line):
 
 
 def advice_in(text):
-    return re.search(r": quorate (retry[-\w ]+)", text)[1].split()
+    return re.search(r": quorate ((?:retry|resume)[-\w ]+)", text)[1].split()
 
 
 def test_failed_children_are_seen_and_retried_while_a_sibling_waits(billing, run):
@@ -78,7 +78,7 @@ def test_failed_children_are_seen_and_retried_while_a_sibling_waits(billing, run
 
     done = run(*advice_in(run("retry", billing.id).stderr))
 
-    assert done.stdout == "2 tasks retried\n"
+    assert done.stdout == "2 tasks resumed\n"
     assert billing.statuses() == "ann:completed bob:completed run:blocked slow:blocked"
     billing.client.signal(billing.ids["slow"], "go")
     assert "run:completed" in billing.statuses()
@@ -158,13 +158,13 @@ def test_a_cancel_says_how_to_keep_a_failed_child_from_running(billing, run):
 
     by_id, by_filter = run("cancel", billing.ids["ann"]), run("cancel", "--tenant", "ann", "--yes")
     billing.client.pause_queue("default")
-    billing.client.retry(billing.ids["ann"])
+    billing.client.resume(billing.ids["ann"])
     billing.client.cancel(billing.ids["ann"])
     billing.client.resume_queue("default")
-    run(*advice_in(by_id.stderr))
+    run("resume", "--all")
 
-    assert "pause its queue, retry it by its id with --keep-keys, cancel it" in by_id.stderr
-    assert advice_in(by_id.stderr) == advice_in(by_filter.stderr)
+    for done in (by_id, by_filter):
+        assert "pause its queue, resume it by its id, cancel it" in done.stderr
     assert billing.statuses() == "ann:cancelled bob:completed run:blocked slow:blocked"
 
 
@@ -176,7 +176,7 @@ def test_a_script_learns_that_its_retry_resumes_a_cancelled_child(billing, run):
     told = run("retry", billing.id).stderr
 
     assert "1 cancelled child is resumed" in told
-    assert "retry only the failed children" in told
+    assert "to leave the cancelled ones as they are, resume instead" in told
 
 
 def test_the_preview_names_the_steps_that_get_a_new_key(billing, run):
@@ -261,7 +261,8 @@ def test_all_advice_after_a_refund_leads_to_the_step_that_was_undone(quorate_clu
     )
 
     assert "the first step that was undone" in failed["error"]
-    assert "the first step that was undone" in run("failures").stderr
+    left_out = run(*advice_in(run("failures").stderr)).stderr
+    assert "name the first step that the compensations have undone" in left_out
     assert "up to 'charge#1' do not run again: if 'refund#1' has undone one" in late.stdout
     assert "would be retried" in right.stdout
     assert "undone" not in right.stdout

@@ -43,8 +43,8 @@ def test_only_the_final_failure_of_a_function_is_compensated(cluster, trail):
     settle(cluster)
 
     assert handle.task()["error"] == (
-        "StepFailed: step 'charge#1' failed: declined. A plain retry would fail again:"
-        " retry with `from` set to the first step that was undone or has failed"
+        "StepFailed: step 'charge#1' failed: declined. To start over, use `quorate resume ID --from"
+        " STEP` with the first step that was undone, or this one if none was"
     )
     assert noted(trail) == ["charge", "charge", "release:False"]
 

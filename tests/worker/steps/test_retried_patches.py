@@ -132,7 +132,7 @@ def test_the_runbook_retries_each_dead_letter_of_refused_starts(quorate_cluster,
     tries = [re.findall(r"tried (\d+) times", each.task()["error"]) for each in handles]
     deployed(quorate_cluster, new)
     runbook = (DOCS / "operating/alerts.md").read_text().partition("### QuorateStartsRefused")[2]
-    command = re.search(r"^quorate (retry .*)", runbook, re.MULTILINE)[1].replace("TYPE", "flow")
+    command = re.search(r"^quorate (resume .*)", runbook, re.MULTILINE)[1].replace("TYPE", "flow")
 
     command_line.run(*shlex.split(command), "--url", quorate_cluster.url)
     settle(quorate_cluster)

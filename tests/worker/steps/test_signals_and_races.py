@@ -110,7 +110,7 @@ def test_an_uncaught_timeout_is_a_dead_letter_that_can_wait_again(quorate_cluste
     handle = started(quorate_cluster, flow)
     quorate_cluster.advance(11)
     assert (handle.status(), handle.task()["attempts"]) == ("failed", 1)
-    assert "`from` set to 'timeout:approved#1'" in handle.task()["error"]
+    assert "or 'timeout:approved#1' if none was" in handle.task()["error"]
 
     handle.retry(from_step="timeout:approved#1")
     handle.signal("approved", True)
@@ -217,7 +217,7 @@ def test_a_rejected_signal_is_read_by_new_code_but_not_behind_a_compensation(quo
     hints.append(str)
 
     handle.retry()
-    assert handle.ended(timeout=30)["error"].startswith("released. A plain retry would fail")
+    assert handle.ended(timeout=30)["error"].startswith("released. To start over")
     handle.retry(from_step="reserve#1")
 
     assert handle.result(timeout=30) == "one"

@@ -365,7 +365,7 @@ class Replay:
     def keep_failures(self) -> None:
         """Note that the handler adds a step, so a plain retry keeps the failures so far."""
         while self.unhandled:
-            self.unhandled.pop().advise("the first step that was undone or has failed")
+            self.unhandled.pop().advise("the first step that was undone, or this one if none was")
 
     def refuse(self, step: Part, error: EncryptionError) -> None:
         """Leave the task to another worker. A handler that saw *error* might compensate for it."""

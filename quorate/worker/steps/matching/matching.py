@@ -128,8 +128,8 @@ class Matching:
         return GiveUp(
             f"an earlier run began to compensate with the step {first!r}, and this run would go on"
             f" as if it had not. Check that the compensation is whole: its last step, {last!r}, has"
-            f" {how}. Then retry from the first step that was undone (from_step in Python). If"
-            f" nothing was undone, retry from {first!r}, and make that step inside"
+            f" {how}. Then use `quorate resume ID --from STEP` with the first step that was undone."
+            f" If nothing was undone, resume from {first!r}, and make that step inside"
             " `with context.compensating(False):`"
         )
 

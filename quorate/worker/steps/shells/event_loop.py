@@ -326,7 +326,7 @@ class AsyncioShell:
         if not is_saved(error) and replay.matching.is_behind(replay.shown):
             replay.backlog.warn(
                 "the handler has failed before it came to its saved steps, so its branches were"
-                " not cancelled, and have not compensated: mend the code, and retry the task"
+                " not cancelled, and have not compensated: mend the code, and resume the task"
             )
             return False
         replay.show_own_failure()

@@ -14,14 +14,22 @@ import sys
 from contextlib import aclosing, redirect_stderr, redirect_stdout
 from contextvars import ContextVar
 
-from quorate.node.commands import dead_letters, task_actions, tasks
+from quorate.node.commands import dead_letters, resume, task_actions, tasks
 from tests.worker.steps.generated import billing
 from tests.worker.steps.generated.trials import Trials
 from tests.worker.steps.generated.user import Plan, User
 
 ROUNDS_MAX = 12
-_COMMANDS = {"retry": task_actions.retry, "dlq": dead_letters.dlq, "failures": tasks.list_failures}
-_ADVICE = re.compile(r"quorate (retry (?!ID|CHILD)(?:[-\w ]|\.\w)+?)(?= \(|[`\n]|\. |$)")
+_COMMANDS = {
+    "resume": resume.resume,
+    "retry": task_actions.retry,
+    "dlq": dead_letters.dlq,
+    "failures": tasks.list_failures,
+}
+_ADVICE = re.compile(
+    r"quorate ((?:resume|retry) (?!ID|CHILD|.* STEP$)(?:[-\w ]|\.\w)+?)(?= \(|`|\. |$)",
+    re.MULTILINE,
+)
 _printed = ContextVar("printed")
 
 
@@ -91,16 +99,16 @@ class Clerk(User):
         for command in _ADVICE.findall(said)[:1]:
             yield command
         said = await self._type(f"failures --tenant {self.task_id}")
-        types = dict.fromkeys(re.findall(r"(?m)^ *\d+ +(\S+)", said.rpartition("Children")[2]))
+        types = dict.fromkeys(re.findall(r"(?m)^ *\d+ +(\S+)", said))
         listed = {e.replace("TYPE", type_): None for e in _ADVICE.findall(said) for type_ in types}
         for command in listed:
             yield command
         for task_id in self._uncompleted():
             if step := await self._first_undone(task_id):
-                yield f"retry {task_id} --from {step}"
-        for option in re.findall(r"same error comes back.* use (\S+) instead", said):
-            for command in listed:
-                yield command.replace("--keep-keys", option)
+                yield f"resume {task_id} --from {step}"
+        # The guide's paragraph on a provider that has stored the error.
+        for task_id in reversed(failed):
+            yield f"retry {task_id} --new-keys"
 
     def _uncompleted(self):
         """The status of each such task, ancestors first."""
@@ -109,15 +117,15 @@ class Clerk(User):
         return {id_: e.status for id_, e in endings.items() if e and e.status != "completed"}
 
     async def _first_undone(self, task_id):
-        """Where the saga begins, if the preview advises a retry from there."""
-        said = await self._type(f"retry {task_id} --dry-run")
-        found = re.search(r"compensated with '\w*(saga\d+_).*first step that was undone", said)
+        """Where the saga begins, if the preview lists its compensations."""
+        said = await self._type(f"resume {task_id} --dry-run")
+        found = re.search(r"compensations: .*?(saga\d+_)", said)
         names = [each["name"] for each in await self._client.steps(task_id)] if found else []
-        return next((each for each in names if found[1] in each or f"from {each!r}" in said), None)
+        return next((each for each in names if found[1] in each), None)
 
     async def _obey(self, command):
         """Type *command*. If it only prints another command, type that."""
-        for option in re.findall(r"--(?:keep-keys|new-keys|from|alone|children)", command):
+        for option in re.findall(r"--(?:keep-keys|new-keys|from|alone)", command):
             self._counts[f"clerk: {option}"] += 1
         for further in _ADVICE.findall(await self._type(command))[:1]:
             await self._obey(further)

@@ -1,0 +1,92 @@
+"""What `quorate restore` says about the workflows that are unfinished in a backup."""
+
+from __future__ import annotations
+
+import shlex
+from collections import Counter
+from collections.abc import Iterator
+
+from quorate.cluster.state_machine import calendar
+from quorate.cluster.state_machine.model import due_ms
+from quorate.cluster.state_machine.records.steps import Step, Steps
+from quorate.cluster.state_machine.records.tasks import steps_of
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import SIGNAL_PREFIX, StepKind, signal_of
+from quorate.node.commands.output import table_lines
+
+_Row = tuple[str, str, str]  # A type, a status, and what its workflows wait for.
+_GROUPS_MAX = 20
+_COLUMNS = ("type", "status", "waits_for", "workflows", "overdue")
+_RISK = (
+    "The backup lacks the signals and the compensations that came after it. So a workflow may time"
+    " out although its signal had arrived, or go on although it was undone."
+)
+_IF_HELD = (
+    "Before you end the maintenance mode, look up each workflow in your own records:",
+    "  to list them:                  {listing}",
+    "  if it has ended or was undone: quorate cancel --force ID",
+    "  else, if its signal had come:  quorate signal ID NAME JSON --in-maintenance",
+    "If you have an old data directory, `quorate resubmit DIRECTORY --dry-run` finds them.",
+    'The manual has the details: "Disaster recovery", under "Check the unfinished workflows".',
+)
+_OTHERS = (
+    "Look up a dead letter too before you resume it: it may have been repaired after the backup.",
+    "Workflows that began after the backup are missing. Submit one again only if it had not ended.",
+    "Give it its old id: with an idempotency key alone it gets new step keys, and charges again.",
+)
+_IF_NOT_HELD = (
+    "They go on as soon as the cluster starts. To check them first, empty the directory, and"
+    " restore again with --maintenance."
+)
+
+
+def lines_about(state: State, *, date_ms: int, is_held: bool | None) -> Iterator[str]:
+    """*date_ms* is the present. *is_held* is None if no cluster is made."""
+    counts, overdue = Counter[_Row](), Counter[_Row]()
+    tasks = state.tables.tasks
+    # A task that has not started has no steps yet, so only its type shows that it is a workflow.
+    types = {task.spec.type for task in tasks.values() if task.spec.has_steps}
+    for task in tasks.values():
+        if task.spec.type in types and not task.status.is_final:
+            own = steps_of(task) or Steps(0)
+            late = [e for e in own.open_steps() if _is_overdue(state, e, date_ms)]
+            key = task.spec.type, task.status.value, _awaited(own)
+            counts[key] += 1
+            overdue[key] += bool(late)
+    if counts:
+        yield from _table(counts, overdue, is_held=is_held)
+    if types and is_held is not None:
+        yield from _OTHERS
+
+
+def _table(counts: Counter[_Row], overdue: Counter[_Row], *, is_held: bool | None) -> Iterator[str]:
+    yield f"unfinished workflows: {counts.total():,}; with an overdue wait: {overdue.total():,}"
+    keys = sorted(counts, key=lambda key: (-overdue[key], -counts[key], key))
+    rows = [dict(zip(_COLUMNS, (*e, counts[e], overdue[e]), strict=True)) for e in keys]
+    yield from table_lines(rows[:_GROUPS_MAX], _COLUMNS, least_first=(), width=None)
+    if more := len(rows[_GROUPS_MAX:]):
+        yield f"and {more:,} more rows"
+    if is_held is not None:
+        yield _RISK
+        words = ["--type", keys[0][0], "--status", keys[0][1]]
+        words = ["--type", "TYPE", "--status", "STATUS"] if keys[1:] else words
+        listing = shlex.join(["quorate", "tasks", *words, "--all", "--json"])
+        yield from (
+            [each.format(listing=listing) for each in _IF_HELD] if is_held else [_IF_NOT_HELD]
+        )
+
+
+def _is_overdue(state: State, step: Step, date_ms: int) -> bool:
+    end_ms = due_ms(step.order)
+    is_sleep = step.kind is StepKind.SLEEP
+    return is_sleep and (end_ms if step.is_dated else calendar.date_ms(state, end_ms)) <= date_ms
+
+
+def _awaited(own: Steps) -> str:
+    """A signal, if it waits for one, or else its first open step."""
+    for name in () if own.wait is None else own.wait.lists:
+        if name.startswith(SIGNAL_PREFIX):
+            return f"the signal {signal_of(name)[0]}"
+    return next(
+        (step.name.rpartition("#")[0] or step.name for step in own.open_steps()), "a worker"
+    )

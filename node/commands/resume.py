@@ -1,0 +1,161 @@
+"""`quorate resume`: continue failed workflows. It does the same in a script as in a terminal."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from typing import Any
+
+import click
+
+from quorate.client.client import Client
+from quorate.node.commands.calls import (
+    cluster_name,
+    confirm,
+    is_terminal,
+    operated,
+    over_option,
+    paced,
+    wait_option,
+    with_client,
+    yes_option,
+)
+from quorate.node.commands.filters import advised_resume, as_arguments, filter_options
+from quorate.node.commands.options import client_options
+from quorate.node.commands.output import Row, as_json
+from quorate.node.commands.task_actions import all_option, dry_run_option, each, ids_argument
+from quorate.protocol import types
+from quorate.runtime.terminal import echo
+
+
+@click.command(short_help="Continue failed workflows and their children.")
+@ids_argument
+@click.option(
+    "--from",
+    "from_step",
+    metavar="STEP",
+    help="For workflows that have compensated: the first step that was undone. It and all later "
+    "steps run again with new step keys, and the signals that arrived after it are discarded.",
+)
+@click.option(
+    "--group",
+    help="With --from and filters: only this group of workflows, whose compensations are the same.",
+)
+@over_option
+@filter_options(has_status=False)
+@all_option
+@dry_run_option
+@yes_option
+@wait_option
+@client_options
+def resume(*, task_ids: tuple[str, ...], url: str, patience: float, **given: Any) -> int:
+    """Continue the failed workflows with the given IDs, or all that match the filters.
+
+    Failed steps and children run again with their old step keys. No completed step runs again. A
+    child that somebody has cancelled stays cancelled, unless you give its ID.
+
+    A workflow that has compensated is left out: it must start over, with --from.
+    """
+    if bool(task_ids) == bool(given["filters"] or given["all"]):
+        raise click.UsageError("give either IDs, or filters or --all")
+    if given["group"] is not None and (task_ids or given["from_step"] is None):
+        raise click.UsageError("--group requires --from, and filters or --all")
+    request = _Resume(paced(given.pop("over"), task_ids), **given)
+    return with_client(
+        url, patience, partial(request.by_ids, task_ids) if task_ids else request.many
+    )
+
+
+class _Resume:
+    """One call of the command."""
+
+    def __init__(self, pace: dict[str, Any], *, filters: Any, **given: Any) -> None:
+        self._filters: Any = filters | ({"all": True} if given["all"] else {})
+        self._selection = as_arguments(filters) + ["--all"] * given["all"]
+        self._options: Any = {e: given[e] for e in ("from_step", "group") if given[e] is not None}
+        self._pace = pace
+        self._is_dry, self._wants_json = given["dry_run"], given["wants_json"]
+        self._asks, self._waits = not given["yes"] and is_terminal(), given["waits"]
+
+    async def by_ids(self, task_ids: tuple[str, ...], client: Client) -> int:
+        """Resume each task by itself, so that a refusal stops no other."""
+        one = partial(self._one, client)
+        return await each(task_ids, one, wants_json=self._wants_json, is_quiet=self._is_dry)
+
+    async def many(self, client: Client) -> int:
+        """Resume the tasks that match."""
+        found = await client.resume_preview(**self._filters, **self._options)
+        is_mixed = "from_step" in self._options and len(found["groups"]) > 1
+        if is_mixed and not self._is_dry:
+            found["summary"] = "nothing was resumed, because the compensations differ"
+        self._show(found, self._selection, needs_commands=is_mixed)
+        if self._is_dry or is_mixed:
+            return int(not self._is_dry)
+        if found["matching"]:
+            await self._confirm(client, "Resume them?")
+        # The group keeps the operation to what the user has seen.
+        seen = {"group": found["groups"][0]["group"]} if found["warning"] else {}
+        operation_id = await client.resume_tasks(
+            **self._filters | self._options | seen | self._pace
+        )
+        return await operated(
+            client, operation_id, "resumed", waits=self._waits, wants_json=self._wants_json
+        )
+
+    async def _one(self, client: Client, task_id: str) -> Row:
+        found = await client.resume_preview(task_id, **self._options)
+        self._show(found, [task_id])
+        if self._is_dry:
+            return found
+        if found["warning"]:
+            await self._confirm(client, f"Resume {task_id}?")
+        return await client.resume(task_id, **self._options)
+
+    async def _confirm(self, client: Client, question: str) -> None:
+        if self._asks:
+            confirm(question, cluster=await cluster_name(client))
+
+    def _show(
+        self, found: types.ResumePreview, selection: list[str], *, needs_commands: bool = False
+    ) -> None:
+        if self._is_dry and self._wants_json:
+            echo(as_json(found))
+            return
+        lines = [found["summary"]]
+        for group in found["groups"]:
+            lines += ["", *_lists(group)]
+            if needs_commands or not group["resumed"]:
+                lines.append(f"  To start over: {self._command(selection, group)}")
+        if found["other_groups"]:
+            lines += ["", f"{found['other_groups']:,} more groups are not shown: add a filter."]
+        if needs_commands or found["compensated"]:
+            lines += [
+                "",
+                "For STEP, name the first step that the compensations have undone.",
+            ]
+        lines += ["", f"Left out, for example: {found['reason']}"] if found["reason"] else []
+        for text in filter(None, (found["warning"], found["signals_advice"])):
+            lines += ["", text]
+        echo(*lines, err=not self._is_dry)
+
+    def _command(self, selection: list[str], group: types.ResumeGroup) -> str:
+        """The step is left to the user, because each group may need another."""
+        chosen = ["--group", group["group"] or ""] if self._selection else []
+        pace = [f"--over={self._pace['over']:g}s"] if self._pace else []
+        return advised_resume(*selection, *chosen, *pace, "--from", "STEP")
+
+
+def _lists(group: types.ResumeGroup) -> Iterator[str]:
+    count, example = group["count"], group["example"]
+    which = example if count == 1 else f"{count:,} tasks, such as {example}"
+    yield f"{group['type']}: {which}" + ("" if group["resumed"] else " (left out)")
+    begun = [f"{name} (unfinished)" for name in group["unfinished_compensations"]]
+    rows = {
+        **({"run again": group["again"]} if group["resumed"] else {}),
+        "stay" if group["resumed"] else "steps": group["stay"],
+        "compensations": [*group["compensations"], *begun],
+        **({"discarded signals": group["discarded_signals"]} if group["discarded_signals"] else {}),
+    }
+    width = max(map(len, rows)) + 1
+    for title, names in rows.items():
+        yield f"  {f'{title}:':<{width}}  {', '.join(names) or 'none'}"
