@@ -129,3 +129,6 @@ export function brief(value, most = 80) {
 }
 
 export const shortId = (id) => (id && id.length === 36 ? `${id.slice(0, 8)}…${id.slice(-4)}` : id);
+
+/** `text` with a capital letter and a full stop. */
+export const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}.`;

@@ -5,6 +5,8 @@ import { act, agreed, close, retell, tell, tellFailure, waiting } from "./ask.js
 import { h } from "./dom.js";
 import { brief, counted } from "./format.js";
 import { may } from "./grants.js";
+import { PACE, paceIn } from "./pace.js";
+import { agreedResume } from "./resumes.js";
 
 const POLL_MS = 500;
 const WERE = ["task was", "tasks were"];
@@ -28,6 +30,7 @@ const ACTIONS = {
 		verb: "Retry",
 		request: (id, answers) => ["POST", `tasks/${id}/retry`, keysIn(answers)],
 		choice: KEYS,
+		isPaced: true,
 		past: "put back into the queue",
 		detail: "Each runs again, and its attempts count from 0. Completed steps are kept.",
 		more: " Cancelled and deleted children run again too.",
@@ -43,6 +46,7 @@ const ACTIONS = {
 		verb: "Run",
 		request: (id) => ["POST", `tasks/${id}/run-now`],
 		past: "made due",
+		isPaced: true,
 		detail: "Their backoff ends now. The next attempt counts as usual.",
 	},
 	wake: {
@@ -60,19 +64,25 @@ const ACTIONS = {
 	},
 };
 
-/** Show how many tasks match `filter`. If the user confirms, run `action` on them. */
+/** Show how many tasks match `filter`, and ask before `action`. A retry of workflows is a resume. */
 export async function changeAll(action, wanted) {
 	try {
 		const needsQueue = !wanted.queue && !may("operate");
 		const queue = needsQueue && (await chooseQueue(action, wanted));
 		if (needsQueue && !queue) return;
 		const filter = queue ? { ...wanted, queue } : wanted;
+		const failed = action === "retry" && (await previewOfResume(filter));
+		if (failed && hasWorkflows(failed, filter)) return await resumeAll(filter, failed, queue);
 		const { matching, reach } = await dryRun(action, filter);
 		if (!matching)
 			return tell(reach ? `This reaches ${reach.summary}.` : "No task matches any more.");
-		const answers = await confirmed(action, matching, reach, queue, wanted);
+		const answers = await confirmed(action, matching, reach, {
+			queue,
+			filter: wanted,
+			isPlain: failed,
+		});
 		if (!answers) return;
-		const body = { ...filter, ...keysIn(answers), id: newId() };
+		const body = { ...filter, ...keysIn(answers), ...paceIn(answers), id: newId() };
 		const { operation } = await change("POST", `tasks/${action}`, body);
 		follow(operation, ACTIONS[action].past);
 	} catch (problem) {
@@ -84,6 +94,31 @@ const dryRun = (action, filter) =>
 	waiting("Counting the tasks…", () =>
 		change("POST", `tasks/${action}`, { ...filter, dry_run: true }, SEARCH_MS),
 	);
+
+/** A resume takes roots and children together, and only failed ones. */
+const resumed = ({ children, ...filter }) => filter;
+
+/** Resolves to nothing if a resume is no choice, as before the cluster's upgrade. */
+async function previewOfResume(filter) {
+	if ((filter.status ?? "failed") !== "failed") return;
+	return dryRun("resume", resumed(filter)).catch((problem) => {
+		if (problem.code !== "upgrade_pending") throw problem;
+	});
+}
+
+const hasWorkflows = ({ groups, other_groups }, { children, parent }) =>
+	children ||
+	parent ||
+	other_groups > 0 ||
+	groups.some((each) => each.group || each.again.length + each.stay.length > 0);
+
+async function resumeAll(filter, first, queue) {
+	const preview = (options) => dryRun("resume", { ...resumed(filter), ...options });
+	const options = await agreedResume(preview, { about: described(filter), first, queue });
+	if (!options) return;
+	const body = { ...resumed(filter), ...options, id: newId() };
+	follow((await change("POST", "tasks/resume", body, SEARCH_MS)).operation, "resumed");
+}
 
 /** A user who may change only some queues changes one at a time. Ask if several have matches. */
 async function chooseQueue(action, filter) {
@@ -145,15 +180,17 @@ const described = ({ children, all, ...filter }) =>
 			value && h("span.reach", `${name.replaceAll("_", " ")}: ${brief(value, 120)}`),
 	);
 
-export function confirmed(action, count, reach, queue, filter = {}) {
+/** Only an action by a `filter` can have a pace. If it `isPlain`, no task has steps. */
+function confirmed(action, count, reach, { queue, filter, isPlain } = {}) {
 	const verb = `${ACTIONS[action].verb} ${counted(count, "task")}`;
 	return agreed({
 		question: queue ? `${verb} in ${queue}?` : `${verb}?`,
 		detail: [
-			described(filter),
+			described(filter ?? {}),
 			withReach(reach, ACTIONS[action].detail + ((reach && ACTIONS[action].more) ?? "")),
 		],
-		choice: ACTIONS[action].choice,
+		fields: filter && count > 1 && ACTIONS[action].isPaced ? [PACE] : [],
+		choice: !isPlain && ACTIONS[action].choice,
 		verb,
 		isDangerous: ["cancel", "delete"].includes(action),
 	});
@@ -178,9 +215,9 @@ export function follow(id, past) {
 	}, POLL_MS);
 }
 
-function remarks({ kind, cut_short, skipped, unfinished, hidden }) {
+function remarks({ kind, cut_short, skipped, compensated, unfinished, hidden }) {
 	const left =
-		kind === "retry_children"
+		kind === "retry_children" || kind === "resume"
 			? [
 					"child whose parent cannot wait for it is",
 					"children whose parents cannot wait for them are",
@@ -189,6 +226,8 @@ function remarks({ kind, cut_short, skipped, unfinished, hidden }) {
 	return [
 		cut_short && " The cluster is too full for the others.",
 		skipped && ` ${counted(skipped, ...left)} left.`,
+		compensated &&
+			` ${counted(compensated, "workflow has compensated, and is", "workflows have compensated, and are")} left.`,
 		unfinished &&
 			` ${counted(unfinished, "child is deleted once it has", "children are deleted once they have")} ended.`,
 		hidden && ` ${counted(hidden, "child stays", "children stay")} in other queues.`,

@@ -63,7 +63,8 @@
 				question = box.querySelector("h2").textContent;
 				// The example is the address of another host, to which no test may connect.
 				if (box.querySelector("[name=raft]")) throw new Error(`${question} needs a real node`);
-				for (const field of all("dialog input")) field.value ||= field.placeholder;
+				// With the example's pace, an operation would take minutes.
+				for (const field of all("dialog input:not([name=over])")) field.value ||= field.placeholder;
 				box.querySelector("[type=radio]")?.click();
 				if (!box.querySelector("form").checkValidity()) throw new Error(`${question} needs more`);
 				box.querySelector("[value=yes]").click();

@@ -143,10 +143,10 @@ def test_a_workflow_is_retried_from_the_step_that_failed(opened, quorate_cluster
     expect(tab.locator(".callout")).to_contain_text("It failed at the step charge#1: declined")
     expect(tab.locator(".graph b")).to_have_text(["order", "reserve", "charge"])
     expect(tab.locator(".facts").last).to_contain_text("this error is not retried")
-    expect(tab.get_by_role("button", name="Retry")).to_have_count(1)
+    expect(tab.get_by_role("button", name="Resume")).to_have_count(1)
     take_picture(tab, "failed-workflow")
-    tab.get_by_role("button", name="Retry").click()
-    tab.get_by_role("dialog").get_by_role("button", name="Retry").click()
+    tab.get_by_role("button", name="Resume").click()
+    tab.get_by_role("dialog").get_by_role("button", name="Resume").click()
 
     expect(tab.get_by_role("heading", level=1)).to_contain_text("completed")
     expect(tab.locator(".events")).to_contain_text("retried on request")
@@ -182,7 +182,7 @@ def test_a_child_that_has_compensated_is_started_anew(opened, quorate_cluster, c
     expect(tab.get_by_role("heading", level=1)).to_contain_text("completed")
 
 
-def test_a_retry_from_a_step_asks_about_an_approval(opened, quorate_cluster, client):
+def test_a_resume_from_a_step_discards_an_approval(opened, quorate_cluster, client):
     @task("article")
     async def article(context: Context) -> None:
         await context.step("draft", str)
@@ -196,14 +196,12 @@ def test_a_retry_from_a_step_asks_about_an_approval(opened, quorate_cluster, cli
     handle.ended(timeout=30)
     tab = opened.open(f"tasks/{handle.id}")
     tab.locator(".steps .toggle", has_text="draft").click()
-    tab.get_by_role("button", name="Retry from this step").click()
+    tab.get_by_role("button", name="Resume from this step").click()
     dialog = tab.get_by_role("dialog")
 
-    dialog.get_by_role("button", name="Retry").click()  # It stays open without a choice.
-    expect(dialog).to_contain_text("Signals that arrived after this step: approved#1")
-    dialog.get_by_role("radio", name="Discard them").check()
-    take_picture(tab, "retry-with-signals")
-    dialog.get_by_role("button", name="Retry").click()
+    expect(dialog).to_contain_text("Discarded signals: signal:approved#1")
+    take_picture(tab, "resume-with-signals")
+    dialog.get_by_role("button", name="Resume").click()
 
     expect(tab.get_by_role("heading", level=1)).to_contain_text("blocked")
 

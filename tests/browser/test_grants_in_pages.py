@@ -137,7 +137,7 @@ def test_the_person_of_the_manual_mends_billing_and_watches_the_rest(teams, visi
     take_picture(ann.tab, "two-grants-tasks")
     ann.open("#/failures")
     take_picture(ann.tab, "two-grants-failures")
-    assert ann.press("Retry all") == "Retry 2 tasks in billing.eu?"
+    assert ann.press("Retry all") == "Resume 4 tasks in billing.eu?"  # With two failed children.
 
 
 @pytest.mark.integration

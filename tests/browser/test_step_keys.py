@@ -1,12 +1,14 @@
-"""Each button that retries keeps the step keys, unless the user chooses new keys."""
+"""Each button that resumes or retries keeps the step keys, unless the user chooses new keys."""
 
 import os
+import re
 
 import pytest
 from playwright.sync_api import expect
 
 from tests.browser.visits import take_picture
 from tests.lone_node import node
+from tests.node.commands import test_resume
 from tests.runs_by_hand import run_next
 from tests.worker.steps.test_kept_keys import Shop
 
@@ -16,16 +18,17 @@ pytestmark = pytest.mark.skipif(
 
 
 def confirm(tab):
-    tab.get_by_role("dialog").get_by_role("button", name="Retry").click()
-    expect(tab.locator("#notices")).to_contain_text("put back", timeout=60_000)
+    tab.locator("dialog [value=yes]").click()
+    expect(tab.locator("#notices")).to_contain_text(re.compile("put back|resumed"), timeout=60_000)
 
 
 @pytest.mark.parametrize(
     ("page", "button", "count"),
     [
         ("failures", "Retry all", 2),
-        ("tasks/{}", "Retry", 2),
-        ("tasks/{}", "Retry the child c0#1", 1),
+        ("tasks/{}", "Resume", 2),
+        pytest.param("tasks/{}", "Retry…", 2, marks=pytest.mark.integration),
+        ("tasks/{}", "Resume the child c0#1", 1),
         pytest.param("failures", "Retry bill:", 1_000, marks=pytest.mark.integration),
     ],
 )
@@ -53,6 +56,36 @@ def test_selected_tasks_get_the_keys_that_were_chosen(visit, quorate_cluster, ch
     confirm(tab)
 
     assert shop.charges() == {times: 2}
+
+
+def test_compensated_workflows_start_over_from_a_chosen_step_and_at_a_pace(visit, quorate_cluster):
+    shop = test_resume.Shop(quorate_cluster)
+    handles = shop.fail(["refund", "release"], ["refund", "release"], [])
+    opened = visit(quorate_cluster.url)
+    tab = opened.open("failures")
+    dialog = tab.get_by_role("dialog")
+
+    tab.get_by_role("button", name="Retry all").click()
+    expect(dialog).to_contain_text("2 have compensated, and are left out")
+    take_picture(tab, "resume-many")
+    dialog.get_by_role("button", name="Start these 2 over").click()
+    dialog.get_by_role("radio", name="pay#1").check()
+    take_picture(tab, "resume-step")
+    dialog.get_by_role("button", name="Continue").click()
+    for text in (
+        "Run again: pay#1, ship#1",
+        "Stay: reserve#1",
+        "Compensations: refund#1, release#1",
+    ):
+        expect(dialog).to_contain_text(text)
+    dialog.get_by_label("Spread them over").fill("1,000")
+    dialog.get_by_role("button", name="Resume 2 tasks").click()  # It stays open.
+    dialog.get_by_label("Spread them over").fill("2h")
+    take_picture(tab, "resume-from")
+    dialog.get_by_role("button", name="Resume 2 tasks").click()
+
+    expect(tab.locator("#notices")).to_contain_text("1 task so far")
+    assert (shop.statuses(handles), opened.errors) == (["blocked", "failed", "failed"], [])
 
 
 def test_before_the_upgrade_the_refusal_names_the_way_by_id(visit, tmp_path):

@@ -92,10 +92,11 @@ def test_the_keyboard_signals_cancels_and_retries(visit, quorate_cluster, client
     expect(tab.get_by_role("heading", level=1)).to_contain_text("cancelled")
 
     press("j", "j", "Enter")
-    tab.get_by_role("button", name="Retry from this step reserve#1").press("Enter")
-    tab.get_by_role("radio", name="Reuse them").press("Space")
-    press("Tab", "Tab", "Enter")
-    expect(tab.locator(".steps .toggle")).to_have_count(3)  # The dependency and the signals.
+    tab.get_by_role("button", name="Resume from this step reserve#1").press("Enter")
+    expect(tab.get_by_role("dialog")).to_contain_text("Discarded signals: ")
+    press("Tab", "Enter")
+    expect(step(tab, "signal:ok?/#1")).to_have_count(0)
+    expect(step(tab, "reserve#1")).to_have_count(0)
     assert opened.errors == []
 
 
@@ -110,7 +111,7 @@ def test_a_failed_child_leads_to_its_parent_and_is_no_dead_letter(visit, quorate
     tab.get_by_role("row", name="out of paper").get_by_role("link", name="label").click()
 
     expect(tab.get_by_role("link", name="Its parent")).to_have_attribute("href", f"#/tasks/{order}")
-    expect(tab.get_by_role("button", name="Retry")).to_have_count(1)
+    expect(tab.get_by_role("button", name="Resume")).to_have_count(1)
 
 
 def test_a_thousand_children_are_folded_and_failures_are_shown(visit, quorate_cluster, client):
@@ -149,8 +150,8 @@ def test_a_task_that_has_compensated_offers_no_retry_past_that(visit, client, qu
     expect(tab.get_by_role("row").filter(has_text="release#1")).to_contain_text("compensation")
     take_picture(tab, "compensated")
     step(tab, "charge#1").click()
-    tab.get_by_role("button", name="Retry from this step charge#1").click()
-    expect(tab.get_by_role("dialog")).to_contain_text("if the compensation release#1 has undone")
+    tab.get_by_role("button", name="Resume from this step charge#1").click()
+    expect(tab.get_by_role("dialog")).to_contain_text("Compensations: release#1")
     assert opened.errors == []
 
 

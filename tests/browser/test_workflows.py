@@ -125,7 +125,7 @@ def test_a_reader_gets_neither_buttons_nor_advice_about_them(visit, guarded):
     ):
         main = opened.open(page).locator("#main")
         expect(main).to_contain_text(shown)
-        for word in ("Retry", "Send", "Wake"):
+        for word in ("Resume", "Retry", "Send", "Wake"):
             expect(main).not_to_contain_text(word)
 
 
@@ -164,19 +164,25 @@ def test_a_failed_child_is_found_and_retried_while_its_sibling_waits(
     take_picture(tab, f"failed-children-{width}")
     opened.open(f"tasks/{billing.id}")
 
-    tab.get_by_role("button", name="Retry the child ann#1").click()
-    tab.get_by_role("dialog").get_by_role("button", name="Retry").click()
+    tab.get_by_role("button", name="Resume the child ann#1").click()
+    tab.get_by_role("dialog").get_by_role("button", name="Resume").click()
 
     rows = tab.get_by_role("table", name="Children").get_by_role("row")
     expect(rows).to_contain_text(["no address", "paused", "waits for the signal go"])
     assert Axe().run(tab).violations_count == 0
     take_picture(tab, f"children-{width}")
     client.cancel(billing.id, force=True)
-    tab.get_by_role("button", name="Retry", exact=True).click()
+    tab.get_by_role("button", name="Retry…").click()
     expect(tab.get_by_role("dialog")).to_contain_text("bob#1 (bill, bob, failed) is resumed")
     take_picture(tab, f"retry-preview-{width}")
     tab.keyboard.press("Escape")
-    tab.get_by_role("button", name="Retry the child bob#1").click()
+    tab.get_by_role("button", name="Resume the child bob#1").click()
+    expect(tab.locator("#notices")).to_contain_text("was cancelled")
+    tab.get_by_role("table", name="Children").get_by_role("link", name="bob#1").click()
+    expect(tab.get_by_role("heading", name="bill failed")).to_be_visible()
+    tab.get_by_role("button", name="Retry…").click()
     expect(tab.get_by_role("dialog")).to_contain_text("alone, because its ancestor was cancelled.")
     tab.get_by_role("button", name="Retry it alone").click()
+    expect(tab.locator("#notices")).to_contain_text("put back")
+    opened.open(f"tasks/{billing.id}")
     expect(rows).to_contain_text(["paused"])

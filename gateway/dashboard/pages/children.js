@@ -6,7 +6,7 @@ import { may } from "../grants.js";
 import { changeAll } from "../many.js";
 import { button, card, link, rowButton, status, table } from "../parts.js";
 import { isDependency, loadTask } from "./steps.js";
-import { canRetry, retry } from "./task_actions.js";
+import { canRetry, resume } from "./task_actions.js";
 import { waitOf } from "./task_table.js";
 
 const FAILED_ROWS = 10;
@@ -41,7 +41,7 @@ export function childrenPart(tree, children) {
 			open > 0 && link(["tasks"], `${number(open)} unfinished`, all),
 			failed > 1 &&
 				shown.some(({ one }) => mayRetry(one)) &&
-				button("Retry all failed children", () => changeAll("retry", filter)),
+				button("Resume all failed children", () => changeAll("retry", filter)),
 		],
 		table(
 			"Children",
@@ -67,7 +67,7 @@ function rowOf({ step, one }, mayRetry) {
 			one.waiting_detail ? waitOf(one) : error || "It was retried alone.",
 			mayRetry &&
 				canRetry(one) &&
-				rowButton("Retry", `the child ${name}`, () => retry(one), { queue: one.queue }),
+				rowButton("Resume", `the child ${name}`, () => resume(one), { queue: one.queue }),
 		],
 	};
 }

@@ -17,6 +17,7 @@ const VERBS = {
 	purge: "Purge waiting tasks",
 	retry_dead: "Retry dead letters",
 	retry: "Retry tasks",
+	resume: "Resume workflows",
 	erase: "Erase a tenant",
 	cancel: "Cancel tasks",
 	delete: "Delete tasks",

@@ -73,8 +73,8 @@ function unlessGone(problem) {
 	return null;
 }
 
-/** `retryFrom` takes a step's name; leave it out if the task cannot be retried. */
-export function stepsPart(tree, { phases, draw, retryFrom }) {
+/** `resumeFrom` takes a step's name; leave it out if the task cannot be retried. */
+export function stepsPart(tree, { phases, draw, resumeFrom }) {
 	const { one, restarts } = tree;
 	const steps = inOrder(tree);
 	const began = restarts && steps.length ? steps[0].created_at : one.created_at;
@@ -91,7 +91,7 @@ export function stepsPart(tree, { phases, draw, retryFrom }) {
 		start,
 		end,
 		draw,
-		retryFrom,
+		resumeFrom,
 		starts: startsOf(steps, phases.runs),
 	};
 	const about = [
@@ -278,7 +278,7 @@ function single(step, place) {
 	return [
 		first,
 		row("details", inner, details(step, tree, place)),
-		...(tree ? rowsOf({ ...inner, tree, retryFrom: null }) : []),
+		...(tree ? rowsOf({ ...inner, tree, resumeFrom: null }) : []),
 	];
 }
 
@@ -377,7 +377,7 @@ function bars(spans, { start, end }) {
 }
 
 /** `other` has the step's task. It is null if that is gone, and undefined until it is loaded. */
-function details(step, other, { tree, retryFrom }) {
+function details(step, other, { tree, resumeFrom }) {
 	const { name, error, result } = step;
 	const one = other?.one;
 	const text = error ?? (result === null ? "" : json(result));
@@ -399,7 +399,7 @@ function details(step, other, { tree, retryFrom }) {
 			!tree.one.content_hidden &&
 			download(tree.one.id, "result", step.result_bytes, name),
 		step.exception && exception(step.exception),
-		retryFrom &&
-			rowButton("Retry from this step", name, () => retryFrom(name), { queue: tree.one.queue }),
+		resumeFrom &&
+			rowButton("Resume from this step", name, () => resumeFrom(name), { queue: tree.one.queue }),
 	];
 }

@@ -28,7 +28,7 @@ import { graphPart } from "./graph.js";
 import { loadLogs, loadOutput, logsPart, outputPart } from "./output.js";
 import { phasesOf, timeOf } from "./phases.js";
 import { failedStep, loadRelatives, loadSteps, stepsPart, undoingFrom } from "./steps.js";
-import { actions, canRetry, retryAnew, retryFrom, stoppedBy } from "./task_actions.js";
+import { actions, canRetry, resume, retryAnew, stoppedBy } from "./task_actions.js";
 import { childrenBar, dataOf, progressBar, reasonOf, took, waitOf } from "./task_table.js";
 import { valueBlock } from "./values.js";
 
@@ -91,7 +91,7 @@ export const task = {
 		// The retry of a child changes its parent too.
 		const changed = [one.queue, relatives.ancestors.at(-1)?.queue ?? one.queue];
 		const mayRetry = canRetry(one) && changed.every((each) => may("operate", each));
-		const retry = mayRetry && ((name) => retryFrom(one, name, undoingFrom(tree, name)));
+		const resumeFrom = mayRetry && ((name) => resume(one, name));
 		const anew = stoppedBy(one);
 		const step = one.status === "failed" && anew.length === 0 && failedStep(tree);
 		const undoing = step && undoingFrom(tree, step.name);
@@ -119,27 +119,31 @@ export const task = {
 					mayRetry && button("Start it anew", () => retryAnew(one, anew)),
 				),
 			undoing &&
-				retry &&
+				mayRetry &&
 				h(
 					"p.hint",
 					"It has begun to compensate with ",
 					h("b", undoing.name),
 					". ",
-					h("b", "Retry"),
-					" only finishes that. To start over, open the first step that was undone, and retry from it.",
+					h("b", "Resume"),
+					" finishes that if it must. Then it lets you start over from the first step that was undone.",
 				),
 			step &&
 				!undoing &&
 				!step.task_id &&
 				mayRetry &&
-				h("p.hint", h("b", "Retry"), " keeps all completed steps, and runs the failed ones again."),
+				h(
+					"p.hint",
+					h("b", "Resume"),
+					" keeps all completed steps, and runs the failed ones again.",
+				),
 			approvals.map((each) => approvalPart(one, each)),
 			one.warnings.map((text) => callout("warn", [h("b", "Warning: "), text])),
 			one.waiting_for === "worker" && h("div.remedy", startWorker(one.queue, one.requires)),
 			one.status !== "completed" && progressBar(one.last_progress),
 			childrenBar(one),
 			childrenPart(tree, children),
-			stepsPart(tree, { phases: phasesOf(one, events), draw, retryFrom: retry }),
+			stepsPart(tree, { phases: phasesOf(one, events), draw, resumeFrom }),
 			graphPart(tree, relatives, draw),
 			h(
 				"div.split",
@@ -329,7 +333,7 @@ function why(one, queue, workers) {
 				return [
 					"It failed. ",
 					link(["tasks", one.parent], "Its parent"),
-					" may handle the failure. A retry of this child leaves its siblings as they are.",
+					" may handle the failure. Resuming this child leaves its siblings as they are.",
 				];
 			return hasLostWorkers(one)
 				? "It failed, because it seems to kill its workers. Look for a crash or a lack of memory in its handler."

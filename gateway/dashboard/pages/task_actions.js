@@ -1,13 +1,14 @@
-// The buttons of a task's page: retry, run now, run again, signal, wake and cancel.
+// The buttons of a task's page: resume, retry, run now, run again, signal, wake and cancel.
 
-import { change, get, newId, part, read } from "../api.js";
+import { change, get, newId, part } from "../api.js";
 import { act, agreed, ask, tell, tellFailure } from "../ask.js";
 import { dataText, submitLike } from "../copies.js";
 import { h } from "../dom.js";
 import { indented } from "../exact.js";
-import { brief, counted, number } from "../format.js";
+import { brief, counted, number, sentence } from "../format.js";
 import { KEYS, keysIn, preview, withReach } from "../many.js";
 import { actionButton, DANGER, OPEN, rowButton } from "../parts.js";
+import { agreedResume } from "../resumes.js";
 import { go, to } from "../route.js";
 import { toolOf } from "./approvals.js";
 
@@ -25,8 +26,15 @@ export const actions = (one, { mayRetry, approvals, failing }) => [
 			role: "submit",
 			queue: one.queue,
 		}),
-	mayRetry &&
-		actionButton("Retry", () => retry(one), { queue: one.queue, key: "retry", class: "main" }),
+	mayRetry && (hasSteps(one) ? repairs(one) : actionButton("Retry", () => retry(one), main(one))),
+];
+
+const main = ({ queue }) => ({ queue, key: "retry", class: "main" });
+const hasSteps = (one) => Boolean(one.step_counts || one.parent);
+
+const repairs = (one) => [
+	actionButton("Retry…", () => retry(one), { queue: one.queue, title: "For new step keys" }),
+	actionButton("Resume", () => resume(one), main(one)),
 ];
 
 function changes(one, name) {
@@ -52,30 +60,11 @@ function changes(one, name) {
 	);
 }
 
-export async function retryFrom(one, from, undoing) {
-	let later;
-	try {
-		later = (await read(`${path(one)}/later-signals`, { from })).signals;
-	} catch (problem) {
-		return tellFailure(problem);
-	}
-	const found = await previewOf(one, { from });
-	if (!found) return;
-	const caution = undoing
-		? ` Earlier steps do not: if the compensation ${undoing.name} has undone one, retry from that.`
-		: "";
-	await ask({
-		question: `Retry from ${from}?`,
-		detail: withPreview(
-			found,
-			`This step and all later ones run again, even those that have completed.${caution}`,
-		),
-		choice: later.length > 0 && choiceOfSignals(later),
-		isDangerous: true,
-		run: ({ signals }) =>
-			change("POST", `${path(one)}/retry`, { from, signals, ...aloneIf(found) }),
-		done: RETRIED,
-	});
+/** `from` is the step from which it starts over. */
+export async function resume(one, from) {
+	const preview = (options) => get(`${path(one)}/resume-preview`, options);
+	const options = await agreedResume(preview, { options: from && { from } }).catch(tellFailure);
+	if (options) await act(() => change("POST", `${path(one)}/resume`, options), RETRIED);
 }
 
 /** The children that the error of a stopped retry names. */
@@ -107,15 +96,13 @@ const aloneIf = (found) => (found.needs_alone ? { alone: true } : {});
 
 const LISTED_MAX = 8;
 const FATES = { resume: "is resumed", anew: "starts anew", stop: "stops the retry", stay: "stays" };
-const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}.`;
 
 function withPreview({ summary, children, others, needs_alone: refusal }, detail) {
 	const more = children.length + others - LISTED_MAX;
 	const reason = refusal?.replace(/^.*?, and |\. To .*$| [0-9a-f-]{36}/g, "");
 	const remedy = [
-		refusal?.includes("retry that ancestor") &&
-			" A retry of that ancestor would resume it instead.",
-		refusal?.includes("must start over") && " If it has, retry that ancestor from a step instead.",
+		refusal?.includes("retry that ancestor") && " Resuming that ancestor would resume it too.",
+		refusal?.includes("must start over") && " If it has, resume that ancestor from a step instead.",
 	];
 	return [
 		refusal && h("b.reach", `This child can only run alone, because ${reason}.`, remedy),
@@ -130,21 +117,6 @@ function fateOf({ step, type, tenant, status, action, completed_steps: count }) 
 	const about = [type, tenant, status].filter(Boolean).map((each) => brief(each, 30));
 	const repeats = action === "anew" && count ? `, and repeats ${counted(count, "step")}` : "";
 	return `${brief(step, 40)} (${about.join(", ")}) ${FATES[action]}${repeats}`;
-}
-
-const NAMED_MAX = 5;
-
-function choiceOfSignals(names) {
-	const named = names.slice(0, NAMED_MAX).map((name) => name.replace("signal:", ""));
-	const more = names.length > NAMED_MAX ? ` and ${names.length - NAMED_MAX} more` : "";
-	return {
-		name: "signals",
-		legend: `Signals that arrived after this step: ${named.join(", ")}${more}`,
-		options: {
-			discard: "Discard them, and wait for new ones",
-			keep: "Reuse them, even if the steps now have other results",
-		},
-	};
 }
 
 const RETRIED = "The task was put back into its queue.";
@@ -165,7 +137,7 @@ const reachOf = async (action, one) =>
 	one.children || one.parent ? (await preview(action, [one.id])).reach : undefined;
 
 export async function retry(one) {
-	const found = one.step_counts || one.parent ? await previewOf(one) : {};
+	const found = hasSteps(one) ? await previewOf(one) : {};
 	const answers = found && (await confirmedRetry(found));
 	if (!answers) return;
 	const run = () => change("POST", `${path(one)}/retry`, { ...keysIn(answers), ...aloneIf(found) });
@@ -197,7 +169,7 @@ function effectOfCancel(one) {
 		return "Its sleeps and children are cancelled, except compensations. Then its handler may undo what it has done.";
 	if (one.status === "processing")
 		return "Its worker is asked to stop it. What it has done so far stays done.";
-	return `It will not run unless you retry ${one.parent ? "it or its parent" : "it"}.`;
+	return `It will not run unless you ${one.parent ? "resume" : "retry"} it.`;
 }
 
 async function cancel(one) {
