@@ -37,7 +37,18 @@ _TRACEBACK = re.compile(r'"traceback": "(\\.|[^"\\])*"')  # It has the paths of 
 _RESUMABLE = re.compile(r'"resumable": \{[^}]*\}, ')  # The pages of 0.5.0 lack this field.
 # Tasks store the modules of the programs' exceptions, and the digests have the second name.
 _TESTS, _RECORDED_TESTS = "tests.worker.", "tests.node.worker."
-_ADVICE, _RECORDED_ADVICE = "step that was undone or has failed", "step that must run again"
+# The advice in errors is no behaviour. These patterns lead to the recorded words.
+_RECORDED_ADVICE = {
+    "To start over, use `quorate resume ID --from STEP` with": (
+        "A plain retry would fail again: retry with `from` set to"
+    ),
+    "was undone(, or this one if none was| or has failed)": "must run again",
+    "(the first step that was undone), or ('[^']+') if none was": r"\2, or to \1",
+    "use `quorate resume ID --from STEP` with (the first step that was undone)": (
+        r"retry from \1 (from_step in Python)"
+    ),
+    "resume (from '|the task)": r"retry \1",
+}
 _MENDS_GROUPS = any(name.endswith(".steps.interpreter.task_groups") for name in sys.modules)
 
 
@@ -111,7 +122,8 @@ class _Play:
     def _note(self, text, *values):
         shown = (_TRACEBACK.sub("", json.dumps(as_sent(each), sort_keys=True)) for each in values)
         shown = (_RESUMABLE.sub("", each).replace(_TESTS, _RECORDED_TESTS) for each in shown)
-        shown = (each.replace(_ADVICE, _RECORDED_ADVICE) for each in shown)
+        for pattern, recorded in _RECORDED_ADVICE.items():
+            shown = [re.sub(pattern, recorded, each) for each in shown]
         self._lines.append(" ".join([f"{self._loop.time():.4f}", text, *shown]))
 
     def _note_of_program(self, text):
