@@ -41,10 +41,13 @@ async function confirmed(found, { from }, about, queue) {
 		detail: [
 			about,
 			h("b.reach", sentence(found.summary)),
-			found.groups.map((each) => [listsOf(each, isMany), !each.resumed && startOver(each)]),
+			found.groups.map((each) => [
+				listsOf(each, isMany),
+				!each.resumed && h("span.reach", startOver(each)),
+			]),
 			found.other_groups > 0 && h("span.reach", `and ${counted(found.other_groups, "more group")}`),
 			found.reason && h("span.reach", `Left out, for example: ${found.reason}`),
-			found.warning ?? h("span.reach", "Failed steps run again with their old step keys."),
+			h("span.reach", found.warning ?? "Failed steps run again with their old step keys."),
 			found.signals_advice && h("span.reach", found.signals_advice),
 		],
 		fields: isMany && found.matching > 1 ? [PACE] : [],
