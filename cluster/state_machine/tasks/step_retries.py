@@ -428,5 +428,8 @@ def _remember(state: State, task: Task, own: Steps, names: list[str]) -> None:
     before = sizes.names_bytes(counts)
     for name in names:
         counts[name] = counts.pop(name, 0) + 1
+    if own.is_resume and RETRIES_FROM in names:
+        # A backup lacks later retries, so a count could repeat their keys. No log index repeats.
+        counts[RETRIES_FROM] = max(counts[RETRIES_FROM], state.now.index)
     own.discarded = dict(list(counts.items())[-_DISCARDED_NAMES_MAX:]) or None
     steps.grow(state, task, own, sizes.names_bytes(own.discarded) - before)

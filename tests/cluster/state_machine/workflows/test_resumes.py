@@ -103,7 +103,7 @@ def test_from_a_step_it_gives_new_keys_and_discards_the_later_signals(driver):
         ("pay#1", "ship"), ("reserve#1",), ("refund#1", "release#1"), (), ("signal:confirmed#1",)
     )  # fmt: skip
     assert list(driver.steps("a")) == ["reserve#1"]
-    assert dict(driver.page("a").discarded)["from:"] == 1
+    assert dict(driver.page("a").discarded)["from:"] == driver.machine.applied_index
 
 
 def test_a_child_before_the_step_goes_on_with_its_keys(driver):
