@@ -39,9 +39,15 @@ _REFUSED_SIGNALS = (
     "A failed workflow refuses signals. If any were sent since the failure, send them again right"
     " after the resume, before the workflow's wait times out."
 )
+_OVERDUE = (
+    "A workflow from a backup keeps its deadlines, so AN OVERDUE TIMEOUT FIRES AT ONCE. If it has"
+    " missed a signal, run `quorate maintenance on`, resume it by its id, send the signal with"
+    " --in-maintenance, and end the mode."
+)
 _DISCARDED_SIGNALS = (
     "The workflow WAITS AGAIN for each discarded signal, and times out if none comes. If such a"
-    " signal still holds, send it again right after the resume, with a new id or none. "
+    " signal still holds, send it again right after the resume, with a new id or none. For"
+    " many, resume a few ids at a time, so that no wait ends first. "
 )
 
 
@@ -83,12 +89,15 @@ class Survey:
         self._counts = Counter[str | None]()
         self._groups: dict[tuple[str, str | None], _Group] = {}
         self._reason: str | None = None
+        self._signals_advice = _REFUSED_SIGNALS
 
     def add(self, task: Candidate) -> None:
         """Count *task*, unless the resume of one of its ancestors takes care of it."""
         if task.left_out != "compensated" and not self.parents.keys().isdisjoint(task.ancestors):
             return
         self._counts[task.left_out] += 1
+        if task.left_out is None and task.is_from_backup:
+            self._signals_advice = _OVERDUE
         if task.left_out is None and task.has_children:
             self.parents[task.id] = None
         if task.left_out in (None, "compensated"):
@@ -116,6 +125,7 @@ class Survey:
         shown = [each.shown() for each in groups]
         resumed = [each for each in shown if each["resumed"] and (each["again"] or each["stay"])]
         discards = any(each["discarded_signals"] for each in resumed)
+        advice = _DISCARDED_SIGNALS * discards + self._signals_advice
         return {
             "summary": "; ".join([*parts, *remarks]),
             "matching": counts[None],
@@ -123,7 +133,7 @@ class Survey:
             "skipped": counts["skipped"],
             "reason": self._reason,
             "warning": _WARNING if start and counts[None] else None,
-            "signals_advice": _DISCARDED_SIGNALS * discards + _REFUSED_SIGNALS if resumed else None,
+            "signals_advice": advice if resumed else None,
             "groups": shown[:GROUPS_MAX],
             "other_groups": len(groups[GROUPS_MAX:]),
         }

@@ -39,8 +39,7 @@ _ACTIONS = {
 OF_BACKUP = (
     "all that was done after the backup runs again; if a task was retried after the backup, its"
     " next retry may get the same step keys, even from a step, so work that was undone since may"
-    " stay undone; overdue timeouts fire at once, so to deliver a signal first, resume by id in"
-    " maintenance mode, and use `quorate signal --in-maintenance`"
+    " stay undone"
 )
 
 

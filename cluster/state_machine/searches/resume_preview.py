@@ -56,6 +56,7 @@ class Candidate(NamedTuple):
     group: str | None  # Set if it has compensated.
     ancestors: tuple[str, ...]
     has_children: bool
+    is_from_backup: bool
     steps: StepLists
 
 
@@ -135,6 +136,7 @@ def _candidate(
         compensations.group_of(task) if compensations.has_compensated(task) else None,
         tuple([each.id for each in relatives.lineage(task)][1:]),
         bool(own.children or own.resumable),
+        own.dormant_at is not None,
         _lists(own, retries.start_of(task, retry), goes_on=path != "compensated"),
     )
 
