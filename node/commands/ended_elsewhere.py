@@ -6,6 +6,7 @@ import asyncio
 import json
 import shlex
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import datetime
 from itertools import chain, islice
 
@@ -18,7 +19,7 @@ from quorate.cluster.state_machine.model import COMPLETED, FAILED, FINAL
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import StepKind, signal_of
+from quorate.cluster.state_machine.step_values import RETRIES_FROM, StepKind, signal_of
 from quorate.cluster.state_machine.tasks import compensations
 from quorate.cluster.state_machine.uploads.queries import whole
 from quorate.node.commands.calls import LOOKUPS_MAX, number_of_tasks, task_if_known
@@ -57,11 +58,20 @@ _AHEAD = (
     " mode with --in-maintenance. Any such children RUN AGAIN here under new ids and keys, unless"
     " you cancel or delete the task"
 )
+_STARTED_OVER = (
+    "started over in the source after the backup, so that the step keys here are used up, and a"
+    " refund would be ignored; end them by force, delete them, and bring them back with --workflows"
+)
 _KINDS = (
     *(_DONE, _EXPIRED, _DEAD, _NEEDLESS, _CHILD, _OPEN_CHILD, _FAILED, _UNWANTED, _TWICE),
     *(_OPEN, _FINISHED, _HALF_UNDONE, _UNDONE),
 )  # By rising urgency.
-_REMEDIES = {_FINISHED: "cancel --force", _UNDONE: "cancel --force", _HALF_UNDONE: "cancel"}
+_REMEDIES = {
+    _FINISHED: ("cancel --force",),
+    _UNDONE: ("cancel --force",),
+    _HALF_UNDONE: ("cancel",),
+    _STARTED_OVER: ("cancel --force", "delete --yes"),
+}
 _IDS_A_COMMAND = 100
 _SIGNAL_CHARACTERS_MAX = 1_000
 _NAMED_MAX = 10
@@ -84,7 +94,11 @@ async def compare(
         found |= await _look_up(client, [twins.ids[e.id] for e in lacked if e.id in twins.ids])
         for task in some:
             twin = twins.ids.get(task.id)
-            if kind := _difference(task, found.get(twin or task.id), has_twin=twin is not None):
+            kind = _difference(task, found.get(twin or task.id), has_twin=twin is not None)
+            if kind in (_UNDONE, _HALF_UNDONE):
+                with suppress(TaskUnknown):  # Its repair here may be under way already.
+                    kind = None if _lead(task, await client.steps_page(task.id)) < 0 else kind
+            if kind:
                 lines[kind].append(describe(state, task, twin, found.get(twin or task.id)))
     for kind, listed in lines.items():
         _print(kind, listed)
@@ -96,25 +110,37 @@ def _print(kind: str, listed: list[str]) -> None:
         echo(f"{number_of_tasks(len(listed))} {kind}:", *listed, err=True)
     ids = [line.split()[0] for line in listed] if kind in _REMEDIES else []
     for start in range(0, len(ids), _IDS_A_COMMAND):
-        echo(f"quorate {_REMEDIES[kind]} {' '.join(ids[start : start + _IDS_A_COMMAND])}", err=True)
+        for verb in _REMEDIES[kind]:
+            echo(f"quorate {verb} {' '.join(ids[start : start + _IDS_A_COMMAND])}", err=True)
+
+
+def _lead(task: Task, here: types.StepPage) -> int:
+    """Positive if the source has started *task* over more lately, negative if the cluster has."""
+    own = steps_of(task) or Steps(0)
+    return (own.discarded or {}).get(RETRIES_FROM, 0) - here["discarded"].get(RETRIES_FROM, 0)
 
 
 async def list_ahead(client: Client, state: State, twins: Twins, tasks: list[Task]) -> None:
     """Print those of the *tasks* that both sides have, and that came further in the source."""
-    lines, undone = [], []
+    lines, undone, started_over = [], [], []
     for task in tasks:
         if (own := steps_of(task)) is None:
             continue
         task_id = twins.id_here(task.id)
         try:
             here = {(e["name"], e["task_id"]) for e in await client.steps(task_id)}
+            page = await client.steps_page(task_id)
         except TaskUnknown:
             continue
         made = (e for e in own.by_name.values() if e.kind is not StepKind.SLEEP and "#" in e.name)
         ahead = [each for each in made if (each.name, each.task_id) not in here]
         line = describe(state, task, twins.ids.get(task.id))
-        if compensations.ends_with_one(own) and any(map(compensations.is_compensation, ahead)):
-            undone.append(line)
+        goes_on = page["status"] not in FINAL and _lead(task, page) >= 0
+        can_return = page["status"] != "completed" and task_id == task.id and not task.spec.is_child
+        if _lead(task, page) > 0 and can_return:
+            started_over.append(line)
+        elif compensations.ends_with_one(own) and any(map(compensations.is_compensation, ahead)):
+            undone += [line] * goes_on
         elif names := [each.name for each in ahead]:
             named = as_json(names[:_NAMED_MAX]) + " and more" * (len(names) > _NAMED_MAX)
             signals = (_signal(state, task_id, own, e) for e in ahead if e.kind is StepKind.SIGNAL)
@@ -122,6 +148,7 @@ async def list_ahead(client: Client, state: State, twins: Twins, tasks: list[Tas
     if lines:
         echo(f"{number_of_tasks(len(lines))} {_AHEAD}:", *chain(*lines), err=True)
     _print(_HALF_UNDONE, undone)
+    _print(_STARTED_OVER, started_over)
 
 
 def _signal(state: State, task_id: str, own: Steps, step: Step) -> str | None:

@@ -1,14 +1,25 @@
 """After a restore, the printed commands keep workflows from undoing or repeating their orders."""
 
 import asyncio
+import math
 import re
 import shlex
 from contextlib import asynccontextmanager
 from functools import partial
+from uuid import uuid4
 
 import pytest
 
-from quorate import BlockingClient, Client, Context, NotCommitted, Worker, WorkerSettings, task
+from quorate import (
+    BlockingClient,
+    Client,
+    Context,
+    NotCommitted,
+    StepFailed,
+    Worker,
+    WorkerSettings,
+    task,
+)
 from quorate.cluster.host import RealHost
 from quorate.cluster.snapshots.restore import read_backup
 from quorate.node.commands.restored_workflows import lines_about
@@ -119,6 +130,50 @@ async def test_the_commands_of_resubmit_settle_each_order(tmp_path, command_line
     assert re.search(r"checkout +blocked +the signal paid +5 +0", restored.stdout)
 
 
+async def test_keys_that_a_lost_repair_has_used_are_not_used_again(tmp_path, command_line):
+    keys, order = [], str(uuid4())
+
+    @task("saga", max_attempts=1)
+    async def saga(context: Context) -> None:
+        await context.step("charge", lambda: keys.append(context.step_key))
+        try:
+            await context.step("check", math.log, len(keys) - 1)  # Only the first time fails.
+        except StepFailed:
+            await context.step("refund", int)
+            raise
+        await context.signal("paid")
+
+    async def start_over(side):
+        async def is_waiting():
+            return (await side.client.task(order))["status"] == "blocked"
+
+        await side.client.resume(order, from_step="charge")
+        async with working(side, saga):
+            await wait_until(is_waiting)
+
+    async with Side(tmp_path / "old", 1) as old, Side(tmp_path / "new", 1) as new:
+        await old.open()
+        async with old.client:
+            async with working(old, saga):
+                await (await old.client.submit(saga.using(id=order))).ended(timeout=60)
+            await old.client.backup(tmp_path / "backup")
+            await start_over(old)
+            await old.client.backup(tmp_path / "disk")
+        await asyncio.to_thread(command_line.run, "restore", "backup", f"--data={new.data}/node1")
+        await new.start("node1")
+        new.url, new.client = new.urls["node1"], Client(new.urls["node1"])
+        compare = partial(command_line.run, "resubmit", "--dry-run", QUORATE_URL=new.url)
+        async with new.client:
+            await new.client.maintenance()
+            before = await asyncio.to_thread(compare, "disk")
+            await start_over(new)
+            after = await asyncio.to_thread(compare, "backup")
+
+    assert len(set(keys)) == 3
+    assert "1 task started over in the source" in before.stderr
+    assert "quorate cancel" not in after.stderr
+
+
 async def test_a_resubmit_in_maintenance_mode_leaves_no_keys_behind(tmp_path, command_line):
     async with Side(tmp_path / "old", 1) as old, Side(tmp_path / "new", 1) as new:
         await old.open()
@@ -134,6 +189,19 @@ async def test_a_resubmit_in_maintenance_mode_leaves_no_keys_behind(tmp_path, co
 
     assert (refused.returncode, "maintenance off" in refused.stderr) == (1, True)
     assert (done.returncode, done.stdout) == (0, f"{lost.id}\n")
+
+
+def test_a_bulk_resume_warns_of_the_timeouts_of_recovered_workflows(quorate_cluster, command_line):
+    run = partial(command_line.run, QUORATE_URL=quorate_cluster.url)
+    quorate_cluster.serve(checkout := checkout_with({}, is_broken=False))
+    handle = checkout.submit("unpaid")
+    quorate_cluster.run_until_idle()
+    run("backup", "disk")
+    run("cancel", "--force", handle.id)
+    run("delete", "--yes", handle.id)
+    run("resubmit", "disk", "--workflows")
+
+    assert "AN OVERDUE TIMEOUT FIRES AT ONCE" in run("resume", "--all", "--dry-run").stdout
 
 
 def test_a_restore_counts_the_overdue_waits(quorate_cluster, tmp_path):
