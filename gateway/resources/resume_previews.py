@@ -89,7 +89,7 @@ class Survey:
         self._counts = Counter[str | None]()
         self._groups: dict[tuple[str, str | None], _Group] = {}
         self._reason: str | None = None
-        self._signals_advice = _REFUSED_SIGNALS
+        self._warning = None if from_step is None else _WARNING
 
     def add(self, task: Candidate) -> None:
         """Count *task*, unless the resume of one of its ancestors takes care of it."""
@@ -97,7 +97,7 @@ class Survey:
             return
         self._counts[task.left_out] += 1
         if task.left_out is None and task.is_from_backup:
-            self._signals_advice = _OVERDUE
+            self._warning = _OVERDUE
         if task.left_out is None and task.has_children:
             self.parents[task.id] = None
         if task.left_out in (None, "compensated"):
@@ -125,15 +125,15 @@ class Survey:
         shown = [each.shown() for each in groups]
         resumed = [each for each in shown if each["resumed"] and (each["again"] or each["stay"])]
         discards = any(each["discarded_signals"] for each in resumed)
-        advice = _DISCARDED_SIGNALS * discards + self._signals_advice
+        advice = _DISCARDED_SIGNALS * discards + _REFUSED_SIGNALS
         return {
             "summary": "; ".join([*parts, *remarks]),
             "matching": counts[None],
             "compensated": counts["compensated"],
             "skipped": counts["skipped"],
             "reason": self._reason,
-            "warning": _WARNING if start and counts[None] else None,
-            "signals_advice": advice if resumed else None,
+            "warning": self._warning if counts[None] else None,
+            "signals_advice": advice if resumed and self._warning != _OVERDUE else None,
             "groups": shown[:GROUPS_MAX],
             "other_groups": len(groups[GROUPS_MAX:]),
         }

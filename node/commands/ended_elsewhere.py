@@ -35,7 +35,11 @@ _FINISHED = (
     "ended in the source as workflows, but STILL TO RUN here; end them by force, because a plain"
     " cancel would compensate"
 )
-_UNDONE = "undone in the source, but STILL TO RUN here as if they were not; end them by force"
+_UNDONE = (
+    "undone in the source, but STILL TO RUN here as if they were not; end them by force. Those that"
+    " had failed are then no dead letters: if you still owe their work, start them over with"
+    " `quorate resume ID --from STEP`, and never without --from"
+)
 _HALF_UNDONE = (
     "partly undone in the source, but STILL TO RUN here as if they were not; cancel them, so that"
     " they compensate here"

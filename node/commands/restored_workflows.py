@@ -33,6 +33,7 @@ _OTHERS = (
     "Look up a dead letter too before you resume it: it may have been repaired after the backup.",
     "Workflows that began after the backup are missing. Submit one again only if it had not ended.",
     "Give it its old id: with an idempotency key alone it gets new step keys, and charges again.",
+    "But if it was ever undone, its step keys are used up: undo the rest, and give it a new id.",
 )
 _IF_NOT_HELD = (
     "They go on as soon as the cluster starts. To check them first, empty the directory, and"

@@ -94,7 +94,8 @@ class _Resume:
         if found["matching"]:
             await self._confirm(client, "Resume them?")
         # The group keeps the operation to what the user has seen.
-        seen = {"group": found["groups"][0]["group"]} if found["warning"] else {}
+        has_group = "from_step" in self._options and found["matching"]
+        seen = {"group": found["groups"][0]["group"]} if has_group else {}
         operation_id = await client.resume_tasks(
             **self._filters | self._options | seen | self._pace
         )

@@ -223,7 +223,7 @@ class ResumePreview(TypedDict):
     compensated: Annotated[Count, "How many are left out, because they have compensated."]
     skipped: Annotated[Count, "How many others are left out, because a resume by id is refused."]
     reason: Annotated[str | None, "That refusal, for the first of `skipped`."]
-    warning: Annotated[str | None, "With `from`: what to check before you resume."]
+    warning: Annotated[str | None, "With `from`, or from a backup: what to check first."]
     signals_advice: Annotated[str | None, "For workflows: which signals must be sent again."]
     groups: Annotated[list[ResumeGroup], "The 20 largest groups."]
     other_groups: Annotated[Count, "How many more there are."]
