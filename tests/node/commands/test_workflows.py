@@ -100,7 +100,7 @@ def test_a_waiting_task_is_found_and_gets_a_repeated_signal_once(run, client, id
     first, second = (run("signal", found, "ok", '{"by": "Ann"}', "--id", "a") for _ in range(2))
 
     assert first.stdout == second.stdout == "signal:ok#1\n"
-    assert (first.stderr, "already exists" in second.stderr) == ("", True)
+    assert (first.stderr, "No new signal was stored" in second.stderr) == ("", True)
     assert client.steps(ids.order)[-1]["result"] == {"by": "Ann"}
 
 
