@@ -4,6 +4,8 @@ Every write to the log runs on this thread, so the overhead of a job must be low
 `ThreadPoolExecutor` would need locks and a second future for each job. The thread wakes the event
 loop through a pipe, because `call_soon_threadsafe` holds the GIL while it does so: the loop would
 wake up only to wait for the GIL.
+
+A sync on the event loop itself would be faster, but a slow disk would then block the whole node.
 """
 
 from __future__ import annotations

@@ -9,6 +9,9 @@ synced, so nothing in it was acknowledged, and it is cut off. A complete frame w
 is *damaged*, even if it is the last frame. Its content may have been acknowledged, so the node must
 not continue without it (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage",
 FAST 2018).
+
+Segments are appended to. Overwriting a preallocated file would sync faster, but a node could not
+tell the gap that a power cut leaves from a damaged disk.
 """
 
 from __future__ import annotations

@@ -19,7 +19,7 @@ from quorate.cluster.errors import StorageError
 from quorate.cluster.system import limits
 from quorate.cluster.system.processes import end_with_parent
 
-_NICENESS = 10
+_NICENESS = 10  # With SCHED_IDLE, a busy host might never finish a snapshot.
 _STANDARD_ERROR = 2
 _FIRST_OWN_DESCRIPTOR = 3  # 0, 1 and 2 are standard input, output and error.
 _POLL_SECONDS = 0.02

@@ -43,6 +43,7 @@ class Stay:
     def begin(self) -> None:
         """Decide whether the run may wait for the children that it is adding."""
         is_costly = self._cost_seconds >= COSTLY_SECONDS
+        # A run in the worker's last slot never waits, so its children always find one.
         may_stay = is_costly and not self._holds_units and self._shared.has_free_slot()
         self.until = self._shared.loop.time() + self._cost_seconds if may_stay else 0
 
