@@ -100,7 +100,7 @@ def _ignored(new: NewTask, given: dict[str, Any], first: TaskSpec) -> list[str]:
 def _fields(spec: TaskSpec, extras: Extras, run_at_ms: int | None) -> dict[str, Any]:
     """What `_body` has, by the names in a request. A `delay` is part of `run_at`."""
     queue, priority, policy, requires, limits, *newer = spec.submitted or replaceable_values(spec)
-    others = extras._replace(meta=(), key=None, depends_on=(), runs_anyway=False)
+    later = _UNSET_LATER | dict(zip(_LATER, newer, strict=False))
     fields: dict[str, Any] = {
         "type": spec.type,
         "queue": queue,
@@ -109,14 +109,17 @@ def _fields(spec: TaskSpec, extras: Extras, run_at_ms: int | None) -> dict[str, 
         "priority": priority,
         "requires": requires,
         "limits": limits,
-        "notify": newer[0] if newer else None,
+        "notify": later.pop("notify"),
         "key_on_failure": spec.holds_key,
         "run_at": run_at_ms,
         "depends_on": extras.depends_on,
         "on_dependency": extras.runs_anyway,
-        "parent": _compared(others),
-        "data": (spec.content_type, newer[1:]),
+        "parent": (extras.parent, extras.step, extras.forwards_output, extras.debounce),
+        "data": (spec.content_type, later.pop("is_large")),
     }
+    # A newer option is stored under its own name.
+    fields.update(later)
+    fields.update(zip(Extras._fields[_NEWER_EXTRAS:], extras[_NEWER_EXTRAS:], strict=True))
     fields.update(zip(_OF_POLICY, policy, strict=True))
     fields.update({f"meta.{name}": text for name, text in extras.meta})
     return fields
@@ -154,4 +157,8 @@ def _run_at_ms(new: NewTask, now_ms: int) -> int | None:
 
 _ALWAYS_COMPARED: Final = ("type", "queue", "tenant", "key", "parent", "data")
 _OF_POLICY: Final = ("max_attempts", "backoff", "timeout", "ttl", "retention")
+_NEWER_EXTRAS: Final[int] = Extras._fields.index("debounce") + 1
+# The fields at the end of `replaceable_values`, which omits them if they are not set.
+_LATER: Final[tuple[str, ...]] = TaskSpec._fields[TaskSpec._fields.index("notify") :]
+_UNSET_LATER: Final[dict[str, Any]] = {name: getattr(TaskSpec("", ""), name) for name in _LATER}
 _UNSET: Final = _fields(TaskSpec("", ""), NO_EXTRAS, None)
