@@ -60,7 +60,8 @@ check: $(VENV)/.for-development ## Check lint rules, formatting, the rules of th
 docs: $(VENV)/.for-development ## Build the manual as a site with search, in build/manual/site
 	@$(bin)/python -m scripts.manual $(if $(MERMAID),--mermaid '$(MERMAID)')
 
-reference: $(VENV)/.for-development ## Generate the tables and the API in docs/reference from the code
+reference: $(VENV)/.for-development ## Generate the clients' typed options, and the tables and the API in docs/reference
+	@$(bin)/python -m scripts.typed_options
 	@$(bin)/python -m scripts.manual.reference
 
 bench: $(VENV)/.for-development ## Measure how fast tasks are submitted and run, and compare with the targets

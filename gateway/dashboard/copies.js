@@ -6,10 +6,27 @@ import { agreed, tell, waiting } from "./ask.js";
 import { counted, number } from "./format.js";
 import { given } from "./route.js";
 
-const KEPT =
-	"type argument queue priority max_attempts backoff timeout ttl retention requires meta key key_on_failure tenant limits notify origin origin_tenant".split(
-		" ",
-	);
+// `make reference` writes this list from the table in `task_options.py`.
+const COPIED = [
+	"type",
+	"queue",
+	"priority",
+	"max_attempts",
+	"backoff",
+	"timeout",
+	"ttl",
+	"retention",
+	"requires",
+	"meta",
+	"argument",
+	"key",
+	"key_on_failure",
+	"tenant",
+	"limits",
+	"origin",
+	"origin_tenant",
+	"notify",
+];
 const PRIME = (1n << 80n) - 65n;
 const MARK = "-8c0b-a7e5-";
 const AT_ONCE = 4; // A browser has six connections.
@@ -17,7 +34,7 @@ const AT_ONCE = 4; // A browser has six connections.
 /** The data of a task, exactly as the node writes it. */
 export const dataText = async ({ id }) => (await readWhole(`tasks/${part(id)}/data`)).text();
 
-const optionsOf = (one) => given(Object.fromEntries(KEPT.map((name) => [name, one[name]])));
+const optionsOf = (one) => given(Object.fromEntries(COPIED.map((name) => [name, one[name]])));
 
 /** Submit a task with the options of `one`. `data` is JSON. */
 export const submitLike = (one, id, data) =>

@@ -21,11 +21,6 @@ _PRIME = (1 << 80) - 65
 _MARK = "-8c0b-a7e5-"  # The version and the variant of a UUIDv8, and 26 bits of our own.
 _AT_ONCE = 100
 _ENDED = ("completed", "failed", "cancelled", "expired")
-_KEPT = (
-    "type", "argument", "queue", "priority", "max_attempts", "backoff", "timeout", "ttl",
-    "retention", "requires", "meta", "key", "key_on_failure", "tenant", "limits", "notify",
-    "origin", "origin_tenant",
-)  # fmt: skip
 
 _Outcome = Literal["copied", "existing", "skipped"]
 
@@ -116,8 +111,11 @@ class Copies(Pages):
         return "existing"
 
     async def _submit_copy(self, id_: str, task: Mapping[str, Any]) -> _Outcome:
+        # The table needs a part of the state machine, which other calls do without.
+        from quorate.protocol.validation.task_options import COPIED  # noqa: PLC0415
+
         data = await self.data(task["id"]) if task.get("data_bytes") else task["data"]
-        options = {name: task[name] for name in _KEPT if task.get(name) is not None}
+        options = {name: task[name] for name in COPIED if task.get(name) is not None}
         await self.call("submit", {**options, "id": id_, "data": data})
         return "copied"
 

@@ -75,21 +75,30 @@ class Notify(TypedDict):
     on: NotRequired[Sequence[Literal["completed", "failed", "cancelled", "expired"]] | None]
 
 
+# `make reference` writes the fields from the table in `task_options.py`.
 class TaskOptions(TypedDict, total=False):
-    """Options that a task type can set for all its tasks. One that is None has its default."""
+    """Options that a task type can set for all its tasks. One that is None has its default.
 
-    queue: str | Queue | None
-    priority: int | Literal["low", "normal", "high", "critical"] | None
-    max_attempts: int | None
-    backoff: Backoff | None
-    timeout: Duration | None  # How long an attempt may run.
-    ttl: Duration | None  # How long the task may wait before it expires.
-    retention: Duration | None  # How long the task is kept after it has ended.
-    requires: Sequence[str] | None  # Tags that a worker must have.
+    `limits` is a list such as `[crm]`, or with units, `{crm: 3}`.
+    """
+
+    queue: str | Queue | None  # Queue of the task.
+    # Tasks with a higher priority start first: each level is a head start of five minutes.
+    priority: Literal["low", "normal", "high", "critical"] | int | None
+    max_attempts: int | None  # Number of attempts before the task fails; 4 by default.
+    backoff: Backoff | None  # Exponential backoff between attempts.
+    timeout: Duration | None  # Time limit for one attempt, in seconds.
+    ttl: Duration | None  # Seconds that the task may wait before it expires.
+    retention: Duration | None  # Seconds to keep the task after it has ended.
+    requires: Sequence[str] | None  # Tags that the worker must have.
+    # Your own key-value pairs of strings, stored with the task and sent to its worker.
     meta: Mapping[str, str] | None
-    # The limits that a running task uses: `[crm]`, or with units, `{crm: 3}`.
+    # Maps the name of each limit that applies to the task to the number of units that the task uses
+    # while it runs.
     limits: LimitUnits | None
-    notify: Notify | HasType | str | None  # A task of this type is submitted when the task ends.
+    # Each time the task ends, the cluster submits a task of the given type, whose data describes
+    # the outcome.
+    notify: Notify | HasType | str | None
 
 
 class MapOptions(TypedDict, total=False):
@@ -100,32 +109,39 @@ class MapOptions(TypedDict, total=False):
     in_flight: int
 
 
+# `make reference` writes the fields from the table in `task_options.py`.
 class SubmitOptions(TaskOptions, total=False):
     """All options of a submission: those of its type, and those for a single task."""
 
-    id: str | None  # Submitting the same id again does not create a second task.
-    idempotency_key: str | int | None
+    id: str | None  # A UUID of your choice.
+    # Seconds to wait before the first run; cannot be combined with `run_at`.
     delay: Duration | None
+    # Time before which the task does not start; cannot be combined with `delay`.
     run_at: PointInTime | None
-    key: str | int | None  # Tasks with the same key in one queue run one at a time, in order.
-    # Whether later tasks with this key may run after this task has failed.
+    # Resubmitting the same key and body returns the existing task.
+    idempotency_key: str | int | None
+    key: str | int | None  # Ordering key.
+    # What happens to later tasks with the same `key` if all attempts of this task fail.
     key_on_failure: Literal["continue", "hold"] | None
-    tenant: str | int | None  # Who the task belongs to. A queue's tenants take turns.
-    # Skip the submission if an equal task exists. The value says which tasks count: waiting ones,
-    # unfinished ones, or those submitted within the given duration.
+    tenant: str | int | None  # The tenant that the task belongs to, for example a customer.
+    # Skip the submission if an equal task exists.
     unique: Literal["waiting", "unfinished"] | Duration | None
-    # For `unique` and `debounce`, tasks with the same `unique_key` are equal.
+    # For `unique`, tasks with the same `unique_key` are equal, even if their type, queue, tenant or
+    # data differ.
     unique_key: str | int | None
-    # Run once, this long after the last equal submission, with the last data.
+    # Run once, this many seconds after the last submission with the same `unique_key`, with the
+    # newest data.
     debounce: Duration | None
-    debounce_max: Duration | None  # The longest wait after the first submission.
-    debounce_version: int | None  # Decides which submission is the last, in place of the clocks.
-    debounce_at: PointInTime | None  # When the change was made; by default, now.
-    origin: str | None  # The id of the task whose handler submits this task.
-    # The task is blocked until these tasks have completed.
+    # For `debounce`, the longest wait in seconds after the first submission.
+    debounce_max: Duration | None
+    debounce_version: int | None  # For `debounce`, a number that grows with each change.
+    debounce_at: PointInTime | None  # For `debounce`, when the change was made.
+    origin: str | None  # Id of the task whose handler submits this task.
+    # The task is blocked until the tasks with these ids have completed.
     depends_on: Sequence[str | HasId] | None
-    on_dependency: Literal["cancel", "run"] | None  # What happens if one of them does not complete.
-    # Only for a child: what it emits is also added to its parent's output.
+    # What happens if a task in `depends_on` does not complete.
+    on_dependency: Literal["cancel", "run"] | None
+    # Whether the values that the child emits are also added to its parent's output.
     forward_output: bool | None
 
 

@@ -44,6 +44,7 @@ PRIORITY_ENTRY = "django_priority"  # The `meta` key that stores the original Dj
 _warned: set[str] = set()  # The tasks whose keys have changed.
 
 
+# `make reference` writes the first block of fields from the table in `task_options.py`.
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no parameters.
     """A Django task. An option that is None gets the backend's or the cluster's default."""
@@ -55,11 +56,11 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
     retention: Duration | None = None
     requires: Sequence[str] | None = field(default=None, hash=False)
     meta: Mapping[str, str] | None = field(default=None, hash=False)
-    limits: LimitUnits | None = field(default=None, hash=False)
     idempotency_key: str | int | None = None
     key: str | int | None = None
     key_on_failure: Literal["continue", "hold"] | None = None
     tenant: str | int | None = None
+    limits: LimitUnits | None = field(default=None, hash=False)
     unique: Literal["waiting", "unfinished"] | Duration | None = None
     unique_key: str | int | None = None
     debounce: Duration | None = None
@@ -69,6 +70,7 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
     depends_on: Sequence[str | HasId] | None = field(default=None, hash=False)
     on_dependency: Literal["cancel", "run"] | None = None
     notify: Notify | HasType | str | None = field(default=None, hash=False)
+
     # These belong to the task's definition, where the worker and `quorate_apply` read them.
     process: bool = False
     new_thread: bool = False

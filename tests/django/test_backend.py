@@ -8,8 +8,7 @@ import socket
 import subprocess
 import sys
 from datetime import datetime, timedelta
-from inspect import get_annotations
-from typing import Any, get_type_hints
+from typing import Any
 
 import django
 import pytest
@@ -21,7 +20,6 @@ from django.utils import timezone
 from shop import tasks
 
 from quorate import BlockingClient, NotCommitted
-from quorate.client.submissions import SubmitOptions
 from quorate.cluster.errors import ConfigurationError
 from quorate.django import interface, options, schedule, threads
 from quorate.django.handlers import project_handlers
@@ -33,7 +31,7 @@ from quorate.django.interface import (
     task_backends,
     task_enqueued,
 )
-from quorate.django.task import OPTIONS, QuorateTask, as_quorate_priority, as_stored
+from quorate.django.task import QuorateTask, as_quorate_priority, as_stored
 from quorate.testing.cluster import MemoryCluster
 from tests.waiting import until
 
@@ -170,17 +168,6 @@ def test_a_task_that_was_removed_can_be_enqueued_again_with_its_idempotency_key(
 
 def test_a_definition_may_have_an_option_whose_key_comes_later():
     assert tasks.pack.using(key_on_failure="hold").using(key="a").key_on_failure == "hold"
-
-
-def test_the_task_class_has_each_option_with_the_type_that_the_client_declares():
-    declared = get_type_hints(SubmitOptions)
-    added = get_annotations(QuorateTask, eval_str=True)
-
-    del added["process"], added["new_thread"], added["match_steps"], added["schedules"]
-    del added["former_names"], added["renamed_steps"], added["require_encryption"]
-    del added["output"], added["progress"], added["checkpoint"], added["_chosen"]
-
-    assert added == {name: declared[name] | None for name in OPTIONS}
 
 
 def test_an_unreachable_cluster_is_an_error() -> None:

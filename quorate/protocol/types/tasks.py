@@ -63,8 +63,9 @@ class Notify(TypedDict):
     on: list[Ending]
 
 
+# `make reference` writes the fields from the table in `task_options.py`.
 class ReturnedOptions(TypedDict):
-    """The options that are shown with a task. A test compares them with the table of options."""
+    """The options that are shown with a task."""
 
     queue: str
     priority: Annotated[Count, Keywords(maximum=PRIORITY_MAX)]

@@ -2,8 +2,8 @@
 
 The command line and clients import this module, so it must not import the server.
 
-Three classes repeat the table for type checkers: `SubmitOptions`, `TaskOptions` and Django's
-`QuorateTask`. A test compares each with the table.
+After a change, run `make reference`. It writes the options into the typed classes of the clients
+and of Django, and into the dashboard (`scripts/typed_options.py`).
 """
 
 from __future__ import annotations
@@ -93,7 +93,7 @@ class Option(Field[T]):
             check: validates a value, and converts it to the stored form.
             path: the attribute of a task that stores the value. None if the option only controls
                 the submission: `submissions.py` must then handle it, and schedules refuse it.
-            description: for `/openapi.json` and `quorate submit --help`.
+            description: for `/openapi.json`, the manual, `--help` and the clients' types.
             default: as a client would write it. It must equal the attribute's default.
             since: the first state machine version that has the option.
             needs: the option without which this one must not be given.
@@ -386,6 +386,9 @@ OF_TYPE = tuple(option for option in _TABLE if option.bit)
 OF_USERS = tuple(
     option for option in _TABLE if option.name not in ("argument", "origin_tenant", "implicit")
 )
+# The fields that a copy takes from its original. It is neither deduplicated nor blocked.
+_NOT_COPIED = ("unique", "debounce", "depends_on", "on_dependency", "implicit")
+COPIED = ("type", *(option.name for option in STORED if option.name not in _NOT_COPIED))
 # The first state machine version that refuses no option.
 ALL_OPTIONS_FROM = max(option.since for option in _TABLE if not option.is_hint)
 _LATER_THAN = [[each for each in STORED if each.since > rules] for rules in range(ALL_OPTIONS_FROM)]

@@ -1,24 +1,19 @@
 """The table of task options agrees with its typed copies and with the state machine's records."""
 
-from typing import Literal, get_args, get_origin, get_type_hints
+from typing import get_args
 
 import pytest
 
-from quorate.client.submissions import Backoff, SubmitOptions, TaskOptions
-from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS
+from quorate.client.submissions import Backoff
+from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, Extras, TaskSpec
+from quorate.gateway.resources import resubmissions
 from quorate.gateway.responses.options import given_options, returned_options
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting import submissions
-from quorate.protocol import types
-from quorate.protocol.validation.task_options import (
-    OF_TYPE,
-    OF_USERS,
-    OPTIONS,
-    STORED,
-    rules_needed,
-)
+from quorate.protocol.validation.task_options import OF_TYPE, OPTIONS, STORED, rules_needed
 from quorate.protocol.wire.encoding import Format
+from scripts.typed_options import stale_files
 
 VALUES = {
     "queue": "q",
@@ -36,7 +31,6 @@ VALUES = {
     "limits": {"db": 2},
     "unique": 60,
 }
-JSON_TYPES = {str: "string", int: "integer", float: "number", bool: "boolean"}
 
 
 def new_task(**options):
@@ -44,23 +38,30 @@ def new_task(**options):
     return submissions.new_task(body, {}, SubmitDefaults(), Format.JSON, rules=3)
 
 
-def test_the_typed_options_of_the_client_are_those_of_the_table():
-    assert SubmitOptions.__annotations__.keys() == {"forward_output", *(o.name for o in OF_USERS)}
-    assert TaskOptions.__annotations__.keys() == {option.name for option in OF_TYPE}
+@pytest.mark.scan
+def test_the_generated_options_are_those_of_the_table():
+    assert [str(file) for file in stale_files()] == [], "run `make reference`"
+
+
+def test_the_client_declares_the_members_of_backoff():
     assert Backoff.__annotations__.keys() == OPTIONS["backoff"].check.schema["properties"].keys()
 
 
-@pytest.mark.parametrize("option", OF_USERS, ids=lambda option: option.name)
-def test_the_client_declares_the_words_and_simple_types_that_an_option_takes(option):
-    hint = get_type_hints(SubmitOptions)[option.name]
-    hints = (hint, *get_args(hint))
-    schemas = option.check.schema.get("anyOf", [option.check.schema])
+@pytest.mark.parametrize(
+    ("record", "types"), [(TaskSpec, resubmissions._Spec), (Extras, resubmissions._Extras)]
+)
+def test_a_resubmission_checks_the_type_of_each_stored_field(record, types):
+    missing = record._fields[len(get_args(types)) :]
 
-    words = {word for each in hints if get_origin(each) is Literal for word in get_args(each)}
-    assert words == {word for schema in schemas for word in schema.get("enum", ())}
-    for schema in schemas:
-        if schema["type"] in JSON_TYPES.values() and "enum" not in schema:
-            assert schema["type"] in map(JSON_TYPES.get, hints)
+    assert not missing, f"add their types to `_Spec` or `_Extras` in {resubmissions.__file__}"
+
+
+def test_a_newer_option_is_stored_under_its_own_name():
+    """`same_id.py` finds it by this name among the implicit options."""
+    last = {TaskSpec: OPTIONS["implicit"].place, Extras: OPTIONS["debounce"].place}
+    newer = [each for each in STORED if each.place > last.get(each.record, each.place)]
+
+    assert [each.attribute for each in newer] == [each.name for each in newer]
 
 
 def test_each_default_of_a_type_has_an_option():
@@ -125,12 +126,6 @@ def test_a_cached_submission_does_not_hide_an_error_in_an_unshared_option(valid,
 
     with pytest.raises(Problem):
         new_task(**invalid)
-
-
-def test_the_response_of_a_task_declares_the_returned_options():
-    returned = [name for name, option in OPTIONS.items() if option.is_returned]
-
-    assert sorted(types.ReturnedOptions.__annotations__) == sorted(returned)
 
 
 def test_only_debounced_tasks_need_the_rules_with_debounce():
