@@ -12,7 +12,7 @@ import pytest
 from examples import images
 from quorate.node import Context, GiveUp
 from quorate.testing.cluster import MemoryCluster
-from tests.manual.pages import ROOT, code
+from tests.manual.pages import ROOT, block
 
 
 @pytest.mark.slow
@@ -55,7 +55,7 @@ def test_its_handler_runs_from_a_program_without_a_loop(quorate_cluster: MemoryC
 def test_the_program_of_the_readme_runs(quorate_cluster, tmp_path):
     readme = (ROOT / "README.md").read_text()
     program = tmp_path / "my_tasks.py"
-    program.write_text(code("README.md")[0])
+    program.write_text(block("README.md", "# my_tasks.py"))
     greet = runpy.run_path(str(program), run_name="my_tasks")["greet"]
     quorate_cluster.serve(greet)
 

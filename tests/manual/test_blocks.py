@@ -30,8 +30,8 @@ def check_session(text):
 
 
 def check_windows_commands(text):
-    """`tests/systems/test_windows.py` runs those of the README."""
-    assert ("bat", text) in blocks("README.md")
+    """`tests/systems/test_windows.py` runs those of the guide."""
+    assert ("bat", text) in blocks("docs/guide/windows.md")
 
 
 def check_tokens(text):

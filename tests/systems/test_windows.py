@@ -1,4 +1,4 @@
-"""Installs Quorate as the README says for Windows, and runs the tests of `on_windows/` in Wine.
+"""Installs Quorate as the guide for Windows says, and runs the tests of `on_windows/` in Wine.
 
 `scripts/install-programs` installs a Python for Windows, and a Debian system with Wine 10.
 """
@@ -84,7 +84,7 @@ def on_windows(tmp_path_factory):
         line = f"python tests/systems/windows_alone.py {' '.join(files)}"
         assert re.search(r"= \d+ passed", cmd(activate, line, **variables))
 
-    block = re.search(r"```bat\n([^`]*)", (ROOT / "README.md").read_text())[1]
+    block = re.search(r"```bat\n([^`]*)", (ROOT / "docs/guide/windows.md").read_text())[1]
     create, activate, install, _demo = block.splitlines()
     try:
         clone_without_links(clone)

@@ -25,7 +25,7 @@ TESTS = ["clients.py", "workers.py", "nodes.py", "celery_pools.py", *OF_FIXTURE]
 def copy_tests(folder):
     shutil.copytree(ROOT / "tests/systems/on_windows", folder, dirs_exist_ok=True)
     shutil.copytree(ROOT / "tests/testing", folder / "tests/testing")
-    for page in ("README.md", "docs/guide/quickstart.md"):
+    for page in ("docs/guide/windows.md", "docs/guide/quickstart.md"):
         shutil.copy(ROOT / page, folder)
     example = re.search(r"# my_tasks\.py\n[^`]*", (ROOT / "README.md").read_text("utf-8"))
     (folder / "my_tasks.py").write_text(example[0], "utf-8")

@@ -93,7 +93,7 @@ def test_a_backup_is_restored(tmp_path):
 
 
 def test_the_demo_kills_its_leader_and_no_process_outlives_a_killed_demo(tmp_path):
-    (line,) = re.findall(r"^quorate up --demo", Path("README.md").read_text("utf-8"), re.MULTILINE)
+    (line,) = re.findall(r"^quorate up --demo", Path("windows.md").read_text("utf-8"), re.MULTILINE)
 
     with Console(f"{line} --port {free_port()} --data data", tmp_path) as console:
         console.wait_for("Killing the leader")
