@@ -73,7 +73,7 @@ def audit(
 @click.option(
     "--days",
     type=click.IntRange(7, 3_660),
-    help="Keep records this long. Older ones are deleted at once.",
+    help="Keep records for this many days. Older ones are deleted at once.",
 )
 @client_options
 def retention(*, days: int | None, url: str, patience: float, wants_json: bool) -> int:

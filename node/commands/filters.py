@@ -40,7 +40,9 @@ _OPTIONS = (
         help="Only tasks whose last run used this version of the code.",
     ),
     click.option("--schedule", cls=Filter, help="Only tasks that this schedule submitted."),
-    click.option("--tenant", cls=Filter, help="Only tasks of this tenant."),
+    click.option(
+        "--tenant", cls=Filter, help="Only tasks of this tenant, and those derived from them."
+    ),
     click.option("--key", cls=Filter, help="Only tasks with this ordering key."),
     click.option(
         "--origin", cls=Filter, metavar="ID", help="Only tasks that this task's handler submitted."
@@ -71,8 +73,8 @@ _OPTIONS = (
     click.option(
         "--error-group",
         cls=Filter,
-        help="Only tasks with an error of this group of `quorate errors`. A whole error message"
-        " stands for its group and its variant.",
+        help="Only tasks whose error is in this group, as `quorate errors` shows it. If you give"
+        " a whole error message, its status code or name must match too.",
     ),
     click.option(
         "--error-variant", cls=Filter, help="Only tasks whose error has this status code or name."

@@ -37,7 +37,7 @@ _WRONG_STATE = "this answer has a wrong `state`, so it belongs to another login"
 
 
 @click.command()
-@click.option("--issuer", metavar="NAME", help="Needed if the nodes offer several.")
+@click.option("--issuer", metavar="NAME", help="The provider, if the nodes offer several.")
 @click.option(
     "--no-browser",
     "pastes",

@@ -16,7 +16,7 @@ from quorate.node.commands.output import as_json
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
-_reason = click.option("--reason", help="Why. Clients whose submissions are refused get this text.")
+_reason = click.option("--reason", help="The text that clients get when a submission is refused.")
 _type = click.argument("task_type", metavar="TYPE")
 
 

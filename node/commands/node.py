@@ -70,7 +70,7 @@ _SINGLE_RAFT = "127.0.0.1:0"  # Nobody connects to it, so any free port will do.
     "--id",
     "node_id",
     variable="QUORATE_ID",
-    help="Id of this node; it must be listed in --cluster. Without both, it is a single node.",
+    help="Id of this node; it must be listed in --cluster. For a single node, leave out both.",
 )
 @protection_option(
     "--cluster",

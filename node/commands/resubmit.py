@@ -126,7 +126,8 @@ _COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name n
     "--removed",
     "has_removed",
     is_flag=True,
-    help="From another cluster's data: also tasks of which this cluster has only the key left.",
+    help="From another cluster's data: also tasks that this cluster has probably run and removed, "
+    "because it still knows their idempotency keys.",
 )
 @click.option(
     "--workflows",

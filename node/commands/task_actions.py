@@ -210,7 +210,7 @@ async def _ask_about_signals(client: Client, task_id: str, step: str | None) -> 
 def run_now(**given: Any) -> int:
     """Start the next attempt of the retrying tasks with the given IDs, or that match the filters.
 
-    Use this when you have mended the cause of their errors. It also ends the backoff of a
+    Use this when you have fixed the cause of their errors. It also ends the backoff of a
     workflow's steps. The attempt counts as usual, and still needs a worker and its limits.
     """
     return _run(_RUN_NOW, yes=True, **given)
@@ -245,7 +245,8 @@ def wake(**given: Any) -> int:
 def delete(*, damaged: bool, **given: Any) -> int:
     """Permanently delete tasks by their IDs or by filters, except running ones.
 
-    The descendants of a workflow go with it. It says how many matching tasks it has skipped.
+    Deleting a workflow also deletes its descendants. The command says how many matching tasks it
+    has skipped.
     """
     if damaged:
         given["filters"]["damaged"] = True

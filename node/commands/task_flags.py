@@ -37,6 +37,37 @@ _SPECIAL: Mapping[str, Mapping[str, Any]] = {
     "depends_on": {"metavar": "ID"},
     "notify": {"type": _notification, "multiple": False, "metavar": "TYPE[=STATUS,...]"},
 }
+# For these options, the table describes a JSON object, a list or a response, and not the flag.
+_HELP: Mapping[str, str] = {
+    "id": "A UUID of your choice for the task. If you repeat the command with the same id, data "
+    "and options, you get the existing task.",
+    "queue": "Queue of the task; by default that of its type, or `default`.",
+    "backoff": "One setting of the exponential backoff between attempts, such as initial=10. The "
+    "defaults are initial=5 and max=3600 (in seconds), multiplier=2 and jitter=0.1.",
+    "requires": "A tag that the worker must have.",
+    "meta": "An entry of your own metadata, which is stored with the task and sent to its worker.",
+    "idempotency_key": "If you repeat the command with the same key, data and options, you get "
+    "the existing task. By default, a key is remembered for 24 hours. It matches only in the "
+    "queues that the token may see.",
+    "key_on_failure": "What later tasks with the same --key do if this task fails in all attempts: "
+    "continue (the default), or hold until this task is retried or deleted.",
+    "limits": "A limit that applies to the task. The task uses N of its units, by default 1.",
+    "unique": "Submit nothing if an equal task is waiting, is unfinished, or was submitted in the "
+    "last SECONDS, and print that task's id. Equal tasks have the same type, queue, tenant and "
+    "data. The period ends early if that task is cancelled or deleted.",
+    "unique_key": "With --unique: compare this text instead of type, queue, tenant and data, in "
+    "the queues that the token may see. With --debounce: compare it instead of the data.",
+    "debounce_max": "With --debounce: the longest wait in seconds after the first submission.",
+    "debounce_version": "With --debounce: a number that grows with each change. Only a higher "
+    "version replaces data that has a version.",
+    "debounce_at": "With --debounce: when the change was made, by default now. Without versions, "
+    "the later change wins.",
+    "depends_on": "Block the task until the existing task with this id has completed.",
+    "on_dependency": "What happens if a task in --depends-on does not complete: cancel this task "
+    "(the default), or run it when all of them have ended.",
+    "notify": "When the task ends, submit a callback: a task of this type, whose data describes "
+    "the outcome. TYPE=failed,expired does so only for these statuses.",
+}
 
 
 def flags_except(left_out: Collection[str]) -> Callable[[F], F]:
@@ -77,7 +108,7 @@ def _help(option: Option[Any]) -> str:
     def as_flag(quoted: re.Match[str]) -> str:
         return flag_of(quoted[1]) if quoted[1] in OPTIONS else quoted[1]
 
-    return re.sub(r"`(\w+)`", as_flag, option.description)
+    return _HELP.get(option.name) or re.sub(r"`(\w+)`", as_flag, option.description)
 
 
 def _settings(schema: Schema) -> dict[str, Any]:

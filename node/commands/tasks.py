@@ -185,7 +185,7 @@ def _print_task(task: Row) -> None:
 @click.option(
     "--sort",
     type=click.Choice(["newest", "oldest", "last_failed"]),
-    help="Which come first. last_failed lists only dead letters.",
+    help="The order of the list. last_failed lists only dead letters, the latest failure first.",
 )
 @limit_options("tasks")
 @client_options

@@ -115,7 +115,12 @@ def send_signal(
 @click.option(
     "--id", "message_id", help="An id for this message. Repeating it stores no second message."
 )
-@flags_except({*NOT_OF_RECIPIENT, "unique"})
+@click.option(
+    "--unique-key",
+    help="Send the message to the unfinished task with this key, instead of one with the same "
+    "type, queue, tenant and data. It matches only in the queues that the token may see.",
+)
+@flags_except({*NOT_OF_RECIPIENT, "unique", "unique_key"})
 @client_options
 def send_message(
     *,
@@ -132,7 +137,7 @@ def send_message(
     """Send the signal NAME with JSON as its data to a task of type TYPE, and print the task's id.
 
     This is signal-with-start: the task is submitted unless an equal one is unfinished. If it
-    completes without reading this message, a next task gets it.
+    completes without reading this message, a new task is submitted and gets the message.
 
     \b
     Example: quorate send agents.chat message '"Hello"' --unique-key chat-7

@@ -1,17 +1,29 @@
 """`quorate submit` has a flag for each option of a task."""
 
+import re
+
 import click
 import pytest
 
 from quorate.client.submissions import SubmitOptions
 from quorate.node.commands.submit import submit
 from quorate.node.commands.task_flags import chosen_options
+from quorate.node.commands.workflows import send_message
 
 OPTIONS = SubmitOptions.__annotations__.keys() - {"forward_output"}  # That is only for children.
 
 
 def test_each_option_of_the_client_has_a_flag():
     assert {param.name for param in submit.params} >= OPTIONS
+
+
+@pytest.mark.parametrize("command", [submit, send_message], ids=["submit", "send"])
+def test_the_help_of_a_flag_names_only_flags_that_the_command_has(command):
+    options = [each for each in command.params if isinstance(each, click.Option)]
+
+    named = {flag for each in options for flag in re.findall(r"--[a-z-]+", each.help or "")}
+
+    assert named <= {flag for each in options for flag in each.opts}
 
 
 @pytest.mark.parametrize(
