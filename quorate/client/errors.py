@@ -68,7 +68,7 @@ class Forbidden(RequestRefused):
 
 
 class TaskUnknown(RequestRefused):
-    """There is no task with this id."""
+    """There is no task with this id, or it is no longer kept."""
 
 
 class TaskEnded(RequestRefused):

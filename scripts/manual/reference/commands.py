@@ -6,14 +6,22 @@ It formats the options itself, because Click's format changes with its version a
 import inspect
 import textwrap
 from collections.abc import Iterable, Iterator
+from functools import cache
 
 import click
 
 from quorate.node.commands import GROUPS, quorate
+from quorate.node.commands.calls import ListGroup
+from quorate.node.commands.filters import filter_options
 from quorate.node.commands.options import Size, client_options
+from quorate.node.commands.task_flags import task_flags
 from scripts.manual.reference.markup import escaped, names, number, size, table
 
+COLUMNS = ("option", "description")
 CLIENT_OPTIONS = click.command()(client_options(lambda: None)).params
+Rows = dict[str, tuple[str, str]]  # The name and the description of each option, by its flag.
+SHARED_MIN = 3  # Fewer options are easier to read in place than behind a link.
+NAMED_MAX = 10  # If a command takes more of a group, the page names those that it lacks.
 
 
 def commands(*configured: str) -> Iterator[str]:
@@ -22,6 +30,9 @@ def commands(*configured: str) -> Iterator[str]:
         yield f"## {heading}"
         for name in listed:
             yield from _describe(_command(name), [name], is_configured=name in configured)
+    yield "## Shared options"
+    for heading, shared in _shared_options().items():
+        yield from (f"### {heading}", table(COLUMNS, shared.values()))
 
 
 def settings(name: str) -> Iterator[str]:
@@ -39,10 +50,26 @@ def exit_statuses() -> Iterator[str]:
     return _paragraphs(quorate.epilog)
 
 
-def _command(name: str) -> click.Command:
-    command = quorate.get_command(click.Context(quorate), name)
-    assert command is not None, f"there is no command {name}"
+def _command(*path: str) -> click.Command:
+    command: click.Command | None = quorate
+    for name in path:
+        assert isinstance(command, click.Group)
+        command = command.get_command(click.Context(command), name)
+    assert command is not None, f"there is no command {' '.join(path)}"
     return command
+
+
+@cache
+def _shared_options() -> dict[str, Rows]:
+    """Return the options that the page prints only once, by their heading."""
+    retry, replay = _rows(_command("retry").params), _rows(_command("chaos", "replay").params)
+    bulk = ("--over", "--all", "--dry-run", "--yes", "--wait")
+    return {
+        "Task options": _rows(click.command()(task_flags(lambda: None)).params),
+        "Filters": _rows(click.command()(filter_options()(lambda: 0)).params),
+        "Bulk options": {flag: retry[flag] for flag in bulk},
+        "Simulation options": {flag: replay[flag] for flag in ("--nodes", "--profile", "--bug")},
+    }
 
 
 def _describe(
@@ -58,16 +85,41 @@ def _describe(
     if is_configured:
         yield f"[Configuration](configuration.md#{path[0]}) lists the options."
     else:
-        variables = [each.envvar for each in CLIENT_OPTIONS]
-        yield _options(each for each in command.params if each.envvar not in variables)
-        if shared := names(each.opts[0] for each in command.params if each.envvar in variables):
-            yield f"[Client options](configuration.md#client): {shared}."
+        yield from _own_and_shared_options(command)
     yield from _paragraphs(command.epilog)
     if isinstance(command, click.Group):
         context = click.Context(command)
         for name in command.list_commands(context):
-            if child := command.get_command(context, name):
+            if name == "list" and isinstance(command, ListGroup):
+                yield from (f"#### {title} list", f"The same as `{title}`.")
+            elif child := command.get_command(context, name):
                 yield from _describe(child, [*path, name])
+
+
+def _own_and_shared_options(command: click.Command) -> Iterator[str]:
+    """Yield a table of the options that only *command* has, and links to the others."""
+    variables = [each.envvar for each in CLIENT_OPTIONS]
+    own = _rows(each for each in command.params if each.envvar not in variables)
+    links = []
+    for heading, shared in _shared_options().items():
+        taken = [flag for flag, row in shared.items() if own.get(flag) == row]
+        if len(taken) >= SHARED_MIN:
+            own = {flag: row for flag, row in own.items() if flag not in taken}
+            anchor = heading.lower().replace(" ", "-")
+            links.append(f"[{heading}](#{anchor}): {_selection(taken, shared)}.")
+    if taken := [each.opts[0] for each in command.params if each.envvar in variables]:
+        selection = _selection(taken, _rows(CLIENT_OPTIONS))
+        links.append(f"[Client options](configuration.md#client): {selection}.")
+    yield table(COLUMNS, own.values())
+    yield " ".join(links)
+
+
+def _selection(taken: list[str], shared: Rows) -> str:
+    """Say which of the *shared* options a command takes."""
+    others = [flag for flag in shared if flag not in taken]
+    if not others:
+        return "all"
+    return names(taken) if len(taken) <= NAMED_MAX else f"all except {names(others)}"
 
 
 def _usage(argument: click.Argument) -> str:
@@ -77,10 +129,12 @@ def _usage(argument: click.Argument) -> str:
 
 
 def _options(parameters: Iterable[click.Parameter]) -> str:
+    return table(COLUMNS, _rows(parameters).values())
+
+
+def _rows(parameters: Iterable[click.Parameter]) -> Rows:
     options = (each for each in parameters if isinstance(each, click.Option) and not each.hidden)
-    return table(
-        ("option", "description"), ((_name(each), " ".join(_sentences(each))) for each in options)
-    )
+    return {each.opts[0]: (_name(each), " ".join(_sentences(each))) for each in options}
 
 
 def _name(option: click.Option) -> str:

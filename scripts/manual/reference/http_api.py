@@ -6,6 +6,7 @@ from typing import Any
 
 from quorate.gateway.pages.catalogue import STREAMS
 from quorate.gateway.resources.catalogue import CALLS
+from quorate.gateway.resources.task_filters import MEMBERS
 from quorate.gateway.routing.resource import CALL
 from quorate.gateway.schema.problems import PROBLEM_TYPES
 from quorate.gateway.server.submit_defaults import SubmitDefaults
@@ -19,6 +20,7 @@ from quorate.protocol.validation.task_options import (
 from scripts.manual.reference.markup import escaped, names, number, table
 
 OF_MOST_READS = ("consistency", "min_index")
+FILTERS = [field.name for field in MEMBERS]
 UNITS = {"maxLength": "characters", "maxItems": "items", "maxProperties": "entries"}
 
 
@@ -38,6 +40,8 @@ def routes() -> Iterator[str]:
     for prefix, listed in rows.items():
         yield f"## /{prefix}"
         yield table(("request and call", "description", "roles"), listed)
+    yield "## Filters"
+    yield f"Requests for many tasks share these [filters](http.md#finding-tasks): {names(FILTERS)}."
 
 
 def errors() -> Iterator[str]:
@@ -81,7 +85,11 @@ def retry_defaults() -> Iterator[str]:
 
 
 def _fields(label: str, shape: Shape) -> str:
-    listed = names(field.name for field in shape.fields if field.name not in OF_MOST_READS)
+    own = [field.name for field in shape.fields if field.name not in OF_MOST_READS]
+    if set(FILTERS) < set(own):
+        others = names(name for name in own if name not in FILTERS)
+        return f"<br>{label}: the [filters](#filters), {others}."
+    listed = names(own)
     return listed and f"<br>{label}: {listed}."
 
 

@@ -22,6 +22,7 @@ Function = ast.FunctionDef | ast.AsyncFunctionDef
 Definition = Function | ast.ClassDef
 HEADINGS = {"Args": "Arguments", "Attributes": "Attributes", "Raises": "Raises"}
 SECTION = re.compile(r"^(Args|Attributes|Raises|Examples):\n((?:    .*\n?|\n)+)", re.MULTILINE)
+DESCRIBED_AT_TOP = {("task_id", "the task's id.")}  # The page's introduction has these arguments.
 LINE_LENGTH = 88
 
 
@@ -89,8 +90,8 @@ def entries(*words: str) -> Iterator[str]:
         yield f"{SECTION.sub('', entry.docstring).strip()} {source}"
         sections = {name: textwrap.dedent(text) for name, text in SECTION.findall(entry.docstring)}
         for name, heading in HEADINGS.items():
-            if name in sections:
-                yield from (f"**{heading}**", _items(sections[name]))
+            if items := _items(sections.get(name, "")):
+                yield from (f"**{heading}**", items)
         if "Examples" in sections:
             yield from ("**Example**", sections["Examples"].strip())
 
@@ -107,7 +108,16 @@ def _members(owner: ast.Module | Definition) -> dict[str, Definition]:
 
 def _items(section: str) -> str:
     items = (" ".join(item.split()).partition(": ") for item in re.split(r"\n(?=\S)", section))
-    return "\n".join(f"- `{name}`: {text}" for name, _, text in items)
+    return "\n".join(
+        f"- [`{name}`](#{name.lower()})" if _repeats_entry(name, text) else f"- `{name}`: {text}"
+        for name, _, text in items
+        if name and (name, text) not in DESCRIBED_AT_TOP
+    )
+
+
+def _repeats_entry(name: str, text: str) -> bool:
+    """Whether *name* is an error whose own entry says the same as *text*."""
+    return name[0].isupper() and name in HOMES and Entry.of(name).docstring.lower() == text.lower()
 
 
 def _signature(entry: Entry) -> str:

@@ -5,7 +5,7 @@ It spells the types itself, because their `repr` changes with the version of Pyt
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from types import NoneType, UnionType
 from typing import (
     Annotated,
@@ -23,17 +23,39 @@ from quorate.protocol import types
 from quorate.protocol.types.values import Keywords
 from scripts.manual.reference.markup import escaped, names
 
+SHARED_MIN = 5  # Fewer fields are easier to read in place than behind a link.
+
 
 def responses() -> Iterator[str]:
-    """Describe each type."""
-    for name in sorted(types.__all__):
-        kind = getattr(types, name)
+    """Describe each type. The fields that it shares with another type are behind a link."""
+    kinds = {name: getattr(types, name) for name in sorted(types.__all__)}
+    fields = {name: _fields(kind) for name, kind in kinds.items() if is_typeddict(kind)}
+    for name, kind in kinds.items():
         yield f"## {name}"
-        if is_typeddict(kind):
-            hints = get_type_hints(kind, include_extras=True).items()
-            yield "\n".join(f"- **{field}**: {_described(hint)}" for field, hint in hints)
-        else:
+        if name not in fields:
             yield _described(kind)
+        elif base := _base(fields[name], fields):
+            yield f"All fields of [`{base}`](#{base.lower()}), and:"
+            yield "\n".join(field for field in fields[name] if field not in fields[base])
+        elif len(fields[name]) >= SHARED_MIN and set(fields[name]) < set(fields["Task"]):
+            yield f"These fields of [`Task`](#task): {names(get_type_hints(kind))}."
+        else:
+            yield "\n".join(fields[name])
+
+
+def _fields(kind: Any) -> list[str]:
+    hints = get_type_hints(kind, include_extras=True).items()
+    return [f"- **{field}**: {_described(hint)}" for field, hint in hints]
+
+
+def _base(own: list[str], fields: Mapping[str, list[str]]) -> str | None:
+    """Return the largest type that has only fields of *own*, and at least half of them.
+
+    The descriptions are compared, because a `TypedDict` of Python 3.11 forgets its base classes.
+    """
+    least = max(SHARED_MIN, len(own) / 2)
+    bases = (name for name, each in fields.items() if len(each) >= least and set(each) < set(own))
+    return max(bases, key=lambda name: len(fields[name]), default=None)
 
 
 def _described(hint: Any) -> str:
