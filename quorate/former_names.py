@@ -1,6 +1,8 @@
 """Keeps the import names of earlier releases working, as aliases of today's modules.
 
-Quorate itself does not import the old names. Those of 0.2.0 to 0.6.0 are in `moved_modules.py`.
+Quorate itself does not import the old names. But tasks and steps store our exceptions under their
+names of 0.6.0, because a workflow may compare such a name, and must decide alike on the workers of
+every release.
 
 Quorate 0.1.0 had top-level packages, such as `gateway` and `node`. A program's own folders with
 these names take precedence, with or without an `__init__.py`.
@@ -20,11 +22,31 @@ from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 from types import ModuleType
 
-from quorate.moved_modules import current_name
+# Name in 0.2.0 to 0.6.0 -> current name, for the modules and packages that have moved.
+MOVED = {
+    "quorate.gateway.client": "quorate.client",
+    "quorate.gateway.conversion": "quorate.conversion",
+    "quorate.gateway.forks": "quorate.runtime.forks",
+    "quorate.gateway.mistakes": "quorate.runtime.mistakes",
+    "quorate.gateway.threads": "quorate.runtime.threads",
+    "quorate.gateway.tracing": "quorate.tracing",
+    "quorate.gateway.types": "quorate.protocol.types",
+    "quorate.gateway.validation": "quorate.protocol.validation",
+    "quorate.gateway.wire": "quorate.protocol.wire",
+    "quorate.node.local.child_process": "quorate.runtime.child_process",
+    "quorate.node.logs": "quorate.logs",
+    "quorate.node.runtime": "quorate.runtime.event_loop",
+    "quorate.node.signals": "quorate.runtime.signals",
+    "quorate.node.source_changes": "quorate.runtime.source_changes",
+    "quorate.node.terminal": "quorate.runtime.terminal",
+    "quorate.node.testing": "quorate.testing",
+    "quorate.node.worker": "quorate.worker",
+}
+_RELEASED = {current: released for released, current in MOVED.items()}
 
 PACKAGES = frozenset({"cluster", "gateway", "node", "chaos"})
 # Name in 0.1.0 -> current name, for modules that have moved and that programs may import.
-MOVED = {
+MOVED_AFTER_FIRST_RELEASE = {
     "chaos.history": "chaos.lab.history",
     "chaos.lab": "chaos.lab.lab",
     "chaos.measures": "chaos.lab.history",
@@ -45,6 +67,16 @@ MOVED = {
     "node.worker": "worker.worker",
 }
 _MARK = "_IS_FORMER_NAME"  # This attribute marks a package that was imported by its old name.
+
+
+def current_name(released: str) -> str:
+    """The name that a module, or something in it, has today. Other names are not changed."""
+    return _renamed(released, MOVED)
+
+
+def released_name(current: str) -> str:
+    """The name under which a module, or a class in it, is stored. Other names are not changed."""
+    return _renamed(current, _RELEASED)
 
 
 def install() -> None:
@@ -122,7 +154,16 @@ def _is_of_first_release(name: str, path: Sequence[str] | None) -> bool:
 
 def _today(former: str) -> str:
     """Return the current name of a module."""
-    return current_name("quorate." + MOVED.get(former, former).removeprefix("quorate."))
+    name = MOVED_AFTER_FIRST_RELEASE.get(former, former)
+    return current_name("quorate." + name.removeprefix("quorate."))
+
+
+def _renamed(name: str, table: dict[str, str]) -> str:
+    if name.startswith("quorate."):
+        for one, other in table.items():
+            if f"{name}.".startswith(f"{one}."):
+                return other + name.removeprefix(one)
+    return name
 
 
 def _is_ours(folder: Path) -> bool:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 import pytest
 
 from quorate.conversion.hints import syntax_of
-from quorate.moved_modules import current_name
+from quorate.former_names import current_name
 
 pytestmark = pytest.mark.scan
 

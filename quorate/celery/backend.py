@@ -26,7 +26,7 @@ from quorate.celery.patience import Wishes, of_backend, wishes
 from quorate.celery.settings import report_for_backend
 from quorate.celery.values import Value, Values, ttl_of
 from quorate.celery.watches import LATE_SECONDS, Watch
-from quorate.moved_modules import current_name, released_name
+from quorate.former_names import current_name, released_name
 
 INTERVAL_SECONDS = 1.0  # How often `get` calls `on_interval`, which looks for failed parents.
 

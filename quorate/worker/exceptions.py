@@ -18,7 +18,7 @@ from typing import Any
 import msgpack
 
 from quorate.conversion.scrubbing import run_secrets, scrubbed
-from quorate.moved_modules import released_name
+from quorate.former_names import released_name
 from quorate.protocol.wire.encoding import Format, decode
 
 TRACEBACK_BYTES_MAX = 16_000
