@@ -112,7 +112,7 @@ class Proxy:
             response_class=SentOnce,
             ws_response_class=ClientSocket,
         )
-        await self._upstreams.meet(self._session)
+        await self._upstreams.probe_all(self._session)
         watching = asyncio.create_task(self._upstreams.watch(self._session))
         yield
         watching.cancel()
@@ -201,7 +201,7 @@ class Proxy:
             try:
                 last = await self._ask(request, upstream, forwarded)
             except _NotReached as error:
-                upstream.unreached(error.why)
+                upstream.mark_unreachable(error.why)
                 continue
             except _NoResponse as error:
                 reason = f"{upstream} did not respond ({error})"
@@ -240,7 +240,7 @@ class Proxy:
         answer: web.StreamResponse | None = None
         try:
             async with (
-                upstream.lent() as lent,
+                upstream.track_request() as tracked,
                 self._session.request(
                     forwarded.method,
                     URL(upstream.url + forwarded.target, encoded=True),
@@ -254,7 +254,7 @@ class Proxy:
                 if given.content_length is not None and forwarded.method != "HEAD":
                     return await _whole(given)
                 headers = _kept(given.headers, _NOT_PASSED_BACK)
-                upstream.is_stream(lent)
+                upstream.mark_as_stream(tracked)
                 answer = web.StreamResponse(status=given.status, headers=headers)
                 if forwarded.method == "HEAD":
                     answer.content_length = given.content_length

@@ -63,7 +63,7 @@ async def tunnel(
                 f"{upstream} refused the WebSocket with status {refusal.status}",
             ) from None
         except (aiohttp.ClientError, TimeoutError) as error:
-            upstream.unreached(error)
+            upstream.mark_unreachable(error)
             continue
         upstreams.prefer(upstream)
         try:
@@ -92,7 +92,7 @@ async def _connect(
         for name, value in request.headers.items()
         if name.lower() in {"authorization", "traceparent", "tracestate"}
     ]
-    async with upstream.lent():
+    async with upstream.track_request():
         return await session.ws_connect(
             URL(upstream.url + target_of(request), encoded=True),
             protocols=_offered(request),
@@ -128,7 +128,7 @@ async def _bridge(
         passing = asyncio.create_task(_pass_on(client, node, counted))
         refusing = asyncio.create_task(_refuse(client, counted))
         try:
-            async with upstream.lent(is_stream=True):
+            async with upstream.track_request(is_stream=True):
                 await _pass_back(node, client, _Notice(request, node))
         except TimeoutError:
             gone = b"the node is down: connect again"

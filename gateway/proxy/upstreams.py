@@ -24,8 +24,8 @@ from quorate.gateway.schema.problems import Problem
 from quorate.protocol.wire.headers import CLUSTER_ID
 
 PROBE_SECONDS = 0.5  # Pause between two probes of a node.
-PROBE_ANSWER_SECONDS = 1.0
-SILENCES_MAX = 3  # A node is down after this many failed probes, or one refused connection.
+PROBE_TIMEOUT_SECONDS = 1.0
+FAILED_PROBES_MAX = 3  # A node is down after this many in a row, or one refused connection.
 
 _log = logging.getLogger(__name__)
 
@@ -66,7 +66,7 @@ class Upstream:
         return without_password(self.url)
 
     @asynccontextmanager
-    async def lent(self, *, is_stream: bool = False) -> AsyncIterator[asyncio.Timeout]:
+    async def track_request(self, *, is_stream: bool = False) -> AsyncIterator[asyncio.Timeout]:
         """Track a request to the node. If the node goes down, the request gets a TimeoutError."""
         async with asyncio.timeout(None) as until_down:
             self._requests[until_down] = is_stream
@@ -75,34 +75,34 @@ class Upstream:
             finally:
                 del self._requests[until_down]
 
-    def is_stream(self, lent: asyncio.Timeout) -> None:
-        """Mark a request as a stream, once its response shows that it is one."""
-        self._requests[lent] = True
+    def mark_as_stream(self, request: asyncio.Timeout) -> None:
+        """Record that the response to a *request* from `track_request` is a stream."""
+        self._requests[request] = True
 
-    def end(self, *, streams_only: bool) -> None:
-        """End the requests in progress."""
+    def abort_requests(self, *, streams_only: bool) -> None:
+        """Raise TimeoutError in the requests in progress."""
         now = asyncio.get_running_loop().time()
         for until_down, is_stream in self._requests.items():
             if is_stream or not streams_only:
                 until_down.reschedule(now)
 
-    def unreached(self, error: Exception) -> None:
+    def mark_unreachable(self, error: Exception) -> None:
         """Skip the node after a failed connection, until it responds to a probe.
 
         Requests in progress on the node are aborted only if the connection was refused. After other
         errors they continue, because the cause may be just a lost packet.
         """
-        self._turn(is_up=False, why=str(error) or type(error).__name__)
+        self._set_health(is_up=False, why=str(error) or type(error).__name__)
         if is_refused(error):
-            self.end(streams_only=False)
+            self.abort_requests(streams_only=False)
 
     def mark(self, *, is_up: bool, why: str = "it responds") -> None:
-        """Record whether the node is up; if it is down, end the requests in progress."""
-        self._turn(is_up=is_up, why=why)
+        """Record whether the node is up; if it is down, abort the requests in progress."""
+        self._set_health(is_up=is_up, why=why)
         if not is_up:
-            self.end(streams_only=False)
+            self.abort_requests(streams_only=False)
 
-    def _turn(self, *, is_up: bool, why: str) -> None:
+    def _set_health(self, *, is_up: bool, why: str) -> None:
         if is_up == self.is_up:
             return  # Log only changes.
         self.is_up = is_up
@@ -140,9 +140,9 @@ class Upstreams:
     def end_streams(self) -> None:
         """Abort all streams, because they never end by themselves. Let other requests finish."""
         for upstream in self._all:
-            upstream.end(streams_only=True)
+            upstream.abort_requests(streams_only=True)
 
-    async def meet(self, session: aiohttp.ClientSession) -> None:
+    async def probe_all(self, session: aiohttp.ClientSession) -> None:
         """Probe every node once. The first in the list that responds decides on the cluster."""
         nodes = list(self._all)
         probes = (self._probe(upstream, session) for upstream in nodes)
@@ -161,22 +161,22 @@ class Upstreams:
         return ", ".join(map(str, self._all)) + self._cluster.remark
 
     async def _watch(self, upstream: Upstream, session: aiohttp.ClientSession) -> None:
-        silences = 0
+        failed_probes = 0
         while True:
             try:
                 cluster_id = await self._probe(upstream, session)
             except Exception as error:  # noqa: BLE001 - Any error is a failed probe; probing must continue.
-                silences += 1
-                if silences >= SILENCES_MAX or is_refused(error):
+                failed_probes += 1
+                if failed_probes >= FAILED_PROBES_MAX or is_refused(error):
                     upstream.mark(is_up=False, why=str(error) or "no response")
             else:
-                silences = 0
+                failed_probes = 0
                 self._responded(upstream, cluster_id)
             await asyncio.sleep(PROBE_SECONDS)
 
     async def _probe(self, upstream: Upstream, session: aiohttp.ClientSession) -> str:
         """Return the id of the node's cluster, which may be empty."""
-        timeout = aiohttp.ClientTimeout(total=PROBE_ANSWER_SECONDS)
+        timeout = aiohttp.ClientTimeout(total=PROBE_TIMEOUT_SECONDS)
         async with session.get(f"{upstream.url}/livez", timeout=timeout, ssl=self.tls) as answer:
             await answer.read()
             return answer.headers.get(CLUSTER_ID, "")

@@ -27,8 +27,8 @@ async def test_what_is_being_asked_goes_on_where_another_connection_cannot_be_ma
 ) -> None:
     upstream = Upstream("node1", "http://node1:5000")
 
-    async with upstream.lent() as until_down:
-        upstream.unreached(error)
+    async with upstream.track_request() as until_down:
+        upstream.mark_unreachable(error)
         assert until_down.when() is None
         upstream.mark(is_up=False, why="no response")
         assert until_down.when() is not None
@@ -41,8 +41,8 @@ async def test_what_is_being_asked_of_a_node_that_is_gone_ends() -> None:
     upstream = Upstream("node1", "http://node1:5000")
 
     async def ask() -> None:
-        async with upstream.lent():
-            upstream.unreached(connector_error(errno.ECONNREFUSED))
+        async with upstream.track_request():
+            upstream.mark_unreachable(connector_error(errno.ECONNREFUSED))
             await asyncio.Event().wait()
 
     with pytest.raises(TimeoutError):
@@ -56,7 +56,7 @@ async def test_a_node_that_cannot_even_be_asked_leaves_the_others_watched(
     upstreams = Upstreams({"node1": unaskable, "node2": f"http://127.0.0.1:{free_port}"})
 
     async def ask_until_down(upstream: Upstream) -> None:
-        async with upstream.lent():
+        async with upstream.track_request():
             await asyncio.Event().wait()
 
     async with aiohttp.ClientSession() as session:
