@@ -1,4 +1,7 @@
-"""Counts who still needs the former names and the patches of a program. It does no I/O."""
+"""Counts the tasks and schedules that still need a program's former names and patches.
+
+`quorate check` uses the counts to say which of them can be removed. This module does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -14,16 +17,16 @@ from quorate.worker.handler import Handler
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.matching.matching import base_of
 
-Means = Literal["former_name", "renamed_step", "patch"]
+LeftoverKind = Literal["former_name", "renamed_step", "patch"]
 
 
 @dataclass(slots=True)
 class Leftover:
-    """Something that a handler has only for the tasks of earlier code."""
+    """A former name, a renamed step or a patch, which only tasks of earlier code need."""
 
-    kind: Means
-    type: str
-    name: str
+    kind: LeftoverKind
+    type: str  # The handler's task type.
+    name: str  # The former name of the type or the step, or the name of the patch.
     count: int = 0  # How many tasks and schedules need it.
     examples: list[str] = field(default_factory=list)
     removable: bool = False
@@ -31,18 +34,23 @@ class Leftover:
 
 
 class Leftovers:
-    """Those of one program. A patch is known once a workflow has come to it."""
+    """Collects the leftovers of a program's handlers, and counts what needs each one.
+
+    Handlers declare their former names and renamed steps. A patch is a call in the code, so it is
+    found only when the dry run of a workflow reaches it.
+    """
 
     def __init__(self, handlers: Mapping[str, Handler[..., Any]]) -> None:
         self._handlers = handlers
-        self._found: dict[tuple[Means, str, str], Leftover] = {}
+        self._found: dict[tuple[LeftoverKind, str, str], Leftover] = {}
         self._unseen: list[str] = []  # Why there may be tasks that the check has not seen.
-        self._unjudged: set[str] = set()  # The types with a workflow that may need anything.
+        # The types with a workflow whose replay may have ended early, so its needs are unknown.
+        self._incomplete_types: set[str] = set()
         for handler in handlers.values():
             for name in handler.former_names:
-                self._get("former_name", handler, name)
+                self._get_or_add("former_name", handler, name)
             for name in handler.renamed_steps:
-                self._get("renamed_step", handler, name)
+                self._get_or_add("renamed_step", handler, name)
 
     def add_unseen(self, reason: str) -> None:
         """Note that the check leaves out tasks or schedules. They may need anything."""
@@ -56,12 +64,13 @@ class Leftovers:
         for type_ in dict.fromkeys((task["type"], notified)):
             handler = self._handlers.get(type_)
             if handler is not None and type_ != handler.name:
-                self._need("former_name", handler, type_, example)
+                self._count_use("former_name", handler, type_, example)
 
     def add_findings(self, type_: str, findings: Iterable[Finding]) -> None:
-        """Note the findings of a workflow. With some, its replay may have ended early."""
+        """Note whether a workflow has findings that may have ended its replay early."""
         if any(LEVELS[each.kind] != "note" and each.kind != "dropped_field" for each in findings):
-            self._unjudged.add(self._handlers[type_].name if type_ in self._handlers else type_)
+            handler = self._handlers.get(type_)
+            self._incomplete_types.add(type_ if handler is None else handler.name)
 
     def add_run(self, saved: SavedTask, run: LocalRun) -> None:
         """Note the dry run of a workflow."""
@@ -70,9 +79,9 @@ class Leftovers:
         for name, made in run.made.items():
             if name.startswith(PATCH_PREFIX):
                 patch = name.removeprefix(PATCH_PREFIX)
-                self._get("patch", handler, patch)
+                self._get_or_add("patch", handler, patch)
                 if not made.value:
-                    self._need("patch", handler, patch, task_id)
+                    self._count_use("patch", handler, patch, task_id)
         if handler.renamed_steps:
             names = (*steps, *(saved.page or {}).get("discarded", ()))
             bases = {base_of(name.removeprefix(BEGUN_PREFIX)) for name in names}
@@ -80,32 +89,34 @@ class Leftovers:
             unended = {base_of(each.step.name) for each in run.starts}
             for former, new in handler.renamed_steps.items():
                 if former in bases or new in unended:
-                    self._need("renamed_step", handler, former, task_id)
+                    self._count_use("renamed_step", handler, former, task_id)
 
     def all(self) -> list[Leftover]:
-        """All of them, by type."""
+        """Return the leftovers, sorted by task type, and decide which ones are removable."""
         for each in self._found.values():
-            each.unknown_because = self._unseen + self._doubts_about(each)
+            each.unknown_because = self._unseen + self._why_unknown(each)
             each.removable = not (each.count or each.unknown_because)
         return sorted(self._found.values(), key=lambda each: (each.type, each.kind, each.name))
 
-    def _doubts_about(self, leftover: Leftover) -> list[str]:
+    def _why_unknown(self, leftover: Leftover) -> list[str]:
         if leftover.kind == "former_name":  # The type of a task is known without a replay.
             return []
-        doubts = []
-        if leftover.type in self._unjudged:
-            doubts.append("some of its workflows have problems or could not be checked")
-        if self._unjudged - self._handlers.keys():
-            doubts.append("some workflows have no handler, and may belong to this one")
-        return doubts
+        reasons = []
+        if leftover.type in self._incomplete_types:
+            reasons.append("some of its workflows have problems or could not be checked")
+        if self._incomplete_types - self._handlers.keys():
+            reasons.append("some workflows have no handler, and may belong to this one")
+        return reasons
 
-    def _get(self, kind: Means, handler: Handler[..., Any], name: str) -> Leftover:
+    def _get_or_add(self, kind: LeftoverKind, handler: Handler[..., Any], name: str) -> Leftover:
         return self._found.setdefault(
             (kind, handler.name, name), Leftover(kind, handler.name, name)
         )
 
-    def _need(self, kind: Means, handler: Handler[..., Any], name: str, example: str) -> None:
-        leftover = self._get(kind, handler, name)
+    def _count_use(
+        self, kind: LeftoverKind, handler: Handler[..., Any], name: str, example: str
+    ) -> None:
+        leftover = self._get_or_add(kind, handler, name)
         leftover.count += 1
         if len(leftover.examples) < EXAMPLES_MAX:
             leftover.examples.append(example)
