@@ -5,15 +5,25 @@ from quorate.chaos.simulation.workloads.bodies.clients import Archivist
 from quorate.chaos.simulation.workloads.workload import LARGE_BODIES, Workload, WorkloadProfile
 
 BODIES = WorkloadProfile(
-    "large bodies are stored and deleted while packs are damaged, disks fill up and members join",
-    (
-        *(packs.damage, packs.damage, packs.damage_sender, packs.crash, packs.crash),
-        *(generators.power_cut, generators.power_cut_many, generators.kill_then_power_cut),
-        *(packs.fail_writes, generators.fill_disk, generators.slow_disk, generators.add),
-        *(generators.isolate, generators.change_leader),
+    why="large bodies are stored and deleted while packs are damaged, disks fill up and "
+    "members join",
+    fault_generators=(
+        *[packs.damage] * 2,  # A generator that is listed twice is chosen twice as often.
+        packs.damage_sender,
+        *[packs.crash] * 2,
+        generators.power_cut,
+        generators.power_cut_many,
+        generators.kill_then_power_cut,
+        packs.fail_writes,
+        generators.fill_disk,
+        generators.slow_disk,
+        generators.add,
+        generators.isolate,
+        generators.change_leader,
     ),
-    (0.8, 2.5),
-    {
+    pace=(0.8, 2.5),  # The range of the mean time between two faults, in seconds.
+    # The seed chooses one value from each tuple. A repeated value is chosen more often.
+    shape={
         **LARGE_BODIES,
         "nodes": (3,),
         "seconds": (12.0,),
@@ -24,7 +34,7 @@ BODIES = WorkloadProfile(
         "step_workers": (1,),
         "workflow_users": (0, 0, 1),
         "readers": (0,),
-        "is_upgraded": (*[False] * 7, True),
+        "is_upgraded": (*[False] * 7, True),  # One run in eight begins with an older version.
         "pause_seconds": (0.2, 0.4),
         "burst": (1,),
         "tail_entries": (1, 5, 5, 10_000),
