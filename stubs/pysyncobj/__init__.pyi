@@ -1,6 +1,6 @@
-"""What cluster/raft/stock.py uses of pysyncobj 0.3.17, which ships no types itself.
+"""The types of pysyncobj 0.3.17, which ships none, as far as Quorate uses it.
 
-The attributes that it reads and sets by their private names are annotated in cluster/raft/plain.py.
+The private attributes are annotated in `PrivateState`, in cluster/raft/pysyncobj_adapter.py.
 """
 
 from typing import Any
