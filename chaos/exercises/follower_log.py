@@ -20,6 +20,7 @@ from quorate.cluster.raft.interfaces import Message
 CONFIRMS = "a follower has what it confirms"
 KEEPS = "a follower keeps what others rely on"
 COMMITS = "a follower commits only what the leader has committed"
+NOT_STORED = "A node cannot store that, so the replay shows its log before the call"
 Findings = Iterator[tuple[str, str]]  # Broken promises, and what the node has done.
 
 
@@ -40,11 +41,14 @@ def read_result(result: object) -> tuple[Terms, int] | None:
 def impose_logs(stack: ExitStack, ask: Ask, judge: Judge) -> None:
     """Let the student decide what a request does to a follower's log and commit index."""
 
+    def refuse(original: Any, engine: Engine, message: Message) -> None:
+        message["prevLogTerm"] = NO_TERM
+        original(engine, message)
+
     def rewrite(original: Any, engine: Engine, message: Message) -> None:
         result = ask(engine.node_id, _follower(engine), _request(message))
         if result is None:
-            message["prevLogTerm"] = NO_TERM
-            original(engine, message)
+            refuse(original, engine, message)
             return
         log, commit_index = result
         findings = [
@@ -52,6 +56,11 @@ def impose_logs(stack: ExitStack, ask: Ask, judge: Judge) -> None:
             *_check_changed(log, _request(message), engine, judge),
             *_check_committed(FollowerLog(*result), _request(message), engine, judge),
         ]
+        if findings and not _can_store(FollowerLog(*result), engine, _request(message)):
+            promise, what = findings[0]
+            judge.broken(promise, f"{engine.node_id} {what}. {NOT_STORED}")
+            refuse(original, engine, message)
+            return
         _store(log, engine, message)  # Even a wrong log, because the replay must show it.
         if findings:
             promise, what = findings[0]
@@ -85,14 +94,19 @@ def _first_change(engine: Engine, log: list[int]) -> int:
     return index
 
 
+def _can_store(new: FollowerLog, engine: Engine, request: AppendEntries) -> bool:
+    """Whether the log keeps its first entry, and has only new entries that the request has."""
+    first = _first_change(engine, new.log)
+    offered = dict(enumerate(request.entries, request.previous_index + 1))
+    is_offered = all(offered.get(index) == new.log[index] for index in range(first, len(new.log)))
+    return first > 1 and is_offered and new.commit_index < len(new.log)
+
+
 def _store(log: list[int], engine: Engine, message: Message) -> None:
-    """Change the node's log to *log*, as far as the entries for that exist."""
     first = _first_change(engine, log)
-    if first == 1:
-        return  # The log cannot be empty.
     engine.log.deleteEntriesFrom(first - engine.log.first_index)
     for command, index, term in message["entries"]:
-        if index == engine.log.last_index + 1 and log[index : index + 1] == [term]:
+        if first <= index < len(log):
             engine.log.add(command, index, term)
 
 
@@ -117,9 +131,13 @@ def _check_changed(
         elif confirmed_in == engine.term and first <= confirmed:
             yield KEEPS, f"{deleted}, which it had confirmed to this leader"
     for index in range(first, len(log)):
-        if not 0 < index - request.previous_index <= len(request.entries):
-            what = f"changed its log, which now has entry {index} of term {log[index]}"
-            yield "log matching", f"{what}, although the request has no such entry"
+        if 0 < index - request.previous_index <= len(request.entries):
+            continue
+        entry = f"entry {index} of term {log[index]}"
+        if log[index] == engine.log.term_at(index):
+            yield "log matching", f"replaced entry {first}, but kept its old {entry} after it"
+        else:
+            yield "log matching", f"added {entry}, although the request has no such entry"
 
 
 def _check_committed(

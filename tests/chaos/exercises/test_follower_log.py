@@ -5,7 +5,7 @@ import re
 import pytest
 
 from quorate.chaos.exercises import runs
-from quorate.chaos.exercises.follower_log import COMMITS, CONFIRMS, KEEPS
+from quorate.chaos.exercises.follower_log import COMMITS, CONFIRMS, KEEPS, NOT_STORED
 from quorate.chaos.exercises.grading import CATCHES_UP, EXERCISES, Trial, load
 from quorate.chaos.simulation.runner import CONVERGES
 from tests.chaos.exercises.log_answers import RIGHT, WRONG
@@ -75,6 +75,22 @@ def test_the_replay_ends_at_the_step_with_a_classic_mistake(try_out, mistake, ru
 def test_another_mistake_fails_in_a_kept_run(try_out, mistake, run, promise):
     assert run in LOG.kept
     assert try_out(WRONG[mistake], run)[1][0].rule == promise
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("mistake", "said"),
+    [
+        ("keeps what follows a conflict", r"replaced entry \d+, but kept its old entry"),
+        ("appends what it has", r"added entry \d+"),
+        ("commits as far as the leader", r"committed up to \d+, but its log ends"),
+    ],
+)
+def test_the_replay_shows_no_other_log_in_place_of_an_impossible_one(try_out, mistake, said):
+    trial, violations = try_out(WRONG[mistake], runs.SLOW_CATCH_UP)
+
+    assert re.match(f"node1 {said}.*{NOT_STORED}$", violations[0][2])
+    assert not re.search("node1 (deletes|appends|commits)", str(trial.recording.steps[-1].lines))
 
 
 @pytest.mark.parametrize("result", [True, [0, 0], ([0, 0], None), (["0"], 1), (1, [0, 0])])
