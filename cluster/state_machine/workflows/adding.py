@@ -375,7 +375,9 @@ def _step(state: State, new: NewStep) -> Step:
 
 def _cancel(state: State, task: Task, names: list[str]) -> int:
     """Cancel those of the named steps that are open, and their children. Return how many."""
-    named = [steps.of(state, task).by_name[name] for name in dict.fromkeys(names)]
+    # A name is missing if the request has named it before, in an entry that was left out.
+    known = steps.of(state, task).by_name
+    named = [known[name] for name in dict.fromkeys(names) if name in known]
     cancelled = [step for step in named if step.status is OPEN]
     awaits_children = task.spec.plain.replay >= THIRD_REPLAY
     for step in cancelled:
