@@ -1,4 +1,7 @@
-"""`quorate resume`: continue failed workflows. It does the same in a script as in a terminal."""
+"""`quorate resume`: continue failed workflows.
+
+On a terminal it may ask for confirmation first. The action is the same as in a script.
+"""
 
 from __future__ import annotations
 
@@ -90,9 +93,11 @@ class _Resume:
             found["summary"] = "nothing was resumed, because the compensations differ"
         self._show(found, self._selection, needs_commands=is_mixed)
         if self._is_dry or is_mixed:
-            return int(not self._is_dry)
+            return 0 if self._is_dry else 1  # Mixed groups are an error.
         if found["matching"]:
             await self._confirm(client, "Resume them?")
+        elif self._asks:
+            return 0  # The operation would search again, and resume new failures unconfirmed.
         # The group keeps the operation to what the user has seen.
         has_group = "from_step" in self._options and found["matching"]
         seen = {"group": found["groups"][0]["group"]} if has_group else {}

@@ -1,8 +1,12 @@
 """`quorate resume` and `--over`, with real workflows."""
 
 import json
+import os
+import pty
 import re
 import shlex
+import subprocess
+import sys
 
 import pytest
 
@@ -139,6 +143,21 @@ def test_different_compensations_get_a_command_for_each_group(shop, run):
     refunded, _released = commands_in(refused.stderr)
     assert run(refunded.replace("STEP", "pay")).stdout == "2 tasks resumed\n"
     assert shop.statuses(handles) == ["blocked", "blocked", "failed", "failed"]
+
+
+def test_a_terminal_starts_no_resume_if_the_preview_is_empty(quorate_cluster):
+    """The operation would search again, and resume new failures without a question."""
+    arguments = ["resume", "--all", "--no-wait", "--url", quorate_cluster.url]
+    command = [sys.executable, "-m", "quorate", *arguments]
+    screen, terminal = pty.openpty()
+
+    operation_id = subprocess.check_output(command, stdin=terminal, stderr=terminal, timeout=60)
+    shown = os.read(screen, 4_096)
+    os.close(screen)
+    os.close(terminal)
+
+    assert b"0 tasks" in shown
+    assert not operation_id
 
 
 @pytest.mark.parametrize("verb", ["resume", "retry", "dlq retry"])
