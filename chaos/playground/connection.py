@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
@@ -23,6 +24,8 @@ from quorate.cluster.system import files
 ANSWER_SECONDS = 120.0
 
 Answer = dict[str, Any]  # Has the keys `said` (messages) and `rows` (a table), or `error`.
+
+_log = logging.getLogger(__name__)
 
 
 @contextmanager
@@ -60,9 +63,16 @@ def only_lab() -> Iterator[None]:
 async def listening(answer: Callable[[Order], Awaitable[Answer]]) -> AsyncIterator[None]:
     """Serve `quorate lab` commands from the same user while the context is open."""
 
+    async def answer_or_error(order: Order) -> Answer:
+        try:
+            return await answer(order)
+        except Exception as error:  # noqa: BLE001 - The lab goes on, and the user gets the error.
+            _log.exception("`quorate lab %s` failed", order.name)
+            return {"error": f"`quorate lab {order.name}` failed: {type(error).__name__}: {error}"}
+
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
-            told = await answer(Order(**json.loads(await reader.readline())))
+            told = await answer_or_error(Order(**json.loads(await reader.readline())))
             writer.write(json.dumps(told).encode() + b"\n")
             await writer.drain()
         except (OSError, ValueError, TypeError):
