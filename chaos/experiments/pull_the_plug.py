@@ -27,9 +27,9 @@ async def method(lab: Lab) -> None:
             lambda views: 2 * sum(sight is not None for sight in views.values()) > len(views),
             timeout_seconds=START_SECONDS,
         )
-        there_at, limit = lab.now(), SERVES_SECONDS * lab.setting.pace
+        majority_at, limit = lab.now(), SERVES_SECONDS * lab.setting.pace
         await asyncio.sleep(limit)
-        took = outage(lab.recorder.rows, there_at)
+        took = outage(lab.recorder.rows, majority_at)
         lab.expect(
             f"once a majority runs, the cluster acknowledges writes within {limit:g} s",
             duration(took),

@@ -19,14 +19,14 @@ def summary(evidence: Evidence, *, finding: str, reason: str) -> str:
     gap = longest_outage(evidence.rows)
     is_down = gap is not None and _never_ended(gap, evidence.rows)
     lost = finding or f"none of {len(account(evidence).acknowledged):,} acknowledged tasks was lost"
-    waited = "no client sent a write"
+    outage_clause = "no client sent a write"
     if gap is not None:
-        waited = f"the longest cluster-wide write outage was {gap.seconds:.2f} s"
+        outage_clause = f"the longest cluster-wide write outage was {gap.seconds:.2f} s"
         if is_down:
-            waited = "writes never resumed"
+            outage_clause = "writes never resumed"
         if not reason and (fault := _fault_during(gap, evidence.faults)):
-            waited += f", {fault}"
-    figures = f"{lost}, and {waited}"
+            outage_clause += f", {fault}"
+    figures = f"{lost}, and {outage_clause}"
     # If the cluster is still down, its tasks cannot be checked, so the reason matters most.
     clauses = (figures, reason) if finding and not is_down else (reason, figures)
     return " ".join(f"{clause[0].upper()}{clause[1:]}." for clause in clauses if clause)

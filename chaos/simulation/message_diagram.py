@@ -117,7 +117,7 @@ def draw(
     since: float,
     until: float,
 ) -> str:
-    """Draw the messages and events between *since* and *until*.
+    """Draw all *arrows*, and the events between *since* and *until*.
 
     Events before *since* only determine the state of each node at the start.
     """
@@ -156,13 +156,13 @@ def _rows(arrows: Iterable[Arrow], marks: Iterable[Mark]) -> list[Row]:
             joined.clear()
             rows.append(Row(item, item.at))
             continue
-        sort = (item.source, item.target, item.kind)
-        row = joined.get(sort)
+        key = (item.source, item.target, item.kind)
+        row = joined.get(key)
         if row is not None and item.sent_at - row.last_at <= TOGETHER_SECONDS:
             row.count, row.last_at = row.count + 1, item.sent_at
             continue
-        joined[sort] = Row(item, item.sent_at)
-        rows.append(joined[sort])
+        joined[key] = Row(item, item.sent_at)
+        rows.append(joined[key])
     return rows
 
 
@@ -170,14 +170,14 @@ def _body(
     rows: Iterable[Row], columns: Mapping[str, float], states: dict[str, str], top: float
 ) -> tuple[list[str], list[str], float]:
     """Return the SVG for the nodes' vertical lines, the SVG for the rows, and the bottom edge."""
-    lines, drawn, y, told_at = [], [], top, ""
+    lines, drawn, y, last_time_label = [], [], top, ""
     since = dict.fromkeys(columns, top)
     for row in rows:
         y += EVENT_ROW if isinstance(row.first, Mark) else ROW
         time = f"{_moment(row.first):.3f} s"
-        if time != told_at:
+        if time != last_time_label:
             drawn.append(_text(LEFT - 20, y + 4, time, "time"))
-            told_at = time
+            last_time_label = time
         if isinstance(row.first, Arrow):
             drawn += _message(row, row.first, columns, y)
             continue

@@ -135,5 +135,5 @@ def _uncertain_keys_change(original: Any, task: Any, step: Any, **named: Any) ->
 
 
 @_around(step_retries, "_last_shown", "later-ends-seen", "a retry counts no later end as seen")
-def _later_ends_seen(_original: Any, own: Any, _lost: Any, made: int) -> int:
-    return step_retries._last_position(own, before=made)
+def _later_ends_seen(_original: Any, own: Any, _lost: Any, last_added: int) -> int:
+    return step_retries._last_position(own, before=last_added)

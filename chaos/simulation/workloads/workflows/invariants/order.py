@@ -15,10 +15,10 @@ _URGENT = {StepKind.SLEEP, StepKind.SIGNAL, StepKind.CANCEL}
 
 
 class Order:
-    """Knows what has woken the workflows, wherever only one cause is possible."""
+    """Tracks urgent workflows: pending ones that only a sleep, a signal or a cancel has woken."""
 
     def __init__(self) -> None:
-        self._urgent: set[str] = set()  # These are pending.
+        self._urgent: set[str] = set()
         self._abandoning: set[str] = set()  # The tasks that may have cancelled a child.
 
     def note(self, change: Change) -> None:
@@ -55,16 +55,22 @@ class Order:
 
 
 def _ended_kinds(old: TaskCopy, new: TaskCopy) -> set[StepKind]:
+    """The kinds of the steps that have ended in *new*, but not in *old*."""
     return {e.kind for e in new.steps.values() if new.has_ended(e.name) > old.has_ended(e.name)}
 
 
 def _is_started(task: TaskCopy) -> bool:
+    """Whether *task* is part of work that has begun: a workflow with steps, or a child."""
     return task.spec.has_steps or task.spec.is_child
 
 
-def _competes(task: TaskCopy, leased: TaskCopy) -> bool:
-    """Whether a pending *task* is started work that could have had the slot of *leased*."""
-    if not _is_started(task) or task.is_picky or task.spec.limits or task.extras.key is not None:
-        return False
-    one, other = task.spec, leased.spec
-    return (one.queue, one.priority, one.tenant) == (other.queue, other.priority, other.tenant)
+def _competes(pending: TaskCopy, leased: TaskCopy) -> bool:
+    """Whether *pending* is started work that could have had the slot of *leased*."""
+    is_restricted = pending.is_picky or pending.spec.limits or pending.extras.key is not None
+    return (
+        _is_started(pending)
+        and not is_restricted
+        and pending.spec.queue == leased.spec.queue
+        and pending.spec.priority == leased.spec.priority
+        and pending.spec.tenant == leased.spec.tenant
+    )
