@@ -22,7 +22,10 @@ WAITING_MAX = 20_000
 
 
 class AppliedWaiters:
-    """Callers that wait until this node has applied an index. *after_tick* is the driver's."""
+    """Callers that wait until this node has applied an index.
+
+    *after_tick* calls a function once, after the Raft driver's next tick.
+    """
 
     def __init__(
         self, applied_index: Callable[[], int], after_tick: Callable[[Callable[[], None]], None]
@@ -30,7 +33,7 @@ class AppliedWaiters:
         self._applied_index = applied_index
         self._after_tick = after_tick
         self._loop = asyncio.get_running_loop()
-        # A heap, in which the caller with the lowest index comes first.
+        # A heap of (log index, sequence number, future). The lowest index comes first.
         self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []
         self._given_up = 0  # How many entries of `_waiting` were cancelled.
         self._waits = 0  # A sequence number that keeps waiters for the same index in order.
@@ -122,7 +125,7 @@ class ReadIndex:
         # Readers that wait for the leader's answer, by request number.
         self._asked: dict[int, list[_Reader]] = {}
         self._requests = 0
-        self._is_due = False
+        self._is_advance_scheduled = False
 
     async def index(self, deadline: float) -> int:
         """Return the index that must be applied before a read that starts now is answered.
@@ -147,7 +150,7 @@ class ReadIndex:
 
         Raises:
             WireError: it is invalid.
-            Overloaded: the peer has sent too many requests without waiting for answers.
+            Overloaded: too many requests of all peers together are waiting.
         """
         match content:
             case ["read", int(request)]:
@@ -207,13 +210,13 @@ class ReadIndex:
 
     def _add(self, reader: _Reader) -> None:
         self._waiting[reader] = None
-        if not self._is_due:
-            self._is_due = True
+        if not self._is_advance_scheduled:
+            self._is_advance_scheduled = True
             # Defer the call, so that all reads in this loop iteration share one heartbeat round.
-            self._loop.call_soon(self._advance)
+            self._loop.call_soon(self._advance_unless_stopped)
 
-    def _advance(self) -> None:
-        self._is_due = False
+    def _advance_unless_stopped(self) -> None:
+        self._is_advance_scheduled = False
         if not self._driver.is_stopped:
             self.advance()
 

@@ -25,7 +25,7 @@ STEPS_MAX: Final = 16  # For one command.
 
 @dataclass(frozen=True, slots=True)
 class EndAwaited(Command[Noted]):
-    """Check the first of `Archive.awaited` again, with the rows that come with this command."""
+    """Check up to `STEPS_MAX` entries of `Archive.awaited`, with the rows sent in this command."""
 
     op: ClassVar[str] = "end_awaited"
 
@@ -34,10 +34,14 @@ class EndAwaited(Command[Noted]):
     EndAwaited, code=56, since=ARCHIVE_FROM, traffic=UPKEEP, scope=all_queues, describe=all_fields
 )
 def end_awaited(state: State, _command: EndAwaited) -> Noted:
-    """End each step whose dependency has ended or is gone. One that is undecided waits again."""
+    """End the steps whose dependencies have ended or are gone.
+
+    A step that still needs a lookup in the archive is queued again.
+    """
     if state.of(Maintenance).mode is not None:  # The leader proposed it before the mode began.
         return Noted(is_news=False)
     awaited = list(islice(state.of(Archive).awaited, STEPS_MAX))
+    # Each step is listed twice: first to copy a result, then (`may_fail`) to copy a failure.
     for task_id, name, may_fail in awaited:
         del state.of(Archive).awaited[task_id, name, may_fail]
         task = state.task(task_id)
@@ -57,6 +61,6 @@ class PlanAwaited(Query[Command[Noted] | None]):
 
 @answers(PlanAwaited, scope=all_queues, hides=Hides.NOTHING)
 def plan_awaited(state: State, _query: PlanAwaited) -> Command[Noted] | None:
-    """Read the dependencies."""
+    """Read the archive rows of the next dependencies, and attach them to an `EndAwaited`."""
     ids = tuple(islice(state.of(Archive).awaited.values(), STEPS_MAX))
     return WithRows(EndAwaited(), read_rows(state, ReadRows(ids))) if ids else None

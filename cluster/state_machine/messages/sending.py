@@ -1,4 +1,4 @@
-"""Sends a message: one command submits a unique task, and signals the task that stands for it.
+"""Sends a message: one command finds or submits the task with a unique key, and signals it.
 
 The message's id is the submission's idempotency key, so it is still known after its task has gone.
 """
@@ -40,7 +40,10 @@ class Sent(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Send(Command[Sent | Refused]):
-    """Store a message with the unfinished task that equals the given one, or else with that."""
+    """Deliver a message to the unfinished task that has the same unique key as the given task.
+
+    If there is none, submit the given task, and deliver the message to it.
+    """
 
     op: ClassVar[str] = "send"
     tasks: tuple[NewTask, ...]  # One task with a new id, which is unique among unfinished ones.
@@ -59,7 +62,10 @@ def _described(command: Send) -> dict[str, Any]:
     Send, code=79, since=MESSAGES_FROM, traffic=SUBMISSION, scope=new_tasks, describe=_described
 )
 def send(state: State, command: Send) -> Sent | Refused:
-    """Refused: as `Submit` and `Signal`, and ID_CONFLICT if the task is another tenant's."""
+    """Submit the task unless an equal one is unfinished, and store the message as its signal.
+
+    Refused: as `Submit` and `Signal`, and ID_CONFLICT if the task is another tenant's.
+    """
     if state.machine_version < MESSAGES_FROM:
         return too_early(state.machine_version, "a message", MESSAGES_FROM)
     (given,) = command.tasks
@@ -82,12 +88,13 @@ def send(state: State, command: Send) -> Sent | Refused:
     task = state.tables.tasks[reply.tasks[0].task_id]
     outcome = StepOutcome(state.store(command.payload), command.content_type)
     signals.store(state, task, command.name, outcome, is_message=True)
+    # Each message allows one follow-up task if it stays unread: see `hand_over.py`.
     steps.of(state, task).hand_overs += 1
     return Sent(task.id, has_started=not reply.tasks[0].is_duplicate, is_duplicate=False)
 
 
 def _refusal(state: State, new: NewTask, visible: Patterns, content: bytes) -> Refused | None:
-    """Why the message could not be stored after the submission."""
+    """Refuse now if storing the message would fail, so that no task is submitted without it."""
     unique = (new.extras or NO_EXTRAS).unique
     assert unique is not None, "the gateway makes the task of a message unique"
     task = state.task(duplicates.find_equal(state, new.spec, unique, visible) or "")

@@ -19,7 +19,8 @@ from quorate.cluster.state_machine.records.error_patterns import first_line, mas
 from quorate.cluster.state_machine.records.tasks import Task
 
 NO_VARIANT: Final = "-"
-CAUSE_FACTOR: Final = 3  # A cause costs this many times as much as a pattern.
+# In a search's work budget, `cause_of` counts this many times as much as finding a pattern.
+CAUSE_FACTOR: Final = 3
 
 _IN_ADDRESS: Final = r"[^\s<>()\[\]{},;:=@]"
 _ADDRESS: Final = re.compile(
@@ -31,7 +32,8 @@ _NUMBER: Final = re.compile(r"\d(?<![\w.]\d)\d{0,4}+(?!\w|[-.:/]\d)", re.ASCII)
 _NUMBERS_MAX: Final = 16  # Later numbers of a line are not examined.
 _LEAD_CHARACTERS_MAX: Final = 24
 _PUNCTUATION: Final = " :='\"([<-"
-# After the first words, any number is a code. After the others, only one from 300 to 599 is.
+# Any number after a word of `_BEFORE_CODE` is a code. After one of `_BEFORE_STATUS`, only 300 to
+# 599 are. Both match suffixes, not whole words: `zipcode` counts as `code`.
 _BEFORE_CODE: Final = ("status", "status code", "status_code", "statuscode", "error code", "errno")
 _BEFORE_STATUS: Final = (
     "http", "http/1.0", "http/1.1", "http/2", "code", "error", "exception", "occurred", "response",
@@ -54,7 +56,7 @@ class Cause(NamedTuple):
 
 
 def cause_of(error: str | None) -> Cause:
-    """The cause of *error*. A group is its own group, and has no variant."""
+    """The group and the variant of *error*. A group's own text gives that group and no variant."""
     line = first_line(error)
     group = masked(line)
     if "@" in group or "/" in group:

@@ -30,7 +30,7 @@ class Loader:
         self._loading = Loading(self._machine.state)
         self._read: dict[str, Callable[..., None]] = {
             "header": self._header,
-            "space": self._open_tables,
+            "space": self._open_tables,  # Short for namespace. Only the default one is written.
             "end": self._end,
         }
         for section in self._machine.state.parts.sections:
@@ -73,6 +73,7 @@ class Loader:
             )
         self._machine.state_hash = state_hash
         state = self._machine.state
+        # The first four values are the `EntryStamp`. Older formats have fewer of the others.
         state.now = EntryStamp(*values[:4])
         state.flow.now_ms = state.now.cluster_ms
         for name, value in zip(HEADER[4 : len(values)], values[4:], strict=True):

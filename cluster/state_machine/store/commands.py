@@ -14,7 +14,10 @@ TTL_SECONDS_MAX: Final = 10 * 365 * 86_400
 
 @dataclass(frozen=True, slots=True)
 class PutKey(Command[Receipt | Refused]):
-    """Store a value. With *if_version*, the key must have it; without, it must not be final."""
+    """Store a value.
+
+    With *if_version*, the key must have this version. Without it, the old value must not be final.
+    """
 
     op: ClassVar[str] = "put_key"
     bucket: str
@@ -23,14 +26,14 @@ class PutKey(Command[Receipt | Refused]):
     content_type: str
     write_id: str | None = None
     ttl_ms: int | None = None
-    is_evictable: bool = False
-    is_final: bool = False
+    is_evictable: bool = False  # Whether the key may be deleted early when space is short.
+    is_final: bool = False  # Whether only a put with `if_version` can replace this value.
     if_version: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class DeleteKey(Command[Receipt | Refused]):
-    """Delete a key. With *if_version*, the key must have it."""
+    """Delete a key. With *if_version*, the key must have this version."""
 
     op: ClassVar[str] = "delete_key"
     bucket: str

@@ -1,4 +1,4 @@
-"""The task types whose data must be encrypted, with the places in it that may stay clear.
+"""The task types whose data must be encrypted, and the fields that may stay unencrypted.
 
 The state only keeps these rules. Gateways apply them, because a command that is refused here is
 already in the log. Unlike the options of a type, no worker's registration changes them.
@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.state import State
 
 
 class EncryptionRule(NamedTuple):
-    """All of the data of a type's tasks must be encrypted, except for the places in `clear`."""
+    """The data of a type's tasks must be encrypted, except for the field paths in `clear`."""
 
     type: str
     parameter: str | None  # The name of the handler's parameter, if it has only one.
@@ -80,7 +80,7 @@ def set_rule(state: State, command: SetEncryptionRule) -> Noted | Refused:
 
 @answers(ListEncryptionRules, scope=all_queues, hides=Hides.NOTHING)
 def list_rules(state: State, _query: ListEncryptionRules) -> tuple[EncryptionRule, ...]:
-    """All of the records."""
+    """All rules, sorted by type."""
     return tuple(sorted(state.of(EncryptionRules).by_type.values()))
 
 

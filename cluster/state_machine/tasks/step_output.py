@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.workflows.records import Workflows
 
 
 def current(run: Run) -> Stream | None:
-    """The output, unless a newer lease has replaced it. Only the next `Emit` frees that."""
+    """The current lease's output. An older lease's stays in memory until the next `Emit`."""
     output = run.output
     return output if output is not None and output.lease_token == run.lease_token else None
 
@@ -74,7 +74,7 @@ def remove_replaced_copies(state: State) -> None:
         if task is None or output is None or output.sources is None:
             continue
         outdated = {output.sources.number_of(source): source for source in replaced}
-        outdated.pop(-1, None)
+        outdated.pop(-1, None)  # `number_of` returns -1 for a source that is unknown or forgotten.
         if outdated:
             state.newest_token += 1  # The cursors of readers need a new epoch.
             forwarding.before_change(state, task)
@@ -84,6 +84,7 @@ def remove_replaced_copies(state: State) -> None:
 
 
 def _replace_copies(state: State, task: Task, sources: Sources, outdated: list[Source]) -> None:
+    """Note the values forwarded from the *outdated* sources, for `remove_replaced_copies`."""
     for receiver in forwarding.receivers(state, task):
         output = receiver.run.output
         if output is None or output.sources is None:
@@ -123,6 +124,7 @@ def _is_outdated(source: Source, own: Steps, outdated_from: int | None) -> bool:
         step = own.by_name.get(source.step)
         if step is None:
             return source.step not in (own.resumable or ())
+        # A function that is still open runs again, so its values are outdated.
         return step.attempts is not None and not step.position
     return outdated_from is not None and source.position >= outdated_from
 
@@ -130,11 +132,12 @@ def _is_outdated(source: Source, own: Steps, outdated_from: int | None) -> bool:
 def _remove(
     state: State, output: Stream, sources: Sources, outdated: dict[int, Source], token: int
 ) -> None:
+    """Remove the values of *outdated* sources, move later ones up, and begin the epoch *token*."""
     memory, stored, end = sizes.stream_bytes(output), output.stored, output.end
     cut = min([sources.firsts[number] for number in outdated])
     begin = max(cut, output.dropped)
     numbers = sources.of_values[begin - output.dropped :]
-    # The values go by their sources: each with its first index in `numbers`, and their count.
+    # Adjacent values of one source: (source number, first index in `numbers`, count).
     groups, at = [], 0
     for number, group in groupby(numbers):
         count = len(list(group))

@@ -49,7 +49,9 @@ from quorate.cluster.state_machine.tasks import step_output, steps, transitions,
 from quorate.cluster.state_machine.workflows.records import KeptChildren, Release
 
 _DISCARDED_NAMES_MAX: Final = 2 * STEPS_MAX
-_TRACES_MAX: Final = 100  # Without a patch. One for each child could fill the steps.
+# In a workflow without a patch, `_on_a_path` picks at most this many steps for a `begun:` marker.
+# One marker for each child could exceed `STEPS_MAX`.
+_TRACES_MAX: Final = 100
 _NOTES: Final = (BEGUN_PREFIX, DEPENDENCY_PREFIX, NOTE_PREFIX, PATCH_PREFIX, "skipped:")
 _WORK: Final = (StepKind.FUNCTION, StepKind.TASK)
 
@@ -311,15 +313,19 @@ def _discard(state: State, task: Task, own: Steps, lost: list[Step], start: Step
 
 
 def _is_counted(state: State, task: Task, own: Steps, step: Step) -> bool:
-    """A note has no key to keep. Its count tells the next run that there was a retry."""
+    """Whether discarding *step* raises its count in `Steps.discarded`, a part of its `step_key`.
+
+    A `note:` step counts even if keys are kept, so that the next run sees that there was a retry.
+    """
     is_note = step.name.startswith(NOTE_PREFIX) and state.machine_version >= KEPT_TRACES_FROM
     return needs_new_key(task, step, keeps_keys=own.keeps_keys and not is_note)
 
 
 def _on_a_path(state: State, task: Task, own: Steps, lost: list[Step]) -> dict[str, None]:
-    """The *lost* steps that show which path of a patch was taken.
+    """The *lost* steps that leave a `begun:` marker, to show which branch of a patch has run.
 
-    Code that has had a patch removed saves none, and code that still has it may run next.
+    Code without the call of `context.patched` saves no `patch:` step, but code that still has the
+    call may run next.
     """
     if task.spec.plain.replay < THIRD_REPLAY:
         return {}
@@ -365,30 +371,34 @@ def _warn_of_undone_steps(state: State, task: Task, own: Steps, start: Step) -> 
 
 
 def _work_of(own: Steps) -> list[Step]:
+    """The functions and children with a numbered name, such as `charge#1`, unlike `is_work`."""
     return [step for step in own.by_name.values() if step.kind in _WORK and "#" in step.name]
 
 
 def _seen_after(state: State, own: Steps, lost: list[Step], start: Step | None) -> int | None:
     """How far the handler has come, up to *start*. The *lost* steps will no longer show that."""
     seen = own.seen
-    made = -1
+    last_added = -1
     for each in reversed(lost):
-        if each.added > made and not (each.kind is StepKind.CANCEL or each.is_dependency):
-            made = each.added
-    if made >= 0 and state.machine_version >= UNSEEN_ENDS_FROM:
-        seen = max(seen or 0, _last_shown(own, lost, made))
-    elif made >= 0:
-        seen = max(seen or 0, _last_position(own, before=made))
+        if each.added > last_added and not (each.kind is StepKind.CANCEL or each.is_dependency):
+            last_added = each.added
+    if last_added >= 0 and state.machine_version >= UNSEEN_ENDS_FROM:
+        seen = max(seen or 0, _last_shown(own, lost, last_added))
+    elif last_added >= 0:
+        seen = max(seen or 0, _last_position(own, before=last_added))
     if seen is None or start is None:
         return seen
     return min(seen, _last_position(own, before=start.added))
 
 
-def _last_shown(own: Steps, lost: list[Step], made: int) -> int:
-    """Like `_last_position`, without the steps that were open at *made* and at each failure."""
+def _last_shown(own: Steps, lost: list[Step], last_added: int) -> int:
+    """Like `_last_position`, but without the steps that ended too late for the handler to see.
+
+    These were still open at the change *last_added*, and at each failure among the *lost* steps.
+    """
     failures = [e for e in lost if e.status is StepStatus.FAILED or e.kind is StepKind.CANCEL]
-    limit = max([made, *[each.changed for each in failures]]) if failures else len(own.changes)
-    earlier = [step for step in own.by_name.values() if step.added < made]
+    limit = max([last_added, *[e.changed for e in failures]]) if failures else len(own.changes)
+    earlier = [step for step in own.by_name.values() if step.added < last_added]
     return max([0, *[step.position for step in earlier if step.changed <= limit]])
 
 
