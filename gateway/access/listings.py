@@ -36,7 +36,10 @@ async def visible_page(read: Read, query: Listing, reading: Reading) -> Answered
 
 
 async def visible_counts(read: Read, sees: Sees, reading: Reading) -> Answered[Counts]:
-    """The counts of the visible queues and workers. Queues do not count removed tasks."""
+    """The counts of the visible queues and workers.
+
+    Here `submitted_ever` and `completed_ever` leave out removed tasks, which queues do not count.
+    """
     begun = await read(GetEventSpan(), reading)
     tasks = Counter(dict.fromkeys(TaskStatus, 0))
     async for queue in _all(read, ListQueues(LIST_LIMIT_MAX, sees=sees)):

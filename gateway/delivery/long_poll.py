@@ -58,7 +58,7 @@ _DRAWN_BITS = 15
 
 _Leases = tuple[HeldLease | Lease, ...]
 Granted = Committed[_Leases]  # The leases of a poll, before their bodies are read.
-Given = Committed[tuple[Lease, ...]]
+Given = Committed[tuple[Lease, ...]]  # The leases of the response, with their bodies.
 
 
 class PollRequest(NamedTuple):
@@ -105,6 +105,7 @@ class Polls:
         self._replica = replica
         self._notifier = notifier
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        # By worker id: the request id of its running poll, and the wakeup that ends its wait.
         self._running: dict[str, tuple[str | None, Wakeup]] = {}
         self._remembered: OrderedDict[str, Known] = OrderedDict()
         self._cleanups = Cleanups()
@@ -168,7 +169,8 @@ class Polls:
     async def _run(self, poll: Poll, wakeup: Wakeup, until: float) -> Granted:
         closing: asyncio.Task[Granted] | None = None
         try:
-            # Suspects are leased at the end of a log entry, so the offer must outlast its entry.
+            # Suspects (tasks that may have crashed a worker) are leased only at the end of a log
+            # entry. So even a poll that does not wait opens in one entry and closes in a later one.
             if asyncio.get_running_loop().time() < until or self._replica.machine.has_suspects:
                 offered = await self._offer(poll.offer(), poll.timeout_seconds)
                 poll.is_open = True
@@ -186,24 +188,24 @@ class Polls:
 
     async def _wait(self, worker_id: str, wakeup: Wakeup, until: float) -> None:
         """Wait for *wakeup*, and keep the worker's session alive meanwhile."""
-        keeping = asyncio.create_task(self._keep(worker_id))
+        sending = asyncio.create_task(self._send_heartbeats(worker_id))
         try:
             await wakeup.wait(until)
         finally:
-            keeping.cancel()
-            await asyncio.gather(keeping, return_exceptions=True)
+            sending.cancel()
+            await asyncio.gather(sending, return_exceptions=True)
 
-    async def _keep(self, worker_id: str) -> None:
+    async def _send_heartbeats(self, worker_id: str) -> None:
         """Send heartbeats for the worker until cancelled."""
         machine = self._replica.machine
-        sign = Heartbeat(worker_id, (), self._replica.node_id, names_leases=False)
+        heartbeat = Heartbeat(worker_id, (), self._replica.node_id, names_leases=False)
         while True:
             await asyncio.sleep(machine.heartbeat_ms / 1000)
             if machine.version < SIGNS_OF_LIFE_FROM:
                 continue
-            await self._replica.idle_heartbeats.wait_for_round(sign)
+            await self._replica.idle_heartbeats.wait_for_round(heartbeat)
             try:
-                await self._replica.propose(sign)
+                await self._replica.propose(heartbeat)
             except QuorateError as error:  # Harmless: sessions do not expire without a leader.
                 _log.info("heartbeat for worker %s failed: %s", worker_id, error)
 

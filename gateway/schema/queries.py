@@ -43,7 +43,7 @@ def query_of(convert: Callable[[Members], T_co], *fields: Field[Any]) -> QueryPa
     return QueryParser(shape, lambda query: convert(problems.parse(shape, query)))
 
 
-# The handler gets neither of these. The first refuses all parameters, and the second none.
+# With these, the handler gets no query. `NO_QUERY` refuses any parameter; the other ignores all.
 NO_QUERY: QueryParser[Any] = query_of(lambda _members: None)
 IGNORED_QUERY: QueryParser[Any] = QueryParser(query_shape(), lambda _query: None)
 

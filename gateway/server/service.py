@@ -124,15 +124,19 @@ class Service:
     authenticator: Authenticator = field(default_factory=Authenticator)
     measures: Measures = field(default_factory=Measures)
     notifier: Notifier = field(default_factory=Notifier)
+    # Caches for `resources/statistics.py`, `work_problems.py` and `waits.py`, in this order. They
+    # are separate because the second kind of answer may take seconds, and the third even longer.
     costly_answers: CostlyAnswers = field(default_factory=CostlyAnswers)
-    costly_counts: CostlyAnswers = field(default_factory=CostlyAnswers)  # These may take seconds.
-    counted_waits: CostlyAnswers = field(default_factory=CostlyAnswers)  # These take longer.
+    costly_counts: CostlyAnswers = field(default_factory=CostlyAnswers)
+    counted_waits: CostlyAnswers = field(default_factory=CostlyAnswers)
     readers: Readers = field(default_factory=Readers)
     lone_calls: Gathering[Any] = field(default_factory=Gathering)  # See `websocket_calls.py`.
     peers: set[Peer] = field(default_factory=set)
-    start_id: str = field(default_factory=lambda: f"{random_bits(32):08x}")  # For topics.
+    # Differs after each start, so that a topic's cursor from an earlier process is recognized.
+    start_id: str = field(default_factory=lambda: f"{random_bits(32):08x}")
     is_stopping: bool = False  # If true, new requests are refused.
     knows_rules: bool = False  # Whether `learn_rules` has succeeded.
+    # Keeps the requests that wait for `learn_rules` in their order of arrival.
     first_writes: ArrivalOrder = field(default_factory=ArrivalOrder)
     # Held while a large page is built.
     large_pages: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -198,7 +202,9 @@ class Service:
             raise upgrade_pending(what)
 
     async def learn_rules(self) -> None:
-        """Bring `rules` and the rules of types up to date. A new process has its last snapshot's.
+        """Catch up with the leader, so that `rules` and the settings of task types are current.
+
+        After a restart, the node knows only those of its last snapshot.
 
         Raises:
             QuorateError: as `Replica.read`.
@@ -319,7 +325,7 @@ class Service:
         return audited(command, rules=self.rules)
 
     async def announce(self) -> None:
-        """Record the current request before it does something that is no command.
+        """Write the request's audit record before an action that does not go through the log.
 
         Raises:
             QuorateError: as `Replica.propose`. The request must not go on.
@@ -329,7 +335,7 @@ class Service:
             await self.propose(Announce())
 
     async def announce_repair(self) -> None:
-        """Like `announce`, for what a cluster may need before it can commit anything.
+        """Like `announce`, for a repair that must also work while the cluster cannot commit.
 
         It raises nothing and waits only briefly. The record is then written as soon as possible.
         """
@@ -424,7 +430,7 @@ class Service:
             await scopes.check_worker(self.replica, caller, worker_id)
 
     async def _check_restrictions(self, command: Command[Any]) -> None:
-        """Keep a submission out of the log if the state machine would refuse it for an operator."""
+        """Keep a submission out of the log if an operator's maintenance settings refuse it."""
         if not isinstance(command, Submit | SubmitEach):
             return
         machine, types = self.replica.machine, [new.spec.type for new in command.tasks]
