@@ -1,7 +1,7 @@
 """Speeds up calls on many tasks, which Celery makes one round trip at a time.
 
-Celery has no hook around such a call, so its functions are wrapped. With other brokers and
-backends, they behave as before.
+Celery has no hook around such a call, so importing this module wraps Celery's functions. With other
+brokers and backends, they behave as before.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from quorate.celery.values import Value
 from quorate.runtime import forks
 
 IN_FLIGHT_MAX = 200
-READ_MIN = 32  # `ready` stops at the first task that is not, so the first read is small.
+READ_MIN = 32  # `ResultSet.ready` stops at the first unfinished task, so the first read is small.
 READ_MAX = 512
 
 Send = Callable[[], Coroutine[Any, Any, object]]  # It must be safe to repeat.
@@ -37,7 +37,8 @@ class Pipeline:
     def __init__(self) -> None:
         self.is_open = True  # A copy of the context may outlive the call.
         self.retry_policy: Mapping[str, Any] | None = None
-        # With its first attempt. A write stays until it succeeds, because kombu may go on.
+        # Each unconfirmed write, and the future of its first attempt (None once that was awaited).
+        # A failed write stays, so that kombu's retry sends it again.
         self._sent: dict[Send, Future[object] | None] = {}
 
     def add(self, link: Link, send: Send) -> None:
@@ -71,7 +72,10 @@ class ReadAhead:
         self._read: dict[tuple[str, str], Value | None] = {}  # By the backend's URL and the key.
 
     def get(self, backend: Any, key: str) -> Value | None:
-        """Each value serves once, so that nobody polls a copy."""
+        """Return the value of *key*, reading ahead in batches.
+
+        A cached value is returned only once, so that polling sees fresh values.
+        """
         if (backend.url, key) not in self._read:
             ahead = map(backend.get_key_for_task, islice(self._task_ids, self._count))
             keys, self._count = list(dict.fromkeys([key, *ahead])), READ_MAX
@@ -87,6 +91,7 @@ read_ahead: ContextVar[ReadAhead | None] = ContextVar("read_ahead", default=None
 def open_pipeline() -> Pipeline | None:
     """The pipeline of the present call on many tasks, if there is one."""
     pipeline = _pipeline.get()
+    # A write with a timeout of its own (`seconds`) is not pipelined.
     is_open = pipeline and pipeline.is_open and not wishes.get().seconds and forks.allows_threads()
     return pipeline if is_open else None
 

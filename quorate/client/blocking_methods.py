@@ -42,7 +42,7 @@ def iterating(
 
     @wraps(method)
     def call(wrapper: _Wrapper, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
-        # As a generator, it keeps the client alive, which would close when it is freed.
+        # The generator refers to *wrapper*, so the client is not freed and closed meanwhile.
         yield from wrapper._portal.iterate(method(wrapper._original, *args, **kwargs))
 
     return call

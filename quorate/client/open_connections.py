@@ -29,7 +29,7 @@ def add(loop: asyncio.AbstractEventLoop, connection: Connection) -> None:
 
 
 def remove(loop: asyncio.AbstractEventLoop, connection: Connection) -> bool:
-    """Record that *connection* has ended. Returns False if that was known."""
+    """Record that *connection* has ended. Returns False if it was already removed."""
     connections = _open.get(loop, {})
     was_open = connections.pop(connection, None) is not None
     if not connections:
@@ -43,7 +43,11 @@ def are_on(loop: asyncio.AbstractEventLoop) -> bool:
 
 
 def abandon_orphans() -> None:
-    """Free the connections of closed loops, and the idle ones of loops that their thread left."""
+    """Free the connections of closed loops.
+
+    In a loop that is only stopped, free the idle connections that were opened by this thread, or by
+    a thread that has ended.
+    """
     for loop, connections in _open.copy().items():
         if loop.is_running():
             continue

@@ -141,10 +141,11 @@ class QuorateBackend(BaseTaskBackend):
             log.warning(_INSIDE_TRANSACTION, task.module_path, self.alias)
         body = prepared(submission).body()
         stored = {**UNREAD, "data": submission.data, **self.client.call("submit", body)}
-        if "data_bytes" in stored:  # A duplicate has the data of the earlier task.
-            # That of a debounced task could be replaced during the download.
-            is_new = stored["id"] == body["id"] or "debounce" in body
-            stored["data"] = submission.data if is_new else self.client.data(stored["id"])
+        if "data_bytes" in stored:  # The response leaves out large data.
+            # A duplicate has the earlier task's data, so download that. For a debounced task, use
+            # ours, because another submission could replace its data during the download.
+            has_own_data = stored["id"] == body["id"] or "debounce" in body
+            stored["data"] = submission.data if has_own_data else self.client.data(stored["id"])
         result = result_of(stored, task, self._runs(stored))
         task_enqueued.send_robust(type(self), task_result=result)
         return result
@@ -168,7 +169,8 @@ class QuorateBackend(BaseTaskBackend):
         outbox = self.outbox
         try:
             result = self.read(result_id)
-            # A debounced row leads to another task even if it still waits, or was refused.
+            # The cluster may resolve a debounced id to another task, although its outbox row still
+            # waits or was refused. So look in the outbox if the ids differ.
             if outbox is None or result.id == result_id:
                 return result
         except TaskResultDoesNotExist:

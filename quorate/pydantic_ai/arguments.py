@@ -1,7 +1,8 @@
-"""Saves the validated arguments of a call with its question, and holds the call to them.
+"""Saves a tool call's validated arguments with its approval request, and restores them in a replay.
 
-A factory or a validator may give another value each time, so the saved value is put back.
-A validator may also have got another unit, which looks the same, so that deserves a warning.
+A default factory or a validator may return another value each time, so the approved value is put
+back. A validator may also have been changed, say from euros to cents. The two cases look the same,
+so the caller gives a warning.
 """
 
 from __future__ import annotations
@@ -24,13 +25,13 @@ _FRESH = (date, time, UUID)  # A validator may make these anew too, as for "tomo
 
 
 class Arguments:
-    """Those of a call, as the model has *given* them and as today's code has *validated* them."""
+    """A tool call's arguments, as *given* by the model and as *validated* by the current code."""
 
     def __init__(
         self, given: dict[str, Any], validated: dict[str, Any], tool: ToolDefinition
     ) -> None:
-        self.changed: list[str] = []  # The paths of the values that `restored` has not put back.
-        self.overruled: list[str] = []  # Those that it has, in place of a validator's new value.
+        self.changed: list[str] = []  # The paths whose saved value could not be restored.
+        self.overruled: list[str] = []  # Paths where the saved value replaced a validator's.
         self._given = given
         self._offered = set(tool.parameters_json_schema.get("properties", ()))
         self._only = None  # A lone parameter whose fields the model sees as the parameters.
@@ -54,14 +55,17 @@ class Arguments:
         return {self._only: root} if self._only else dict(root)
 
     def _restored(self, value: Any, saved: Any, given: Any, path: str) -> Any:
+        """Return *value* with the *saved* values put back, and note the paths that differ."""
+        # Equal texts count as equal, so a parameter may change its type, as from "7" to 7.
         if (today := _plain(value)) == saved or str(today) == str(saved):
             return value
         members, former = _members(value), _members(saved)
         if members is not None and former is not None and type(today) is type(saved):
-            is_fixed = isinstance(saved, list) or (given is _ABSENT and isinstance(value, dict))
+            is_default_dict = given is _ABSENT and isinstance(value, dict)
+            needs_same_length = isinstance(saved, list) or is_default_dict
             keys = {str(key): key for key in members}
             lost = [key for key in former if str(key) not in keys]
-            if not (lost or (is_fixed and len(former) != len(members))):
+            if not (lost or (needs_same_length and len(former) != len(members))):
                 written, kept = _members(given), {}
                 for name, each in former.items():
                     key, own = keys[str(name)], written.get(name, _ABSENT) if written else _ABSENT

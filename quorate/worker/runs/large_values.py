@@ -44,7 +44,7 @@ class LargeValues:
         return self._start(download(self._caller, task_id, "data"))
 
     def upload_result(self, task_id: str, result: Any) -> asyncio.Task[Completed]:
-        """Start to upload a valid result. The outcome names the upload instead."""
+        """Start to upload a validated result. The outcome refers to the upload, not the value."""
         return self._start(self._upload_result(task_id, result))
 
     def call(self, name: str, body: Object, extras: Object, on_answer: OnAnswer) -> Pending:
@@ -55,7 +55,7 @@ class LargeValues:
             if status < 400 and has_large_results(page):
                 exchange.pending = self._answer(self._with_results(body["id"], page), on_answer)
             else:
-                exchange.pending = None  # It refers to this function.
+                exchange.pending = None  # Break the cycle: the pending call refers to `on_page`.
                 on_answer(status, page)
 
         if any(map(_has_large_data, body.get("steps", ()))):
@@ -69,7 +69,8 @@ class LargeValues:
         while True:
             try:
                 return Completed(None, len(packed), await uploads.send(packed, result_of=task_id))
-            except (NotCommitted, OutcomeUnknown):  # Like a lease, a result outlasts an outage.
+            except (NotCommitted, OutcomeUnknown):
+                # Keep trying: the lease survives an outage, so the result is still needed.
                 await uploads.drop()
             except RequestRefused as error:
                 if error.code == "too_large":

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from quorate.worker.steps.workflow import Workflow
 
 Claims = dict[str, int]  # How many signals of each name the earlier parts of one wait would read.
-Until = list[list[str]]  # As in the call `suspend`.
+Until = list[list[str]]  # Step names. The task wakes when all steps of any one list have ended.
 Call = tuple[Any, tuple[Any, ...], dict[str, Any]]  # A function or a child, and its arguments.
 
 next_rank = itertools.count().__next__
@@ -54,8 +54,8 @@ class Wait:
     is_harmless = False  # Whether the handler says that it undoes nothing, despite a failure.
     is_held = False  # Whether it waits for an abandoned generator to be closed.
     must_finish = False  # Whether the handler has returned, and its functions must still run.
-    # Whether saving its steps tells nothing new about how the handler reacted to a failure. If it
-    # does, a retry keeps that failure, because the steps may be a compensation.
+    # False if its steps may be the handler's reaction to a failure. They may then be a
+    # compensation, so a retry keeps that failure. See `AddSteps.continues`.
     continues = True
 
     def __init__(self, step: Part) -> None:
@@ -91,7 +91,10 @@ class Part(Step[Any]):
 
     @abstractmethod
     def look(self, replay: Replay, claims: Claims, /) -> int | None:
-        """Update and return `position`. This reads no signal."""
+        """Update and return `position`, which is None if the step has not ended.
+
+        Signals are only reserved in *claims*. `settle` consumes them.
+        """
 
     @abstractmethod
     def settle(self, replay: Replay) -> None:
@@ -141,7 +144,7 @@ class Single(Part):
     is_awaited = False  # Set only where `Matching` needs to know.
     has_emitted = False
     is_announced = False  # Whether each attempt is saved before it begins, whatever its options.
-    remedy = ""  # For a changed order, if an adapter has made it and the usual ones do not apply.
+    remedy = ""  # An adapter's advice for the error about a changed order. Empty for the default.
     inputs: str | None = None
     key_id: str | None = None  # Of the key for its digests, if its inputs may be secret.
     options: Object = MappingProxyType({})  # Those of a function, from `using`.
@@ -408,19 +411,19 @@ class First(Group):
     def look(self, replay: Replay, claims: Claims) -> int | None:
         if self.is_settled:
             return self.position
-        self.position, winner = None, None
+        self.position, winner, winner_claims = None, None, claims
         for each in self._open:
             own = dict(claims)
             position = each.look(replay, own)
             if position is not None and (self.position is None or position < self.position):
-                self.position, winner = position, (each, own)
+                self.position, winner, winner_claims = position, each, own
         if winner is None or self.position is None or not replay.may_show(self.position):
             return self.position
-        claims.update(winner[1])
+        claims.update(winner_claims)
         if len(self._open) > 1 and replay.may_decide(self.position):
-            runners, self._open = self._open, [winner[0]]
+            runners, self._open = self._open, [winner]
             for each in runners:
-                if each is not winner[0]:
+                if each is not winner:
                     each.has_lost = True
                     each.lose(replay)
         return self.position
