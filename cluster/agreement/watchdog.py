@@ -3,6 +3,7 @@
 A node that is *out* applies nothing, answers nothing from its state, takes no snapshot, and passes
 the leadership on. It keeps its term, its vote and its log, so it still counts towards a majority.
 To heal, it installs a snapshot of the leader, once a majority is known to agree with the leader.
+Without such a majority, a copy of the leader's state would wrongly count as a second opinion.
 """
 
 from __future__ import annotations
