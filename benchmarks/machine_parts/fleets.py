@@ -207,6 +207,9 @@ CASES = {
     ),
 }
 # In these, a freed unit still concerns every tag or queue: see docs/reference/flow-control.md.
+# The scheduler also looks at each queue, tenant or limit if tasks wait for two limits that are
+# alternately full, if units are saved for many tenants or beside many sets of limits, if a tenant
+# has many types or sets of limits, and if a batch is filled from many of those.
 GROWING_CASES = {
     "growing_queues_of_tenants": _of_tenants(
         CASES["own_queues_shared_rate"]._replace(settings=_SHARING_TAGS.settings)
