@@ -202,7 +202,8 @@ class SessionDriver(ABC):
         """Like `_finish`, but on another thread, which must hold `_lock`.
 
         The next task starts at once, unless its lease *needs_loop*. All else is left to the loop,
-        which is woken only if there is something to send.
+        which is woken only if there is something to send. A trip through the loop would take longer
+        than a short task.
         """
         session = self._session
         session.finished(token, outcome)

@@ -72,7 +72,10 @@ def exact_digest(salt: str, call: Call, added: Fields = NO_FIELDS) -> tuple[str,
 
 
 def guess_added(call: Call, *, is_exact: bool) -> Iterator[Fields]:
-    """Sets of fields that earlier code may have lacked, the likely ones first."""
+    """Sets of fields that earlier code may have lacked, the likely ones first.
+
+    A digest that always left out fields with their default would change whenever a default does.
+    """
     reader = _Surveyor(is_exact=is_exact)
     for each in values_of(call, is_exact=is_exact):
         reader.text(each)
