@@ -1,4 +1,8 @@
-"""Adds the steps that a worker sends: saved functions, sleeps and children."""
+"""Adds the steps that a worker sends: saved functions, sleeps and children.
+
+`add_steps` leaves out the steps that are known already, checks the others against the limits, and
+adds all of them or none. In this file, *news* are those others, and *own* are the task's steps.
+"""
 
 from __future__ import annotations
 
@@ -102,15 +106,10 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
     news = _news(state, run.steps, command)
     plan = resuming.NO_PLAN
     if command.tasks and run.steps is not None and run.steps.resumable:
-        is_too_late = _has_missed_cancellation(run.steps, command)
-        wanted = [new for new in news if new.compensates or not is_too_late]
-        planned = resuming.plan(state, task, run.steps, wanted, command.tasks)
+        planned = _plan_children(state, task, run.steps, command, news)
         if isinstance(planned, Refused):
             return planned
-        plan = planned
-        if command.has_more:
-            stopped = {each.step.name: None for each in plan.stops}
-            news, plan = [new for new in news if new.name not in stopped], plan._replace(stops=[])
+        news, plan = planned
     objection = _objection(state, news)
     siblings = resuming.siblings(state, plan, news) if plan.stops and not objection else {}
     if plan.stops or objection:  # Nothing else may start, but what has happened is saved.
@@ -130,9 +129,24 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
         cancellation.abort(state, task, FAILED, objection)
     elif plan.stops or plan.replaced:
         resuming.follow_up(state, task, plan, has_siblings=bool(siblings))
-    return _new(
-        Accepted, (task.id, task.status, not (news or cancelled or plan.stops or objection))
-    )
+    is_duplicate = not (news or cancelled or plan.stops or objection)
+    return _new(Accepted, (task.id, task.status, is_duplicate))
+
+
+def _plan_children(
+    state: State, task: Task, own: Steps, command: AddSteps, news: list[NewStep]
+) -> tuple[list[NewStep], resuming.Plan] | Refused:
+    """After a retry: the steps to add now, and what becomes of the children that they had."""
+    is_too_late = _has_missed_cancellation(own, command)
+    wanted = [new for new in news if new.compensates or not is_too_late]
+    plan = resuming.plan(state, task, own, wanted, command.tasks)
+    if isinstance(plan, Refused):
+        return plan
+    if not command.has_more:
+        return news, plan
+    # The worker sends the children that stop the task again, after all the others.
+    stopped = {each.step.name: None for each in plan.stops}
+    return [new for new in news if new.name not in stopped], plan._replace(stops=[])
 
 
 def _save(
@@ -166,6 +180,7 @@ def _news(state: State, own: Steps | None, command: AddSteps) -> list[NewStep]:
 
 
 def _changes(state: State, step: Step, new: NewStep, token: int) -> bool:
+    """Whether *new* ends the open function *step*, or begins or fails the attempt that is due."""
     if step.attempts is None or step.status is not OPEN:
         return False
     if new.attempt is None:
@@ -198,6 +213,7 @@ def _size(state: State, new: NewStep) -> int:
 def _refusal(
     state: State, task: Task, command: AddSteps, news: list[NewStep], given: list[NewTask]
 ) -> Refused | None:
+    """Check the steps' uploads, sizes and children, and that memory and disk have room."""
     need, stored, version = 0, 0, state.machine_version
     taken: dict[str, None] = {}
     for new in news:
@@ -260,11 +276,11 @@ def _add(
     is_too_late = _has_missed_cancellation(own, command)
     if not (command.continues or all(new.cancel or new.name in own.by_name for new in news)):
         _keep_failures(own, command, is_too_late=is_too_late)
-    wanted: list[tuple[Step, NewTask]] = []  # Adjacent children, which are added together.
+    adjacent_children: list[tuple[Step, NewTask]] = []  # They are added together.
     for new in news:
-        if wanted and new.task is None:
-            children.add(state, ancestors, wanted, resumed)
-            wanted = []
+        if adjacent_children and new.task is None:
+            children.add(state, ancestors, adjacent_children, resumed)
+            adjacent_children = []
         step = own.by_name.get(new.name) or _step(state, new)
         step.code_version = run.code_version
         step.is_uncertain |= new.is_uncertain and task.spec.plain.replay >= THIRD_REPLAY
@@ -272,7 +288,7 @@ def _add(
         if new.cancel or is_unwanted:
             steps.add_ended(state, task, step, StepStatus.CANCELLED, None)
         elif new.task is not None:
-            wanted.append((step, command.tasks[new.task]))
+            adjacent_children.append((step, command.tasks[new.task]))
             continue
         elif step.kind is StepKind.SLEEP:
             steps.add_open(state, task, step)
@@ -286,8 +302,8 @@ def _add(
             if was_workflow and not step.order:
                 continue
         steps.announce(state, task, step)
-    if wanted:
-        children.add(state, ancestors, wanted, resumed)
+    if adjacent_children:
+        children.add(state, ancestors, adjacent_children, resumed)
     own.was_cut_off = False
 
 
@@ -317,8 +333,9 @@ def _end_function(state: State, task: Task, step: Step, new: NewStep, content_ty
 
 def _begin_attempt(state: State, task: Task, step: Step, new: NewAttempt, token: int) -> None:
     before = step.attempts or NO_ATTEMPTS
-    values = new.max_attempts, new.backoff, before.failed, token, before.ended_ms, False
-    attempts: Attempts = _new(Attempts, (*values, new.limits, 0))
+    has_counted, turn_ms = False, 0
+    values = new.max_attempts, new.backoff, before.failed, token, before.ended_ms, has_counted
+    attempts: Attempts = _new(Attempts, (*values, new.limits, turn_ms))
     order = 0
     if new.limits:
         has_waited = before.turn_ms != 0
@@ -327,9 +344,10 @@ def _begin_attempt(state: State, task: Task, step: Step, new: NewAttempt, token:
             order = step_limits.next_order(state, task, attempts, has_waited=has_waited)
         if warnings := step_limits.warnings(state, new.limits):
             warning_texts.keep(state, task, warnings)
-    is_third = task.spec.plain.replay >= THIRD_REPLAY
+    marks_uncertain = task.spec.plain.replay >= THIRD_REPLAY
     if step.added:
-        step.is_uncertain |= is_third and before.token not in (0, token)  # It has never ended.
+        has_unended_attempt = before.token not in (0, token)
+        step.is_uncertain |= marks_uncertain and has_unended_attempt
         steps.change(state, task, step, attempts, step.outcome, order)
         return
     # The functions that a run begins first are those that the last run has not saved. A
@@ -337,7 +355,7 @@ def _begin_attempt(state: State, task: Task, step: Step, new: NewAttempt, token:
     has_run = steps.of(state, task).was_cut_off and not (step.compensates or new.limits)
     if has_run and step_attempts.attempts_max(task, attempts) > 1:
         attempts = attempts._replace(failed=1)
-    step.is_uncertain = is_third and has_run
+    step.is_uncertain = marks_uncertain and has_run
     step.attempts, step.order = attempts, order
     steps.add_open(state, task, step)
 
