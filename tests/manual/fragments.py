@@ -33,7 +33,7 @@ def check_python(text):
         match node:
             case ast.ImportFrom(module, names) if module.startswith("quorate"):
                 for each in names:
-                    pkgutil.resolve_name(f"{module}:{each.name}")
+                    pkgutil.resolve_name(f"{module}.{each.name}")
             case ast.Attribute(ast.Name(name), member) if name in INSTANCES:
                 getattr(INSTANCES[name], member)
             case ast.Call():
