@@ -14,18 +14,20 @@ import sys
 _VARIABLE = "QUORATE_INIT"
 _KILLED = 128  # Plus the number of the signal, as in shells.
 
-
-def is_first_command() -> bool:
-    """Whether the container ends with this process."""
-    return os.getpid() == 1 or (os.getppid() == 1 and _VARIABLE in os.environ)
-
-
 if sys.platform == "win32":
+
+    def is_first_command() -> bool:
+        """No process has the id 1."""
+        return False
 
     def run_under_init() -> None:
         """No process has the id 1."""
 
 else:
+
+    def is_first_command() -> bool:
+        """Whether the container ends with this process."""
+        return os.getpid() == 1 or (os.getppid() == 1 and _VARIABLE in os.environ)
 
     def run_under_init() -> None:
         """If this is process 1, become the init, and start the same command again as its child."""
