@@ -104,6 +104,20 @@ def linux_url(command_line, tmp_path):
         yield url
 
 
+@pytest.mark.slow
+def test_the_copied_tests_find_their_fixtures(tmp_path):
+    windows_alone.copy_tests(tmp_path)
+    plan = [sys.executable, "-m", "pytest", "--asyncio-mode=auto", "--setup-plan"]
+    done = subprocess.run(
+        [*plan, *windows_alone.OF_FIXTURE],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout
+
+
 def test_workers_work_with_a_cluster_on_windows(on_windows):
     on_windows("workers.py")
 
