@@ -63,13 +63,14 @@ def issuer(folder: Path) -> Iterator[tuple[str, str]]:
     """Serve a key. Yields the issuer's URL, and a token of a usual size."""
     key = rsa.generate_private_key(65_537, 2_048)
     public = jwt.algorithms.RSAAlgorithm.to_jwk(key.public_key(), as_dict=True)
+    private = jwt.PyJWK(jwt.algorithms.RSAAlgorithm.to_jwk(key, as_dict=True))
     (folder / "keys").write_text(json.dumps({"keys": [public]}))
     with HTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=folder)) as keys:
         threading.Thread(target=keys.serve_forever).start()
         url, groups = f"http://127.0.0.1:{keys.server_port}", [f"group-{n}" for n in range(30)]
         claims = {"iss": url, "aud": "quorate", "sub": "ann", "exp": time.time() + 86_400}
         try:
-            yield url, jwt.encode(claims | {"groups": groups}, key, "RS256")
+            yield url, jwt.encode(claims | {"groups": groups}, private, "RS256")
         finally:
             keys.shutdown()
 

@@ -247,7 +247,7 @@ def _check_signature(token: str, header: Object, provider: Provider) -> None:
     reason = "is signed with an algorithm that does not fit its key"
     for key in (each for each in keys if each.get("alg", algorithm) == algorithm):
         try:
-            jwt.PyJWS().decode(token, jwt.PyJWK(key, algorithm).key, [algorithm])
+            jwt.PyJWS().decode(token, jwt.PyJWK(key, algorithm), [algorithm])
         except jwt.InvalidSignatureError:
             reason = "has a wrong signature"
         except (jwt.PyJWTError, ValueError, TypeError, KeyError):
