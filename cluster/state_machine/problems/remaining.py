@@ -145,8 +145,7 @@ def _is_about_to_wake(view: Viewpoint, task: Task) -> bool:
         at_ms = None if task.run is None else task.run.retry_at_ms
         return at_ms is not None and at_ms <= view.wall_ms
     own = steps_of(task)
-    if own is None:
-        return False
+    assert own is not None, "a blocked task must have steps"
     steps = filter(None, map(own.by_name.get, blocked_on(own)))
     if any(step.attempts is not None and step.attempts.waits_for_limit for step in steps):
         return True

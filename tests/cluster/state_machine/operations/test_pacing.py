@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.new_task import Backoff
@@ -114,3 +115,7 @@ def test_cancelling_it_leaves_the_remaining_tasks(driver):
     driver.do(CancelOperation("o"))
 
     assert driver.pending_after(60_000) == "a"
+
+
+def test_earlier_rules_refuse_a_pace():
+    assert Paced(8).do(PACED).refusal is Refusal.UPGRADE_PENDING

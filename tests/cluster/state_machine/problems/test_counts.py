@@ -193,6 +193,17 @@ def test_failures_are_compared_with_the_runs_of_their_time(driver, completed, un
     assert retrying(driver, sees=lambda _: False) == {}
 
 
+def test_failures_of_several_minutes_are_counted_after_their_periods_were_joined(driver):
+    for each in ids(3):
+        driver.worker(each)
+        driver.submit(each)
+        driver.do(Fail(each, driver.token(each), "down", retry_after_ms=24 * HOUR_MS))
+        driver.after(MINUTE_MS)
+    driver.after(12 * HOUR_MS)
+
+    assert retrying(driver) == {"down": (3, 3)}
+
+
 def test_a_task_that_fails_again_and_again_is_unusual_among_any_number_of_others(driver):
     driver.worker(slots=50)
     driver.submit("stubborn", max_attempts=9)

@@ -116,3 +116,11 @@ def test_a_step_that_waits_for_a_rate_is_due(driver):
     driver.worker(runs_steps=True, replay=driver.replay)
 
     assert (driver.status("run"), left(driver)) == ("blocked", WORK)
+
+
+def test_a_task_that_waits_for_another_is_not_due(driver):
+    driver.submit("a", queue="other")
+    driver.submit("b", depends_on=("a",))
+    driver.worker(runs_steps=True, replay=driver.replay)
+
+    assert left(driver) == {"blocked": 1}

@@ -125,3 +125,17 @@ def test_a_last_run_that_is_deleted_from_the_archive_is_forgotten(planner):
     planner.do(with_rows(planner.machine, delete, planner.do(delete)))
 
     assert not planner.machine.state.of(Archive).last_runs
+
+
+def test_an_earlier_run_that_is_archived_later_does_not_become_the_last(planner):
+    planner.do(SetArchive(TINY._replace(block_rows=1)))
+    planner.put(overlap=Overlap.ALLOW)
+    planner.pass_time(MINUTE_MS)
+    planner.pass_time(MINUTE_MS)
+    earlier, last = planner.tasks()
+
+    for task in (last, earlier):
+        planner.do(Cancel(task.id))
+        planner.pass_time(2_000)
+
+    assert planner.machine.state.of(Archive).last_runs == {"s": (last.id, "cancelled")}

@@ -8,6 +8,7 @@ from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.queries import EXAMINED_MAX
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.searches.resume_preview import ListResumable, PreviewResume
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
@@ -190,9 +191,61 @@ def test_in_bulk_a_step_takes_only_the_compensated_workflows_of_its_group(driver
     assert (resumed, len({each.group for each in found})) == (["whole", "looped"], 4)
 
 
+def test_a_full_cluster_cuts_the_resume_of_archived_workflows_short(driver):
+    driver.undo("a")
+    driver.archive(1)
+    driver.machine.state.memory_bytes_max = driver.machine.state.bytes_used
+
+    operation = driver.operate(ALL)
+
+    assert (operation.is_cut_short, operation.done) == (True, 0)
+
+
 def test_earlier_rules_refuse_it():
     driver = Shop(8)
     driver.undo("a")
 
     assert driver.do(Retry.resuming("a")).refusal is Refusal.UPGRADE_PENDING
     assert driver.do(ALL).refusal is Refusal.UPGRADE_PENDING
+
+
+def test_earlier_rules_give_the_advice_that_works_with_them():
+    advice = {}
+    for rules in (8, 9):
+        driver = Shop(rules)
+        driver.fail_both()
+        advice[rules] = driver.do(Cancel("b")).detail
+
+    assert advice[8].endswith("quorate retry --parent a --keep-keys")
+    assert "resume it by its id" in advice[9]
+
+
+def test_the_preview_says_why_a_task_is_left_out(driver):
+    driver.undo("undone", REFUND)
+    driver.start("running")
+
+    left_out = [driver.candidate(each).left_out for each in ("undone", "running")]
+
+    assert left_out == ["compensated", "skipped"]
+    assert driver.candidate("unknown") is None
+
+
+def test_the_preview_names_a_compensation_that_has_only_begun(driver):
+    begun = [undoing(saved(f"begun:{name}")) for name in ("refund#1", "release#1")]
+    driver.undo("a", begun[0], REFUND, begun[1])
+
+    lists = driver.candidate("a").steps
+
+    assert (lists.compensations, lists.unfinished) == (("refund#1",), ("release#1",))
+
+
+@pytest.mark.slow
+def test_the_preview_of_many_workflows_comes_in_pages(driver):
+    ids = [f"t{number}" for number in range(EXAMINED_MAX // 50 + 1)]
+    for each in ids:
+        driver.give_up(each)
+
+    first = driver.machine.answer(ListResumable(TaskFilter(FAILED)))
+    second = driver.machine.answer(ListResumable(TaskFilter(FAILED), cursor=first.next))
+
+    assert ([each.id for each in (*first.tasks, *second.tasks)], second.next) == (ids, None)
