@@ -405,8 +405,13 @@ class _Runner(SessionDriver):
                     session.give_up()
         except TimeoutError:
             with self._lock:
-                unfinished = session.give_up()
-            log.warning("tasks did not finish in time and are requeued: %d", len(unfinished))
+                unreported, unfinished = session.unreported, session.give_up()
+            if unfinished:
+                log.warning("tasks did not finish in time and are requeued: %d", len(unfinished))
+            if unreported:
+                log.warning(
+                    "tasks were not reported in time and may run again: %d", len(unreported)
+                )
 
     @property
     def _is_blocked(self) -> bool:

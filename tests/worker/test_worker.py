@@ -7,6 +7,7 @@ import re
 import runpy
 import threading
 from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
@@ -219,6 +220,27 @@ async def test_a_drain_is_bounded_and_hands_the_rest_back(
 
     handed_back = await client.task(submitted.id)
     assert (handed_back["status"], handed_back["attempts"]) == ("pending", 0)
+
+
+@pytest.mark.slow
+async def test_a_drain_without_a_node_warns_that_a_finished_task_may_run_again(caplog) -> None:
+    begun, may_end = asyncio.Event(), asyncio.Event()
+
+    @task("mail")
+    async def mail() -> None:
+        begun.set()
+        await may_end.wait()
+
+    async with AsyncExitStack() as workers:
+        with MemoryCluster() as cluster:
+            await workers.enter_async_context(working(cluster.url, mail, drain_seconds=0.1))
+            async with Client(cluster.url) as client:
+                await client.submit("mail")
+            await begun.wait()
+        may_end.set()
+
+    counts = [text for text in caplog.messages if text.startswith("tasks ")]
+    assert counts == ["tasks were not reported in time and may run again: 1"]
 
 
 async def test_a_worker_waits_for_a_cluster_that_is_not_there_yet() -> None:

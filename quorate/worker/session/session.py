@@ -29,7 +29,7 @@ from quorate.worker.outcomes import Outcome
 from quorate.worker.session.actions import NOW, Action, Ask, Calls, Joined, MoveOn, Object
 from quorate.worker.session.ahead import Ahead
 from quorate.worker.session.description import CHILD_PROCESSES, Description
-from quorate.worker.session.held_leases import LOST, RUNNING, HeldLeases, Hold
+from quorate.worker.session.held_leases import LOST, REPORTING, RUNNING, HeldLeases, Hold
 
 log = logging.getLogger(__name__)
 
@@ -91,6 +91,11 @@ class Session:
     def tokens(self) -> tuple[int, ...]:
         """The tokens of the leases that it holds, and of lost ones whose handlers still run."""
         return tuple(self.leases)
+
+    @property
+    def unreported(self) -> tuple[int, ...]:
+        """The tokens of the leases whose last report the cluster has not confirmed yet."""
+        return self.leases.with_hold(REPORTING)
 
     @property
     def blocked(self) -> frozenset[int]:
