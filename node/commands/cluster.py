@@ -230,6 +230,8 @@ def _progress(view: Row) -> str:
     if joining["match_index"]:
         entries = f"{joining['match_index']:,} of {view['commit_index']:,}"
         return f"{joining['id']} has the log up to entry {entries}"
+    if not joining["copied_bytes"]:
+        return f"{joining['id']} has received nothing yet. Can the leader reach its Raft address?"
     copied, stored = joining["copied_bytes"] / 1e6, view["stored_bytes"] / 1e6
     return f"{joining['id']} has received {copied:,.1f} of about {stored:,.1f} MB"
 

@@ -162,6 +162,17 @@ def test_it_grows_into_three_which_can_then_move_to_other_addresses(command_line
 
 
 @pytest.mark.slow
+def test_adding_a_node_that_cannot_be_reached_says_so_while_it_waits(command_line):
+    own = {"ID": "node1", "CLUSTER": f"node1=127.0.0.1:{next_port()}", "SECRET": SECRET}
+    with running(command_line, next_port(), **own) as url:
+        add = ("cluster", "add", "node2", f"127.0.0.1:{next_port()}", "--url", url)
+        with command_line.running(*add, QUORATE_TOKEN=TOKEN) as adding:
+            said = adding.stdout.readline()
+
+    assert said == "node2 has received nothing yet. Can the leader reach its Raft address?\n"
+
+
+@pytest.mark.slow
 def test_a_copy_of_its_directory_becomes_a_backup(command_line):
     port, folder = next_port(), command_line.directory
     with running(command_line, port) as url, BlockingClient(url, token=TOKEN) as client:
