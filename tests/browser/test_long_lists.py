@@ -66,4 +66,4 @@ def test_an_address_may_have_the_word_that_the_page_shows(visit, quorate_cluster
 
     tab = visit(quorate_cluster.url).open("tasks?status=waiting")
 
-    expect(tab.locator("main [aria-current]")).to_have_text("waiting 1")
+    expect(tab.locator("main [aria-label=Status] [aria-current]")).to_have_text("waiting 1")
