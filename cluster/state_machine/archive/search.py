@@ -26,7 +26,7 @@ from quorate.cluster.state_machine.archive.scan import Scan
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Sees
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.records.task_index import Look, with_error
+from quorate.cluster.state_machine.records.task_index import Look, visible, with_error
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 
@@ -51,7 +51,8 @@ class Search:
     ) -> None:
         """*wanted* has wall times. *among* rules out further archived tasks.
 
-        *lost* are the bodies that no member has.
+        *sees* rejects the queues that are hidden from the reader. *lost* are the bodies that no
+        member has.
         """
         self._lost = lost
         self._lost_ranges = damage.ranges_of(lost) if wanted.is_damaged else None
@@ -74,11 +75,12 @@ class Search:
 
     def oldest_first(self, number: int) -> Iterator[Look]:
         """The tasks with numbers above *number*."""
-        recent = self._tables.listing.search_oldest_first(number, self._wanted)
+        recent = self._tables.listing.search_oldest_first(number, self._wanted, self._sees)
         return self._merged(recent, self._by_number(number, 1), 1)
 
     def children(self, number: int) -> Iterator[Look]:
         """Like `oldest_first`, but quicker, for a filter that has only `parent`."""
+        assert self._sees is None
         tasks = self._tables.listing.children_after(self._wanted.parent or "", number)
         recent = (Look(task.number, 1, task) for task in tasks)
         return self._merged(recent, self._by_number(number, 1), 1)
@@ -160,7 +162,7 @@ class Search:
 
     def _selected(self, dead: Iterator[Task]) -> Iterator[Look]:
         while tasks := list(islice(dead, _DEAD_A_STEP)):
-            matching = dict.fromkeys(self._wanted.select(tasks))
+            matching = dict.fromkeys(self._wanted.select(visible(tasks, self._sees)))
             surcharge = self._wanted.surcharge
             for task in tasks:
                 yield Look(task.sort_key, 1, task if task in matching else None, surcharge)

@@ -130,14 +130,13 @@ class Listing:
                 yield Look(start, 1, None)
                 continue
             end = bisect_left(page.tasks, number, key=_number)
-            tasks = page.tasks[:end]
-            if sees is not None:
-                seen = dict.fromkeys(filter(sees, page.queues))
-                tasks = [task for task in tasks if task.spec.queue in seen]
+            tasks = visible(page.tasks[:end], sees)
             yield from with_error(reversed(wanted.select(tasks)), wanted)
             yield Look(start, end, None, end * wanted.surcharge)
 
-    def search_oldest_first(self, number: int, wanted: TaskFilter) -> Iterator[Look]:
+    def search_oldest_first(
+        self, number: int, wanted: TaskFilter, sees: Callable[[str], bool] | None = None
+    ) -> Iterator[Look]:
         """Like `search`, but find the matching tasks with numbers above *number*, oldest first."""
         for page in self._order.after((number + 1 >> PAGE_BITS) - 1):
             last = ((page.number + 1) << PAGE_BITS) - 1
@@ -145,7 +144,7 @@ class Listing:
                 yield Look(last, 1, None)
                 continue
             tasks = page.tasks[bisect_left(page.tasks, number + 1, key=_number) :]
-            yield from with_error(wanted.select(tasks), wanted)
+            yield from with_error(wanted.select(visible(tasks, sees)), wanted)
             yield Look(last, len(tasks), None, len(tasks) * wanted.surcharge)
 
     def children_after(self, parent: str, number: int) -> Iterator[Task]:
@@ -231,6 +230,14 @@ class Listing:
         page.statuses[task.status] -= 1
         _discount(page.queues, task.spec.queue)
         _discount(page.types, task.spec.type)
+
+
+def visible(tasks: list[Task], sees: Callable[[str], bool] | None) -> list[Task]:
+    """The *tasks* whose queues *sees* accepts. It is asked once for each queue."""
+    if sees is None:
+        return tasks
+    seen = dict.fromkeys(filter(sees, {task.spec.queue: None for task in tasks}))
+    return [task for task in tasks if task.spec.queue in seen]
 
 
 def with_error(tasks: Iterable[Task], wanted: TaskFilter) -> Iterator[Look]:

@@ -108,7 +108,7 @@ def list_failures(state: State, query: ListFailures) -> Failures:
             break
         bound, task = look.cursor, look.task
         passed += look.examined + look.surcharge
-        if task is None or not (query.sees is None or query.sees(task.spec.queue)):
+        if task is None:
             continue
         (checked,) = with_content(with_error([task], wanted), wanted, state.read)
         examined += checked.examined + checked.surcharge

@@ -193,7 +193,7 @@ def _looks(search: Search, wanted: TaskFilter, query: ListTasks, bound: int) -> 
         return
     for look in search.dead(bound, -1):
         task, work = look.task, look.examined
-        if task is not None and (query.sees is None or query.sees(task.spec.queue)):
+        if task is not None:
             (checked,) = with_error([task], wanted)
             yield Look(look.cursor, work + checked.examined, checked.task, checked.surcharge)
         else:

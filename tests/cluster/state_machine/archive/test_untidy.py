@@ -5,7 +5,7 @@ import json
 from collections import Counter
 from dataclasses import replace
 from random import Random
-from typing import NamedTuple
+from typing import NamedTuple, get_args
 
 import msgpack
 import pytest
@@ -25,7 +25,7 @@ from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.searches import causes, queries
 from quorate.cluster.state_machine.searches.causes import ListCauses
 from quorate.cluster.state_machine.searches.failures import ListFailures
-from quorate.cluster.state_machine.searches.queries import GetSearched, ListTasks
+from quorate.cluster.state_machine.searches.queries import GetSearched, ListTasks, Order
 from quorate.cluster.state_machine.tasks.commands import Complete, DeleteTask, Fail, Retry, Submit
 from tests.cluster.state_machine.archive.archiving import Archiving
 from tests.cluster.state_machine.archive.test_equivalence import listed
@@ -121,8 +121,21 @@ def test_lists_and_groups_agree_with_a_plain_scan_whoever_has_asked_before(untid
 
         assert ids(listed(driver, ListTasks(wanted, sees=sees))) == ids(expected)
         assert counts(listed(driver, ListCauses(wanted, sees=sees))) == plain_counts(expected)
-    groups = listed(driver, ListFailures(wanted))
-    assert sum(each.failures for each in groups) == plain_counts(filter(matches, tasks)).total()
+        groups = listed(driver, ListFailures(wanted, sees=sees))
+        assert sum(each.failures for each in groups) == plain_counts(expected).total()
+
+
+@pytest.mark.parametrize("queue", ["open", "hidden"])
+@pytest.mark.parametrize("order", get_args(Order))
+def test_each_order_lists_only_the_queues_that_the_reader_sees(untidy, order, queue):
+    driver, tasks = untidy
+    expected = [
+        each for each in tasks if each.queue == queue and (each.code or order != "last_failed")
+    ]
+
+    found = listed(driver, ListTasks(order=order, sees=queue.__eq__))
+
+    assert sorted(ids(found)) == sorted(ids(expected))
 
 
 @SEARCHES
