@@ -55,8 +55,8 @@ def test_the_token_of_the_shop_only_submits_to_its_queues(command_line):
 
 @pytest.mark.integration
 def test_a_single_node_starts_as_the_manual_says(command_line):
-    (command,) = (each for each in code("docs/operating/deploy.md", "sh") if "--id node1" in each)
-    _, *node = command.replace("7600", str(next_base())).replace(" /", " ./").split()
+    (command,) = re.findall(r"the node is `(.*?)`", prose("docs/operating/single-server.md"))
+    _, *node = command.split()
     address = f"127.0.0.1:{next_base()}"
 
     with (
