@@ -260,14 +260,14 @@ def test_rejected_text_is_not_emitted(start):
     assert handle.result(timeout=30) == "".join(handle.output()) == "come in please"
 
 
-def test_after_exhausted_validation_the_error_names_the_step_to_retry_from(start, quorate_cluster):
+def test_after_exhausted_validation_the_error_names_the_step_to_resume(start, quorate_cluster):
     handle = start(strict(Script(CALL, "no", in_turn("no", "please")).agent(refund)))
     quorate_cluster.run_until_idle(raise_failures=False)
     failed = handle.task()
 
     assert (failed["status"], failed["attempts"]) == ("failed", 1)
-    assert "'bot 1/model 3#1' (from_step" in failed["error"]
-    handle.retry(from_step="bot 1/model 3#1")
+    assert "resume ID --from STEP` with 'bot 1/model 3#1'" in failed["error"]
+    handle.resume(from_step="bot 1/model 3#1")
     assert (handle.result(timeout=30), paid) == ("please", [7])
 
 
