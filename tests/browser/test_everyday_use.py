@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import time
 
 import pytest
 from axe_playwright_python.sync_playwright import Axe
@@ -10,6 +11,7 @@ from playwright.sync_api import expect
 from quorate import Context, GiveUp, StepFailed, task
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
+from quorate.gateway.statistics.versions import DIFFERENCE_MS_MIN
 from quorate.protocol.wire.ids import new_id
 from tests.browser.visits import HOSTILE, take_picture
 from tests.worker.test_doubts import DOUBT, SHIFTED, send
@@ -104,13 +106,17 @@ def test_a_workflow_that_fails_with_its_child_is_one_failure(opened, quorate_clu
 
 
 def test_a_slower_type_is_no_problem_but_is_mentioned(opened, quorate_cluster, client):
-    for _ in range(60):
+    for _ in range(20):
         client.submit("resize")
     old, new = (client.register(code_version=each, slots=20)["worker_id"] for each in ("v1", "v2"))
     slow = client.lease(new, slots=20)  # These last longer than all other runs together.
-    for _ in range(40):
+    # A verdict also needs a difference in milliseconds, so a fast host makes more runs.
+    runs, until = 0, time.monotonic() + 3 * DIFFERENCE_MS_MIN / 1000
+    while runs < 40 or time.monotonic() < until:
+        client.submit("resize")
         (lease,) = client.lease(old, slots=1)
         client.complete(lease["id"], lease["lease_token"], None)
+        runs += 1
     for lease in slow:
         client.complete(lease["id"], lease["lease_token"], None)
     for worker_id in (old, new):
