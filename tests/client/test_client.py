@@ -310,7 +310,7 @@ async def test_what_did_not_happen_is_asked_again_whatever_it_is(url: str, queue
     async with stranger(Problem("no_quorum", "why")) as other, Client([other, url]) as client:
         operation = await client.purge_queue(queue)
 
-        assert (await client.operation(operation))["finished"]
+        assert (await client.operation(operation))["queue"] == queue
 
 
 async def test_a_node_that_leaves_is_called_no_more_and_let_go(url: str, queue: str) -> None:

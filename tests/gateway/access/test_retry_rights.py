@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.gateway.resources import retry_previews
 from quorate.protocol.wire.ids import new_id
 from tests.gateway.access.test_grants import TASK, World
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -103,7 +104,11 @@ async def test_other_workflows_are_retried(teams, path, replay, last):
 
     _, text = await teams.retry(path, {})
 
-    assert (await teams.do("GET", f"/operations/{json.loads(text)['operation']}"))["done"] == 1
+    async def finished():  # An operation of an earlier test may be ahead of this one.
+        operation = await teams.do("GET", f"/operations/{json.loads(text)['operation']}")
+        return operation["finished"] and operation
+
+    assert (await wait_until(finished))["done"] == 1
 
 
 async def test_a_retry_by_id_examines_more_children_than_a_preview_has_time_for(teams, monkeypatch):
