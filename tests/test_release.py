@@ -88,6 +88,18 @@ def test_other_code_cannot_have_a_recorded_version(empty):
 
 
 @pytest.mark.extended
+def test_the_environment_keeps_its_sources(tmp_path):
+    locating = [sys.executable, "-I", "-c", "import quorate; print(quorate.__file__)"]
+    before = subprocess.check_output(locating)
+    clone = Checkout(tmp_path)
+    clone.git("clone", "--quiet", REPOSITORY, ".")
+
+    clone.release("site", status=0)
+
+    assert subprocess.check_output(locating) == before
+
+
+@pytest.mark.extended
 @pytest.mark.timeout(2400)
 def test_a_new_version_adds_one_folder_of_fixtures_that_pass_their_tests(tmp_path):
     clone = Checkout(tmp_path)
