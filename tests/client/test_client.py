@@ -26,6 +26,7 @@ from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded
 from quorate.gateway.schema.problems import Problem
 from quorate.protocol.wire.ids import new_id
 from tests.gateway.strangers import stranger
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -310,7 +311,11 @@ async def test_what_did_not_happen_is_asked_again_whatever_it_is(url: str, queue
     async with stranger(Problem("no_quorum", "why")) as other, Client([other, url]) as client:
         operation = await client.purge_queue(queue)
 
-        assert (await client.operation(operation))["queue"] == queue
+        async def finished():  # An operation of an earlier test may be ahead of this one.
+            shown = await client.operation(operation)
+            return shown["finished"] and shown
+
+        assert (await wait_until(finished))["queue"] == queue
 
 
 async def test_a_node_that_leaves_is_called_no_more_and_let_go(url: str, queue: str) -> None:
