@@ -607,8 +607,8 @@ def test_what_is_no_snapshot_is_damaged(raw):
 
 
 def test_a_snapshot_of_a_newer_program_is_not_guessed_at():
-    with pytest.raises(UnsupportedVersion, match="version 9; this program supports up to 8"):
-        load([msgpack.packb([0, "header", 9, "something", "else"])])
+    with pytest.raises(UnsupportedVersion, match="version 99; this program supports up to 9"):
+        load([msgpack.packb([0, "header", 99, "something", "else"])])
 
 
 def test_an_entry_is_described_without_payloads_and_secrets():

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-SNAPSHOT_VERSION = 8  # The newest version that this program supports.
+SNAPSHOT_VERSION = 9  # The newest version that this program supports.
 
 NumberedSection = tuple[Any, ...]  # The section's sequence number, its name, and its values.
 
@@ -55,4 +55,6 @@ def format_of(machine_version: int) -> Format:
         return Format(6, HEADER)
     if machine_version == 8:
         return Format(7, HEADER)
+    if machine_version == 9:
+        return Format(8, HEADER)
     return Format(SNAPSHOT_VERSION, HEADER)
