@@ -273,3 +273,11 @@ RESUME_FROM: Final = 9
 FIRST_STATUS_FROM: Final = 9
 # A type that no longer runs gives up its place among the durations (`records/durations.py`).
 QUIET_TYPES_FROM: Final = 9
+
+# A worker can propose the id of a child. A retry counts each discarded step of a child, so that a
+# child that starts anew gets another id (`workflows/children.py`, `step_retries.py`).
+CHILD_IDS_FROM: Final = 10
+# A resume from a step can keep the step keys or the signals. Its groups differ by what began the
+# compensation, and by filters it takes one run of a schedule that allows no overlap
+# (`operations/resumes.py`). An action can select tasks by the step that their error names.
+FORWARD_RESUME_FROM: Final = 10
