@@ -309,6 +309,15 @@ SEEN_BY_PROGRAMS = {
         "keys": 1,
         "calls": {"ada": 2, "bob": 2, "cy": 1},
     },
+    "0.8.0": {
+        "preview": [["pay#1"]],
+        "resumed": ["paid ada", "paid bob"],
+        "calls": {"reserve ada": 1, "pay ada": 2, "reserve bob": 1, "pay bob": 2},
+        "keys": 2,
+        "oldest first": ["ada", "bob"],
+        "tokens grow": True,
+        "problems": ["failing_tasks"],
+    },
 }
 
 
