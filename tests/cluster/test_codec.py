@@ -130,6 +130,7 @@ from quorate.cluster.state_machine.workflows.commands import (
 )
 from quorate.cluster.state_machine.workflows.kept_children import ReleaseChildren
 from quorate.cluster.state_machine.workflows.orphans import DeleteOrphans
+from tests.cluster.rendering import rendered
 
 SPEC = TaskSpec(
     "resize",
@@ -609,6 +610,14 @@ def test_what_is_no_snapshot_is_damaged(raw):
 def test_a_snapshot_of_a_newer_program_is_not_guessed_at():
     with pytest.raises(UnsupportedVersion, match="version 99; this program supports up to 9"):
         load([msgpack.packb([0, "header", 99, "something", "else"])])
+
+
+@pytest.mark.parametrize("command", WRITTEN, ids=lambda command: command.op)
+def test_every_command_can_be_read_in_the_log(command):
+    (shown,) = rendered(entry_of(command))
+
+    assert isinstance(shown["op"], str)
+    assert all("id" in task for task in shown.get("tasks", ()))
 
 
 def test_an_entry_is_described_without_payloads_and_secrets():

@@ -60,7 +60,8 @@ from quorate.cluster.state_machine.workflows.records import Workflows
 
 
 def _described(command: Resubmit) -> dict[str, Any]:
-    return {"task_id": command.task_id, "tasks": len(command.tasks), "steps": len(command.steps)}
+    counts = {"task_count": len(command.tasks), "steps": len(command.steps)}
+    return {"task_id": command.task_id, **counts}
 
 
 @handles(

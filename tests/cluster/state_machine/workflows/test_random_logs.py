@@ -10,6 +10,7 @@ from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.workflows.queries import GetSteps
+from tests.cluster.rendering import rendered
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.replaying import outcome
 from tests.cluster.state_machine.workload import workflow_entries
@@ -33,6 +34,7 @@ def play(seed, count):
     for index, raw in enumerate(workflow_entries(random.Random(seed), count), start=1):
         done = outcome(machine, raw, index)
         assert check(machine) == [], f"seed {seed}, entry {index}"
+        assert all(command["op"] for command in rendered(raw)), f"seed {seed}, entry {index}"
         for copy in copies:
             assert outcome(copy, raw, index) == done, f"seed {seed}, entry {index}"
         if index % 15 == 0:

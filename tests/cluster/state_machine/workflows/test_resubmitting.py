@@ -146,7 +146,7 @@ def test_the_log_shows_no_content_of_a_part(driver):
     driver.block("run", saved("charge"))
     (part,) = backup(driver)
 
-    assert COMMANDS[type(part)].describe(part) == {"task_id": "run", "tasks": 1, "steps": 1}
+    assert COMMANDS[type(part)].describe(part) == {"task_id": "run", "task_count": 1, "steps": 1}
 
 
 def test_a_request_to_cancel_stays(driver):
