@@ -66,8 +66,20 @@ def draw(rng, machine, new_task):
         command = workload_attempts.vary(rng, command, machine.answer(GetSteps(command.task_id)))
         if machine.version < 6:
             return command
-        return workload_attempts.vary_third(rng, _resuming(rng, machine, command, new_task))
+        command = workload_attempts.vary_third(rng, _resuming(rng, machine, command, new_task))
+        return _repeating_a_name(rng, command) if machine.version >= 10 else command
     return _of_user(rng, machine, tasks)
+
+
+def _repeating_a_name(rng, command):
+    """No correct worker names a step twice in a request, so few other tests do."""
+    if not isinstance(command, AddSteps) or not command.steps or rng.random() < 0.6:
+        return command
+    name, steps = rng.choice(command.steps).name, [*command.steps]
+    if rng.random() < 0.5:
+        steps.insert(rng.randint(0, len(steps)), NewStep(name, cancel=True))
+    renamed = [step._replace(name=name) if rng.random() < 0.5 else step for step in steps]
+    return replace(command, steps=tuple(renamed))
 
 
 def _of_user(rng, machine, tasks):
