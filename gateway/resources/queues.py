@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.scheduling.queries import (
     CountWorkers,
     CountWorkerSlots,
     GetQueue,
+    ListLiveQueues,
     ListQueues,
     QueueView,
 )
@@ -239,7 +240,7 @@ async def disown_queue(call: Call, name: str, body: Members) -> Reply[types.Diso
 @resource.metrics
 def _metrics(service: Service) -> list[Metric]:
     counts = service.replica.machine.answer(GetCounts())
-    queues = service.replica.machine.answer(ListQueues(limit=MEASURED_MAX)).queues
+    queues = service.replica.machine.answer(ListLiveQueues(MEASURED_MAX))
     now_ms = service.replica.cluster_now_ms()
     since_ms = {queue.name: queue.pending_since_ms for queue in queues}
     dead = {queue.name: queue.dead_letters for queue in queues}
@@ -288,7 +289,7 @@ def _metrics(service: Service) -> list[Metric]:
 @resource.metrics
 def _slot_metrics(service: Service) -> list[Metric]:
     machine = service.replica.machine
-    names = tuple(queue.name for queue in machine.answer(ListQueues(limit=MEASURED_MAX)).queues)
+    names = tuple(queue.name for queue in machine.answer(ListLiveQueues(MEASURED_MAX)))
     return [
         metrics.gauges(
             "queue_missing_slots",

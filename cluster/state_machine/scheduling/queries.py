@@ -5,12 +5,16 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
+from heapq import nsmallest
 from itertools import islice
 from typing import NamedTuple
 
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.model import (
     ARRIVALS_PER_MS,
+    PENDING,
+    PROCESSING,
+    WAITING,
     HeldLease,
     Lease,
     TaskStatus,
@@ -231,6 +235,27 @@ def list_queues(state: State, query: ListQueues) -> QueuePage:
         is_wanted=lambda queue: query.sees is None or query.sees(queue.name),
     )
     return QueuePage(tuple([_queue(state, queue) for queue in queues]), following)
+
+
+@dataclass(frozen=True, slots=True)
+class ListLiveQueues(Query[tuple[QueueView, ...]]):
+    """At most *limit* queues. Those with workers or unfinished tasks are preferred."""
+
+    limit: int
+
+
+@answers(ListLiveQueues, scope=all_queues, hides=Hides.NOTHING)
+def list_live_queues(state: State, query: ListLiveQueues) -> tuple[QueueView, ...]:
+    def rank(queue: Queue) -> tuple[bool, bool, str]:
+        counts = queue.by_status
+        is_served = queue.name in state.groups.by_queue
+        has_work = counts[PENDING] + counts[PROCESSING] > 0
+        is_used = queue.is_paused or any(counts[status] for status in WAITING)
+        return not (is_served or has_work), not (has_work or is_used), queue.name
+
+    return tuple(
+        [_queue(state, each) for each in nsmallest(query.limit, state.tables.queues, rank)]
+    )
 
 
 def _running(state: State, task: Task) -> RunningTask:

@@ -15,6 +15,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from quorate.client.connection import Connection
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue
+from tests.gateway.calls import call
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -219,6 +220,21 @@ async def test_queues_beyond_the_limit_are_told_together(
     for status in ("pending", "completed"):
         told = sum(page.of("queue_tasks", {"queue": q, "status": status}) for q in queues)
         assert told == page.of("tasks", {"status": status})
+
+
+async def test_a_live_queue_has_metrics_before_those_with_only_ended_tasks(
+    http: aiohttp.ClientSession, queue: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in (f"0{queue}", f"z{queue}"):
+        async with http.post("/tasks", json={"type": "t", "data": 1, "queue": name}) as answer:
+            task_id = (await answer.json())["id"]
+        if name.startswith("0"):
+            await call(http, "DELETE", f"/tasks/{task_id}")
+    names = (await scraped(http)).values("queue_paused", "queue")
+    monkeypatch.setattr("quorate.gateway.resources.queues.MEASURED_MAX", len(names) - 1)
+
+    measured = (await scraped(http)).values("queue_paused", "queue")
+    assert (f"0{queue}" in names, f"z{queue}" in measured) == (True, True)
 
 
 async def test_a_scraper_that_reads_openmetrics_is_given_it(http: aiohttp.ClientSession) -> None:
