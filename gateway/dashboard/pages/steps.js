@@ -16,6 +16,7 @@ const URGENT_FIRST = ["failed", "open", "cancelled", "completed"];
 const COLUMNS = { Step: "step lead", Status: "state", Time: "track", Took: "n wide" };
 const RUNS_MAX = 6; // More runs share a row.
 const DEPENDENCIES = 4; // How many are read for the graph.
+const OPEN_CHILDREN = 8; // How many are read, oldest first, to show why they have not ended.
 const LEGEND = {
 	pending: "waiting",
 	idle: "delayed or blocked",
@@ -30,7 +31,7 @@ const LEGEND = {
  */
 export async function loadSteps(one, before) {
 	const { opened = new Set(), lengths = new Map() } = before ?? {};
-	const tree = { one, opened, lengths, steps: new Map(), below: new Map() };
+	const tree = { one, opened, lengths, steps: new Map(), below: new Map(), children: new Map() };
 	if (!one.step_counts) return tree;
 	Object.assign(tree, { steps: new Map(before?.steps), next: before?.next });
 	for (let pages = 0; pages < PAGES_MAX; pages++) {
@@ -45,7 +46,9 @@ export async function loadSteps(one, before) {
 		tree.below.set(id, await other.catch(unlessGone));
 	};
 	const wanted = [...tree.steps.values()].filter((step) => step.task_id && opened.has(keyOf(step)));
-	await Promise.all(wanted.map(load));
+	const open = [...tree.steps.values()].filter((step) => step.task_id && step.status === "open");
+	const peek = async ({ task_id: id }) => tree.children.set(id, await loadTask(id));
+	await Promise.all([...wanted.map(load), ...open.slice(0, OPEN_CHILDREN).map(peek)]);
 	return tree;
 }
 
@@ -252,6 +255,7 @@ function folded(steps, place) {
 					"span.detail",
 					states.map((state) => `${number(byStatus.get(state).length)} ${state}`).join(", "),
 				),
+			h("span.detail", whyOpen(steps, place)),
 		],
 		status(states[0]),
 		...timed(steps, place),
@@ -269,7 +273,7 @@ function single(step, place) {
 	const first = row(
 		key,
 		place,
-		[toggle(key, name, place), h("span.detail", outcome(step))],
+		[toggle(key, name, place), h("span.detail", outcome(step), whyOpen([step], place))],
 		...cells,
 	);
 	if (!place.tree.opened.has(key)) return first;
@@ -280,6 +284,14 @@ function single(step, place) {
 		row("details", inner, details(step, tree, place)),
 		...(tree ? rowsOf({ ...inner, tree, resumeFrom: null }) : []),
 	];
+}
+
+/** What keeps the first of these children or dependencies from ending, unless it simply runs. */
+function whyOpen(steps, { tree }) {
+	const tasks = steps.map((step) => step.status === "open" && tree.children.get(step.task_id));
+	const failing = tasks.find((one) => one?.error);
+	if (failing) return [`${failing.status} after `, h("span.bad", brief(failing.error, 120))];
+	return brief(tasks.find((one) => one?.waiting_detail)?.waiting_detail, 120);
 }
 
 const row = (key, place, first, ...cells) => ({
