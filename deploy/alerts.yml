@@ -225,7 +225,7 @@ groups:
           max by (quorate_cluster) (quorate_workers_active) == 0
           and (max by (quorate_cluster) (quorate_queue_wanted_slots) > 0
           or max by (quorate_cluster) (quorate_queue_tasks{queue="_other", status="pending"}) > 0)
-        for: 1m
+        for: 2m
         labels: {severity: critical}
         annotations:
           summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Tasks could start, but no worker is connected"
@@ -243,15 +243,21 @@ groups:
           max by (quorate_cluster, queue) (quorate_queue_oldest_seconds) > 300
           unless max by (quorate_cluster, queue) (quorate_queue_paused) == 1
           unless max by (quorate_cluster, queue) (quorate_queue_missing_slots) == 0
+          unless max by (quorate_cluster, queue) (quorate_work_problems{kind="backlog", level="notice"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}A task has waited in the queue {{ $labels.queue }} for {{ $value | humanizeDuration }}"
       - alert: QuorateTasksFail
-        expr: max by (quorate_cluster) (increase(quorate_dead_letters_total[10m])) > 0
+        # The counter has no type, and the gauge has no series before a type's first dead letter.
+        expr: >-
+          max by (quorate_cluster, type) (
+          quorate_symptoms{kind="dead_letters"} > min_over_time(quorate_symptoms{kind="dead_letters"}[10m])
+          or quorate_symptoms{kind="dead_letters"} > 0 unless quorate_symptoms{kind="dead_letters"} offset 10m)
+          and on (quorate_cluster) increase(quorate_dead_letters_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Tasks have failed permanently in the last ten minutes"
+          summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Tasks of {{ $labels.type }} have failed permanently in the last ten minutes"
       - alert: QuorateChildrenFailed
         expr: max by (quorate_cluster, type) (quorate_symptoms{kind="failed_children"}) > 0
         for: 5m
@@ -264,9 +270,13 @@ groups:
         annotations:
           summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}{{ $value }} tasks of {{ $labels.type }} expired in the last hour"
       - alert: QuorateAttemptsFail
+        # Polling with `Retry` counts as failed attempts too, but only as a notice among the problems.
         expr: >-
           max by (quorate_cluster, type) (rate(quorate_task_attempts_total{outcome="failed"}[10m]))
           / max by (quorate_cluster, type) (rate(quorate_task_run_duration_seconds_count[10m])) > 0.5
+          and (max by (quorate_cluster, type) (max_over_time(quorate_work_problems{kind="failing_tasks", level!="notice"}[10m])) > 0
+          or max by (quorate_cluster, type) (quorate_task_attempts_total)
+          and on (quorate_cluster) max_over_time(quorate_work_problems{kind="failing_tasks", level!="notice", type="_other"}[10m]) > 0)
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -292,8 +302,8 @@ groups:
       - alert: QuorateWorkIsStuck
         expr: >-
           max by (quorate_cluster, kind, queue, type) (
-          quorate_work_problems{kind=~"crashing_tasks|failing_tasks|no_worker", level="error"}
-          or quorate_work_problems{kind=~"held_key|small_limit|unknown_limit"}) > 0
+          quorate_work_problems{kind=~"crashing_tasks|failing_tasks|failing_worker|no_worker", level="error"}
+          or quorate_work_problems{kind=~"stalled|long_runs|slow_runs|held_key|small_limit|unknown_limit"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

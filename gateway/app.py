@@ -26,6 +26,7 @@ from quorate.gateway.pages.catalogue import STREAMS
 from quorate.gateway.pages.dashboard import add_dashboard
 from quorate.gateway.pages.reports import add_reports
 from quorate.gateway.resources.catalogue import ROUTES
+from quorate.gateway.resources.work_problems import observe_progress
 from quorate.gateway.routing.calls import exchange, header_of, weight
 from quorate.gateway.routing.resource import Route, StreamHandler
 from quorate.gateway.schema.problems import Problem
@@ -147,6 +148,7 @@ def open_app(
         asyncio.create_task(service.recorder.run(service.member_views)),
         asyncio.create_task(send_away_when_out(service)),
         asyncio.create_task(UnknownLimits(service.replica).run()),
+        asyncio.create_task(observe_progress(service)),
     )
     for task in state.running:
         task.add_done_callback(_log_failure)

@@ -1,16 +1,17 @@
 // Shows the nodes' list of problems, and repairs an incident. It judges nothing by itself.
 
-import { change, newId, read, SEARCH_MS } from "./api.js";
-import { agreed, tell, tellFailure, waiting } from "./ask.js";
+import { change, newId, part, read, SEARCH_MS } from "./api.js";
+import { agreed, ask, tell, tellFailure, waiting } from "./ask.js";
 import { h } from "./dom.js";
 import { age, brief, counted, number, sentence } from "./format.js";
-import { may } from "./grants.js";
+import { may, SOME } from "./grants.js";
 import { follow } from "./many.js";
 import { PACE, paceIn } from "./pace.js";
-import { button, gauge, link, mark, p, rowLink } from "./parts.js";
+import { actionButton, button, gauge, link, mark, p, rowLink } from "./parts.js";
 
 export const COLOURS = { error: "bad", warning: "warn", notice: "accent" };
 const STATUSES = { retrying: "Retrying tasks", blocked: "Workflows", failed: "Failed tasks" };
+const WITH_FIGURES = new Set(["stalled", "long_runs", "slow_runs"]); // Their texts take two lines.
 const repaired = new Map(); // For each filter that this tab has repaired: the incident's count then.
 
 /** If the node does not answer, `failure` says why. */
@@ -38,7 +39,7 @@ export function gapsOf({ omitted, unchecked, failure }, query) {
 		})),
 		unchecked.length > 0 && {
 			colour: "accent",
-			text: `These could not all be counted: ${words(unchecked.join(", "))}. Finish the cluster's upgrade, or use a token for all queues.`,
+			text: `These could not all be counted: ${words(unchecked.join(", "))}. A node that has just started must first observe the running tasks. Otherwise, finish the cluster's upgrade, or use a token for all queues.`,
 			path: ["cluster"],
 		},
 	].filter(Boolean);
@@ -47,9 +48,9 @@ export function gapsOf({ omitted, unchecked, failure }, query) {
 export function problemCard(one) {
 	const { kind, level, summary, subject, advice, error, filters, since, task_id: id } = one;
 	const [colour, isIncident] = [COLOURS[level], kind === "failing_tasks"];
-	const title = isIncident
-		? brief(error || "no reason given", 200)
-		: `${summary}: ${brief(subject, 200)}.`;
+	const isLong = WITH_FIGURES.has(kind);
+	const tail = isLong ? "" : `: ${brief(subject, 200)}`;
+	const title = isIncident ? brief(error || "no reason given", 200) : `${summary}${tail}.`;
 	const [path, query] = targetOf(one);
 	const before = Math.max(0, ...filters.map((each) => repaired.get(keyOf(each)) ?? 0));
 	return h(
@@ -64,7 +65,8 @@ export function problemCard(one) {
 			"div",
 			p(h("b", rowLink(path, title, query))),
 			isIncident && p(`${sentence(summary)} The first failed `, age(since), "."),
-			(isIncident || !one.filters[0].type) && named("Types", one.types, one.type_count),
+			isLong && p(brief(subject, 600), one.key && [": ", h("code", brief(one.key, 80))], "."),
+			(isIncident || one.type_count > 1) && named("Types", one.types, one.type_count),
 			named("Tenants", one.tenants, one.tenant_count),
 			before > one.count &&
 				p(
@@ -85,8 +87,17 @@ export function problemCard(one) {
 		isIncident &&
 			requestsOf(one).length > 0 &&
 			button("Repair…", () => repair(one).catch(tellFailure)),
+		kind === "failing_worker" && actionButton("Drain…", () => drain(one), { queue: SOME }),
 	);
 }
+
+const drain = ({ filters: [{ worker }], subject }) =>
+	ask({
+		question: "Drain the worker?",
+		detail: `Tasks fail: ${brief(subject, 200)}. It finishes its running tasks, gets no more, and then stops.`,
+		run: () => change("POST", `workers/${part(worker)}/drain`),
+		done: "The worker gets no more tasks.",
+	});
 
 const keyOf = ({ error_group, error_variant, type }) => `${error_group} ${error_variant} ${type}`;
 const code = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", part) : part));
@@ -103,7 +114,7 @@ function targetOf({ kind, filters: [filter], task_id: id }) {
 	if (filter.worker) return [["workers", filter.worker]];
 	if (filter.schedule) return [["schedules", filter.schedule]];
 	if (kind === "unknown_limit") return [["limits"]];
-	if (kind === "refused_starts" && filter.type) return [["types", filter.type]];
+	if (/^(refused_starts|slow_runs)$/.test(kind) && filter.type) return [["types", filter.type]];
 	if (/^(backlog|full_queue|no_worker)$/.test(kind)) return [["queues", filter.queue]];
 	if (id && kind !== "failing_tasks") return [["tasks", id]];
 	return status === "failed" ? [["failures"], others] : [["tasks"], filter];

@@ -32,6 +32,7 @@ class Incident(Tally):
     __slots__ = (
         "_failed_causes",
         "_last_ms",
+        "_polling",
         "_retrying_causes",
         "_step_types",
         "_unusual",
@@ -46,7 +47,7 @@ class Incident(Tally):
         self.error = error
         self.failed = self.children = 0  # Dead letters, and failed children.
         self.queues: set[str] = set()
-        self._unusual = self._last_ms = 0
+        self._unusual = self._polling = self._last_ms = 0
         self._failed_causes: dict[Cause, int] = {}  # With the time of the first failure.
         self._retrying_causes: dict[Cause, None] = {}
         self._step_types: dict[str, None] = {}
@@ -56,7 +57,7 @@ class Incident(Tally):
         if self._unusual >= _UNUSUAL_MIN:
             return "error"
         if not (self.failed or self.children):
-            return None
+            return "notice" if self._polling >= _UNUSUAL_MIN else None
         return "warning" if self.children or now_ms - self._last_ms <= _RECENT_MS else "notice"
 
     def filters(self, calendar_offset_ms: int) -> list[types.WorkFilter]:
@@ -78,6 +79,7 @@ class Incident(Tally):
         self.types.update(group.types)
         self.tenants.update(group.tenants)
         self._unusual += group.unusual
+        self._polling += group.polling
         if key.is_step:
             self._step_types[key.type] = None
         else:

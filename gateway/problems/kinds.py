@@ -39,6 +39,22 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         "pending",
         ", with the tags {}",
     ),
+    "stalled": Kind(
+        "warning",
+        "task waits",
+        "tasks wait",
+        "Find out what the running tasks wait for. Cancel them with `quorate cancel --force` or"
+        " restart their workers, and give the type a timeout.",
+        "pending",
+    ),
+    "failing_worker": Kind(
+        "error",
+        "attempt has failed on one worker, while others succeed",
+        "attempts have failed on one worker, while others succeed",
+        "Drain it with `quorate workers drain`, and compare its host, settings and code with"
+        " those of the others.",
+        name=", on the worker {}",
+    ),
     "failing_tasks": Kind(
         "error",
         "task has failed permanently",
@@ -46,11 +62,26 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         "Mend the cause. Then use Repair on the overview, or `quorate run-now` and the commands"
         " that `quorate errors` prints.",
     ),
+    "long_runs": Kind(
+        "warning",
+        "task has run",
+        "tasks have run",
+        "If it hangs, cancel it with `quorate cancel --force`, and give its type a timeout. A"
+        " handler that reports progress is not listed.",
+        "processing",
+    ),
+    "slow_runs": Kind(
+        "warning",
+        "run took",
+        "runs took",
+        "Look at what the handler calls, and at the last deployment.",
+    ),
     "refused_starts": Kind(
         "warning",
         "delivery was rejected in the last two minutes",
         "deliveries were rejected in the last two minutes",
-        "The tasks' data or saved steps do not fit the workers' code. Roll it back, or mend it.",
+        "The tasks' data or saved steps do not fit the workers' code. Mend it, or roll it back."
+        " `quorate check` tells whether the earlier code fits the tasks that exist by now.",
     ),
     "blocked_slots": Kind(
         "warning",
@@ -70,9 +101,10 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
     ),
     "backlog": Kind(
         "warning",
-        "task has waited long for a free slot",
+        "task waits for a free slot",
         "tasks wait for a free slot",
-        "Start more workers, or limit the tenant or the type that has most of the tasks.",
+        "Start more workers. To let other tasks pass, give the queue a tenant_concurrency, or"
+        " submit them with a higher priority.",
         "pending",
     ),
     "full_queue": Kind(

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Any, NamedTuple, cast
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from quorate.cluster.state_machine.problems.census import Tally
-from quorate.cluster.state_machine.problems.stuck import NO_WORKER, Found, Subject
+from quorate.cluster.state_machine.problems.census import Found, Subject, Tally
+from quorate.cluster.state_machine.problems.progress import Backlog, LongRuns, SlowRuns, Stall
+from quorate.cluster.state_machine.problems.stuck import Unserved
 from quorate.cluster.state_machine.records.durations import OTHER
 from quorate.cluster.state_machine.statistics.symptoms import Symptoms
 from quorate.gateway import time_slices
+from quorate.gateway.problems import wording
 from quorate.gateway.problems.incidents import Incident, Incidents
 from quorate.gateway.problems.kinds import KINDS, counted
 from quorate.protocol import types
@@ -20,7 +22,6 @@ from quorate.protocol.wire import timestamps
 
 NAMES_MAX = 5
 FILTERS_MAX = 50
-_STARTING_MS = 30_000  # An autoscaler or a deployment may need this long for a first worker.
 _LEVELS = ("error", "warning", "notice")
 _ORDER = {kind: at for at, kind in enumerate(KINDS)}
 
@@ -31,6 +32,7 @@ class Counts(NamedTuple):
     found: Found
     incidents: Incidents
     symptoms: Symptoms
+    unchecked: tuple[str, ...]
     now_ms: int  # Wall time.
     calendar_offset_ms: int
 
@@ -60,7 +62,8 @@ async def listed(counts: Counts, limit: int) -> types.WorkProblems:
     return {
         "problems": await time_slices.each(lambda each: _shown(each, counts), shown),
         "omitted": [{"kind": kind, "level": at, "count": n} for (kind, at), n in omitted.items()],
-        "unchecked": [kind for kind in KINDS if kind in counts.symptoms.unchecked],
+        "unchecked": [kind for kind in KINDS if kind in counts.unchecked],
+        "checked": [kind for kind in KINDS if kind not in counts.unchecked],
     }
 
 
@@ -93,8 +96,7 @@ def most_common(counts: Counter[str]) -> list[types.NamedCount]:
 def _judged(counts: Counts) -> Iterator[_Judged]:
     for subject, tally in counts.found.items():
         kind = cast("types.WorkProblemKind", subject.kind)
-        is_new = kind == NO_WORKER and counts.now_ms - (tally.since_ms or 0) < _STARTING_MS
-        yield _Judged(kind, "notice" if is_new else KINDS[kind].level, subject, tally)
+        yield _Judged(kind, _level_of(kind, tally, counts.now_ms), subject, tally)
     for incident in counts.incidents.by_cause.values():
         if level := incident.level(counts.now_ms):
             yield _Judged("failing_tasks", level, Subject("", name=incident.error), incident)
@@ -103,6 +105,17 @@ def _judged(counts: Counts) -> Iterator[_Judged]:
         tally.count = count - counts.incidents.failed[group.kind, group.queue, group.type]
         if tally.count > 0:
             yield _Judged(kind, KINDS[kind].level, Subject(*group), tally)
+
+
+def _level_of(kind: types.WorkProblemKind, tally: Tally, now_ms: int) -> types.WorkProblemLevel:
+    match tally:
+        case Unserved():
+            return "error" if tally.is_error(now_ms) else "notice"
+        case Stall():
+            return "error" if tally.is_error(now_ms) else "warning"
+        case Backlog():
+            return "warning" if tally.is_growing else "notice"
+    return KINDS[kind].level
 
 
 def _shown(judged: _Judged, counts: Counts) -> types.WorkProblem:
@@ -128,17 +141,34 @@ def _shown(judged: _Judged, counts: Counts) -> types.WorkProblem:
         "retrying": 0,
         "failed": 0,
         "failed_children": 0,
+        "key": None,
     }
     if isinstance(tally, Incident):
         _add_incident(problem, tally, counts)
     else:
         problem["filters"] = [_filter_of(kind, subject)]
-    names = _named([each["name"] for each in problem["types"]], len(by_type))
-    where = _named(problem["queues"], len(problem["queues"]))
-    place = where and f"the queue{'s' * (len(problem['queues']) > 1)} {where}"
-    name = KINDS[kind].name.format(subject.name) if subject.name else ""
-    problem["subject"] = " in ".join(filter(None, (names, place))) + name or "further types"
+    problem["subject"] = _subject_of(
+        problem, KINDS[kind].name.format(subject.name) if subject.name else ""
+    )
+    match tally:
+        case Stall():
+            wording.add_stall(problem, tally)
+        case LongRuns():
+            wording.add_long_runs(problem, tally, counts.now_ms)
+        case SlowRuns():
+            wording.add_slow_runs(problem, tally)
+        case Backlog():
+            wording.add_backlog(problem, tally)
     return problem
+
+
+def _subject_of(problem: types.WorkProblem, name: str) -> str:
+    names = wording.named([each["name"] for each in problem["types"]], problem["type_count"])
+    where = wording.named(problem["queues"])
+    place = where and f"the queue{'s' * (len(problem['queues']) > 1)} {where}"
+    if problem["kind"] == "lost_worker" and problem["count"] > 1:
+        name = f"last {name}"
+    return " in ".join(filter(None, (names, place))) + name or "further types"
 
 
 def _add_incident(problem: types.WorkProblem, incident: Incident, counts: Counts) -> None:
@@ -164,9 +194,3 @@ def _filter_of(kind: types.WorkProblemKind, subject: Subject) -> types.WorkFilte
         KINDS[kind].name_filter: subject.name,
     }
     return cast("types.WorkFilter", {name: each for name, each in found.items() if name and each})
-
-
-def _named(names: Iterable[str], count: int) -> str:
-    first = list(names)[:3]
-    others = f" and {count - len(first):,} more" if count > len(first) else ""
-    return ", ".join(first) + others

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from heapq import nlargest
@@ -11,6 +12,7 @@ from typing import TypeVar
 
 from prometheus_client.core import Metric
 
+from quorate.cluster.errors import QuorateError
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.problems.census import Census, Tally
 from quorate.cluster.state_machine.problems.queries import CountTroubles, CountWaiting, Waits
@@ -47,6 +49,7 @@ _get = partial(resource.get, roles=MONITOR, scope=OWN_QUEUES)
 
 LIMIT = 10
 _INCIDENT_MS = 86_400_000  # Older failures belong to no incident.
+_OBSERVE_SECONDS = 10.0
 _SCRAPE_SECONDS = 5.0  # Half of the time for which Prometheus waits by default.
 
 
@@ -77,6 +80,16 @@ async def _metrics(service: Service) -> list[Metric]:
         return []
 
 
+async def observe_progress(service: Service) -> None:
+    """Keep observing, so that the list is right even if nobody has asked for it lately."""
+    query = CountTroubles(observations=service.observations, only_observes=True)
+    while True:
+        await asyncio.sleep(_OBSERVE_SECONDS)
+        if service.readiness.has_caught_up and not service.replica.is_out:
+            with suppress(Problem, QuorateError):
+                await counted(service, query, end_of_search())
+
+
 async def _reply(
     call: Call, members: Members, compute: Callable[..., Awaitable[T]], *arguments: object
 ) -> Reply[T]:
@@ -99,7 +112,7 @@ async def _computed(
 
 async def _problems(service: Service, limit: int) -> types.WorkProblems:
     until, incidents = end_of_search(), Incidents()
-    census = await counted(service, CountTroubles(), until)
+    census = await counted(service, CountTroubles(observations=service.observations), until)
     now_ms, offset_ms = census.view.wall_ms, service.replica.machine.calendar_offset_ms
     for key, group in census.result.retrying.items():
         await time_slices.next_step()
@@ -115,7 +128,8 @@ async def _problems(service: Service, limit: int) -> types.WorkProblems:
             if answered.value.next is None:
                 break
             query, index = replace(query, cursor=answered.value.next), answered.index
-    counts = listing.Counts(census.result.found, incidents, symptoms, now_ms, offset_ms)
+    unchecked = (*symptoms.unchecked, *census.result.unchecked)
+    counts = listing.Counts(census.result.found, incidents, symptoms, unchecked, now_ms, offset_ms)
     return await listing.listed(counts, limit)
 
 

@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.commands import Command, NoteChange, Refused
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.maintenance.records import Maintenance
+from quorate.cluster.state_machine.problems.observations import Observations
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.rule_versions import (
     AUDIT_FROM,
@@ -129,6 +130,7 @@ class Service:
     costly_answers: CostlyAnswers = field(default_factory=CostlyAnswers)
     costly_counts: CostlyAnswers = field(default_factory=CostlyAnswers)
     counted_waits: CostlyAnswers = field(default_factory=CostlyAnswers)
+    observations: Observations = field(default_factory=Observations)  # Of running tasks.
     readers: Readers = field(default_factory=Readers)
     lone_calls: Gathering[Any] = field(default_factory=Gathering)  # See `websocket_calls.py`.
     peers: set[Peer] = field(default_factory=set)

@@ -46,7 +46,7 @@ _LEVEL_WIDTH, _CHECK_WIDTH, _TEXT_WIDTH_MIN = 9, 14, 40
 def doctor(
     *, url: str, wants_json: bool, timeout: float, is_strict: bool, path: Path | None
 ) -> int:
-    """Check the cluster, and say what to do. The exit status is 1 if there is an error.
+    """Check the cluster, and say what to do. The exit status is 1 if the cluster has an error.
 
     It needs no leader. Give --url all nodes, in case some of them are down.
     """
@@ -54,7 +54,7 @@ def doctor(
     findings = examine(found)
     if wants_json:
         for finding in findings:
-            echo(as_json({"check": finding.check, **finding._asdict()}))
+            echo(as_json({"check": finding.check, **finding.as_object()}))
     else:
         _show(findings)
     if path is not None:
@@ -64,11 +64,11 @@ def doctor(
             raise StorageError(f"cannot write --bundle {path}: {error.strerror}") from None
         echo(f"wrote {path}", err=True)
     failing = {Level.ERROR, Level.WARNING} if is_strict else {Level.ERROR}
-    return int(any(finding.level in failing for finding in findings))
+    return int(any((finding.exit_level or finding.level) in failing for finding in findings))
 
 
 def _show(findings: Sequence[Finding]) -> None:
-    for level, message, advice, nodes, detail, check in findings:
+    for level, message, advice, nodes, detail, check, _ in findings:
         said = ": ".join(filter(None, (", ".join(nodes), message, detail)))
         head = f"{level:<{_LEVEL_WIDTH}}{check:<{_CHECK_WIDTH}}"
         for line in (*_wrapped(said), *_wrapped(advice or "")):

@@ -44,7 +44,7 @@ def bundle(survey: Survey, findings: Sequence[Finding]) -> Object:
             "python": platform.python_version(),
             "platform": platform.platform(),
         },
-        "findings": [finding._replace(detail=None)._asdict() for finding in findings],
+        "findings": [finding._replace(detail=None).as_object() for finding in findings],
         "hashes": survey.hashes,
         "nodes": [_node(node, aliases) for node in survey.nodes],
     }

@@ -33,6 +33,11 @@ class Finding(NamedTuple):
     nodes: tuple[str, ...] = ()  # Empty if it concerns the whole cluster.
     detail: str | None = None  # A bundle leaves it out.
     check: str = ""
+    exit_level: Level | None = None  # What it counts as for the exit status, if not as `level`.
+
+    def as_object(self) -> dict[str, object]:
+        """The fields for `--json` and for a bundle."""
+        return {name: value for name, value in self._asdict().items() if name != "exit_level"}
 
 
 def merged(findings: Iterable[Finding]) -> list[Finding]:

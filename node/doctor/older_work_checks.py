@@ -9,6 +9,9 @@ from quorate.node.doctor.findings import Finding, Level, duration
 from quorate.node.doctor.survey import LONG_WAIT_SECONDS, Survey
 
 _FAILURES = "`quorate errors` groups them, and shows how to retry or resume them."
+NO_PROGRESS = Finding(
+    Level.UNKNOWN, "nodes before 0.9 do not check whether tasks hang", "Upgrade the nodes."
+)
 # For each kind: what follows the count 1, what follows other counts, and the advice.
 _TEXTS = {
     "failed_children": (
@@ -51,6 +54,7 @@ def tasks(survey: Survey) -> Iterator[Finding]:
         yield Finding(Level.UNKNOWN, "failed, expired and skipped work could not be read", advice)
         return
     yield from map(_finding, survey.symptoms["symptoms"])
+    yield NO_PROGRESS
     if kinds := ", ".join(survey.symptoms["unchecked"]).replace("_", " "):
         advice = "Finish the upgrade with `quorate cluster upgrade`, or use a token for all queues."
         yield Finding(Level.UNKNOWN, f"these could not all be counted: {kinds}", advice)

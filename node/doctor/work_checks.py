@@ -9,7 +9,10 @@ from quorate.node.doctor import older_work_checks
 from quorate.node.doctor.findings import Finding, Level
 from quorate.node.doctor.survey import Survey
 
-_OF_WORKERS = frozenset({"no_worker", "backlog", "blocked_slots", "lost_worker", "refused_starts"})
+_OF_WORKERS = frozenset(
+    {"no_worker", "backlog", "blocked_slots", "lost_worker", "refused_starts", "failing_worker"}
+)
+_LEVELS = {"error": Level.ERROR, "warning": Level.WARNING, "notice": Level.NOTICE}
 
 
 def workers(survey: Survey) -> Iterator[Finding]:
@@ -26,24 +29,30 @@ def tasks(survey: Survey) -> Iterator[Finding]:
         return
     yield from _findings(survey.problems, of_workers=False)
     if kinds := ", ".join(survey.problems["unchecked"]).replace("_", " "):
-        advice = "Finish the upgrade with `quorate cluster upgrade`, or use a token for all queues."
+        advice = (
+            "A node that has just started must first observe the running tasks. Otherwise, finish"
+            " the upgrade with `quorate cluster upgrade`, or use a token for all queues."
+        )
         yield Finding(Level.UNKNOWN, f"these could not all be counted: {kinds}", advice)
+    if "checked" not in survey.problems:
+        yield older_work_checks.NO_PROGRESS
 
 
 def _findings(listed: Object, *, of_workers: bool) -> Iterator[Finding]:
     for each in listed["problems"]:
         if (each["kind"] in _OF_WORKERS) == of_workers:
-            detail = ": ".join(filter(None, (each["subject"], each["error"])))
-            yield Finding(_level(each), each["summary"], each["advice"], detail=detail)
+            detail = ": ".join(filter(None, (each["subject"], each["error"], each.get("key"))))
+            yield _finding(each, each["summary"], each["advice"], detail)
     for each in listed["omitted"]:
         if (each["kind"] in _OF_WORKERS) == of_workers:
             message = f"further problems of the kind {each['kind']}: {each['count']:,}"
-            yield Finding(_level(each), message, "The dashboard's overview can list them.")
+            yield _finding(each, message, "The dashboard's overview can list them.", None)
 
 
-def _level(problem: Object) -> Level:
+def _finding(problem: Object, message: str, advice: str, detail: str | None) -> Finding:
     """Scripts rely on the exit status: work never makes it 1, nor do dead letters with --strict."""
+    level = _LEVELS.get(problem["level"], Level.WARNING)
     are_dead_letters = problem["kind"] == "failing_tasks" and not problem.get("failed_children")
-    if problem["level"] == "notice" or (problem["level"] == "warning" and are_dead_letters):
-        return Level.NOTICE
-    return Level.WARNING
+    is_harmless = level is Level.NOTICE or (level is Level.WARNING and are_dead_letters)
+    exit_level = Level.NOTICE if is_harmless else Level.WARNING
+    return Finding(level, message, advice, detail=detail, exit_level=exit_level)

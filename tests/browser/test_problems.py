@@ -30,6 +30,7 @@ pytestmark = pytest.mark.skipif(
 )
 
 LONG = {"initial": 86_400, "max": 86_400, "jitter": 0}
+LEVELS = {"bad": "error", "warn": "warning", "accent": "notice"}
 OUTAGE = "HTTPError: 503 Service Unavailable for order {}"
 
 
@@ -163,8 +164,8 @@ def a_task_kills_its_workers(client):
     for name in ("victim1", "victim2"):
         client.lease(client.register(name=name, queues=["crash"])["worker_id"], wait=20)
         until(lambda: client.task(handle.id)["status"] == "pending")
-    lost = [("lost_worker", name, "1 worker was lost") for name in ("victim1", "victim2")]
-    yield [("crashing_tasks", "segfault", "kill its workers"), ("no_worker", "segfault", ""), *lost]
+    lost = ("lost_worker", "victim2", "2 workers were lost")
+    yield [("crashing_tasks", "segfault", "kill its workers"), ("no_worker", "segfault", ""), lost]
     clear(client, "crash")
 
 
@@ -194,8 +195,7 @@ def findings_of(command_line, url):
     found = map(json.loads, done.stdout.splitlines())
     assert done.stdout, done.stderr
     of_work = [e for e in found if e["check"] in ("tasks", "workers") and e["level"] != "ok"]
-    assert {each["level"] for each in of_work} <= {"warning", "notice"}
-    return [f"{each['message']} {each['detail']}" for each in of_work]
+    return [f"{each['level']}: {each['message']} {each['detail']}" for each in of_work]
 
 
 @pytest.mark.parametrize("troubles", CASES)
@@ -211,12 +211,18 @@ def test_all_three_name_each_problem(troubles, visit, quorate_cluster, client, c
         opened, findings = visit(url), findings_of(command_line, url)
         tab = opened.open("")
         take_picture(tab, f"problems-{len(troubles)}")
+        expect(tab.locator(".problems .callout:visible")).to_have_count(min(3, len(expected)))
+        if len(expected) > 3:
+            tab.get_by_text(f"Show {len(expected) - 3} more").click()
 
         assert len(findings) == tab.locator(".problems .callout").count() == len(expected)
         for kind, name, words in expected:
             card = tab.locator(f"[data-kind={kind}]").filter(has_text=name)
             expect(card).to_contain_text(words)
-            assert any(name in each and words in each for each in findings), (name, findings)
+            level = LEVELS[card.get_attribute("class").split()[-1]]
+            assert any(
+                name in each and words in each and each.startswith(level) for each in findings
+            ), (name, findings)
         assert Axe().run(tab).response["violations"] == opened.errors == []
     finally:
         for each in running:
@@ -238,7 +244,8 @@ def test_a_busy_cluster_with_some_failures_a_rate_and_delays_has_no_problem(clie
 
     with session(client):
         assert client.queue("default")["depth"]["retrying"] == 5
-        assert client.problems() == {"problems": [], "omitted": [], "unchecked": []}
+        listed = client.problems()
+        assert listed["problems"] == listed["omitted"] == listed["unchecked"] == []
 
 
 def test_the_alert_fires_while_work_is_failing(quorate_cluster, client, tmp_path):
@@ -267,6 +274,7 @@ def test_what_the_list_leaves_out_is_counted(visit, quorate_cluster, client):
 
     expect(tab.get_by_role("heading", level=1)).to_contain_text("12 ")
     assert kinds_in_metric(quorate_cluster.url) == {"no_worker": 12}
+    tab.get_by_text("Show 8 more").click()
     tab.get_by_role("link", name="2 more problems").click()
     expect(tab.locator("[data-kind=no_worker]")).to_have_count(12)
 
@@ -313,6 +321,44 @@ def test_one_card_and_one_dialog_repair_an_incident(visit, quorate_cluster, clie
     expect(tab.locator(".problems")).to_contain_text("Nothing is wrong.")
     until(lambda: {client.task(each.id)["status"] for each in handles} == {"completed"})
     assert (bank.reserved, opened.errors) == (Counter(range(6)), [])
+
+
+def test_a_failing_worker_is_named_and_drained_from_its_card(visit, quorate_cluster, client):
+    workers = {name: client.register(name=name)["worker_id"] for name in ("broken", "sound")}
+    for name in ["broken", "sound"] * 5:
+        client.submit("resize", backoff=LONG)
+        (lease,) = client.lease(workers[name])
+        end = client.fail if name == "broken" else client.complete
+        end(lease["id"], lease["lease_token"], "OSError: no space left")
+    opened = visit(quorate_cluster.url)
+
+    expect(opened.open("types/resize").locator(".problems")).to_contain_text("the worker broken")
+    tab = opened.open("")
+    tab.locator("[data-kind=failing_worker]").get_by_role("button", name="Drain").click()
+    tab.get_by_role("dialog").get_by_role("button", name="Drain").click()
+
+    expect(tab.locator("[data-kind=failing_worker]")).to_have_count(0)
+    assert client.worker(workers["broken"])["status"] == "draining"
+
+
+def test_a_workflow_shows_why_its_child_has_not_ended(visit, quorate_cluster, client):
+    @task("book", backoff=LONG)
+    async def book() -> None:
+        raise ConnectionError("the carrier is down")
+
+    @task("ship")
+    async def ship(context: Context) -> None:
+        await context.step("label", book)
+
+    quorate_cluster.serve(book, ship)
+    handle = ship.submit()
+    until(lambda: client.queue("default")["depth"]["retrying"])
+    tab = visit(quorate_cluster.url).open(f"tasks/{handle.id}")
+
+    expect(tab.locator(".steps")).to_contain_text(
+        "retrying after ConnectionError: the carrier is down"
+    )
+    take_picture(tab, "child-retries")
 
 
 def test_a_queue_says_why_its_tasks_wait_and_whose_they_are(visit, quorate_cluster, client):

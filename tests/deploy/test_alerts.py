@@ -507,10 +507,22 @@ async def a_task_outlasts_its_ttl(nodes):
 
 
 @case("AttemptsFail", goes_on=True)
-async def two_of_three_attempts_fail(nodes):
+async def three_of_four_attempts_fail(nodes):
     await nodes.run("complete", {"result": 1})
-    for _ in range(2):
-        await nodes.run("fail", {"error": "often"})
+    for _ in range(3):
+        await nodes.run("fail", {"error": "often"}, backoff={"initial": 600, "max": 600})
+
+
+@case(".*", count=0, goes_on=True)
+async def tasks_poll_with_retry(nodes):
+    for _ in range(3):
+        await nodes.run("fail", {"error": "Retry: not yet", "retry_after": 600}, max_attempts=60)
+
+
+@case("TasksFail", count=2)
+async def two_types_fail_for_good(nodes):
+    for name in ("resize", "upload"):
+        await nodes.run("fail", {"error": "always"}, max_attempts=1, type=name)
 
 
 @case("StartsRefused", size=3, goes_on=True)

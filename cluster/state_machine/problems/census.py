@@ -8,11 +8,15 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from typing import Final, Generic, TypeVar
+from itertools import islice
+from typing import Final, Generic, NamedTuple, TypeVar
 
+from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Sees
+from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.tasks import Task, tenant_of
+from quorate.cluster.state_machine.sorted_records import Ordered
 from quorate.cluster.state_machine.state import State
 
 R = TypeVar("R")
@@ -43,6 +47,36 @@ class Tally:
         if self.since_ms is None or since_ms < self.since_ms:
             self.since_ms, self.task_id = since_ms, task.id
 
+    def add_line(self, tasks: Ordered[Task], since_ms: int) -> None:
+        """Add the tasks behind one key. Only the first `CHUNK` count for types and tenants."""
+        for task in islice(tasks, CHUNK):
+            self.add(task, 1, since_ms)
+        self.count += max(0, len(tasks) - CHUNK)
+
+
+class Subject(NamedTuple):
+    """What a problem is about. What does not apply is empty."""
+
+    kind: str
+    queue: str = ""
+    type: str = ""
+    name: str = ""  # Of a limit, a worker or a schedule, or the tags that tasks require.
+    worker_id: str = ""
+
+
+Found = dict[Subject, Tally]
+
+
+AnyTally = TypeVar("AnyTally", bound=Tally)
+
+
+def tally_of(found: Found, subject: Subject, kind: type[AnyTally]) -> AnyTally:
+    """The tally of *subject*, which is added if there is none."""
+    tally = found.get(subject)
+    if not isinstance(tally, kind):
+        tally = found[subject] = kind()
+    return tally
+
 
 class Viewpoint:
     """Who counts, and when. *ahead_ms* is the time since the newest log entry."""
@@ -60,6 +94,10 @@ class Viewpoint:
         if self._sees is not None and queue not in self._seen:
             self._seen[queue] = self._sees(queue)
         return self._seen.get(queue, True)
+
+    def may_start(self, queue: Queue) -> bool:
+        """Whether neither a pause nor the maintenance mode holds back the tasks of *queue*."""
+        return not queue.is_paused and self.state.of(Maintenance).mode is None
 
     def as_wall_ms(self, cluster_ms: int) -> int:
         """The wall time of a cluster time."""

@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
 from quorate.cluster.state_machine.model import PENDING, arrival_of
-from quorate.cluster.state_machine.problems import retrying, stuck
+from quorate.cluster.state_machine.problems import failing_workers, progress, retrying, stuck
 from quorate.cluster.state_machine.problems.census import (
     CHUNK,
     Census,
+    Found,
     Tally,
     Viewpoint,
     Work,
     next_step_of,
 )
+from quorate.cluster.state_machine.problems.observations import Observations
 from quorate.cluster.state_machine.queries import Query, Sees
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, key_of, tenant_of
@@ -31,8 +33,9 @@ _REASON_WORK = 40
 class Troubles(NamedTuple):
     """What is wrong with unfinished tasks and with workers."""
 
-    found: stuck.Found
+    found: Found
     retrying: dict[retrying.Group, retrying.Retrying]
+    unchecked: list[str]  # The kinds of which there may be more.
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,12 +45,14 @@ class CountTroubles(Query[Census[Troubles]]):
     ahead_ms: int = 0  # The time since the newest log entry.
     cursor: Census[Troubles] | None = None
     sees: Sees | None = None
+    observations: Observations = field(default_factory=Observations)  # The count updates them.
+    only_observes: bool = False  # If true, the result stays empty.
 
 
 @answers(CountTroubles, scope=no_queue, hides=Hides.RECORDS)
 def count_troubles(state: State, query: CountTroubles) -> Census[Troubles]:
     view = Viewpoint(state, query.ahead_ms, query.sees)
-    return next_step_of(query.cursor, view, Troubles({}, {}), _count_troubles)
+    return next_step_of(query.cursor, view, Troubles({}, {}, []), partial(_count_troubles, query))
 
 
 class Reason(Tally):
@@ -87,9 +92,18 @@ def count_waiting(state: State, query: CountWaiting) -> Census[Waits]:
     return next_step_of(query.cursor, view, Waits({}, {}), partial(_count_waiting, query.queue))
 
 
-def _count_troubles(view: Viewpoint, troubles: Troubles) -> Work:
-    yield from stuck.count(view, troubles.found)
-    yield from retrying.count(view, troubles.retrying, troubles.found)
+def _count_troubles(query: CountTroubles, view: Viewpoint, troubles: Troubles) -> Work:
+    running = yield from query.observations.update(view)
+    if query.only_observes:
+        return
+    judge = progress.Judge(view, troubles.found, query.observations, running)
+    yield from judge.prepare()
+    yield from stuck.count(view, troubles.found, judge)
+    yield from retrying.count(view, troubles.retrying, troubles.found, judge)
+    yield from failing_workers.count(view, troubles.found)
+    yield from judge.conclude()
+    if judge.has_assumed:
+        troubles.unchecked.extend((progress.STALLED, progress.LONG_RUNS))
 
 
 def _count_waiting(name: str | None, view: Viewpoint, waits: Waits) -> Work:

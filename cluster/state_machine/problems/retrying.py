@@ -9,14 +9,25 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final, NamedTuple
 
+from quorate.cluster.constants import CHOSEN_RETRY
 from quorate.cluster.state_machine import event_history
-from quorate.cluster.state_machine.model import RETRYING
-from quorate.cluster.state_machine.problems.census import CHUNK, Tally, Viewpoint, Work, chunks
-from quorate.cluster.state_machine.problems.stuck import Found, Subject, tally_of
+from quorate.cluster.state_machine.model import PROCESSING, RETRYING
+from quorate.cluster.state_machine.problems.census import (
+    CHUNK,
+    Found,
+    Subject,
+    Tally,
+    Viewpoint,
+    Work,
+    chunks,
+    tally_of,
+)
+from quorate.cluster.state_machine.problems.progress import Judge
 from quorate.cluster.state_machine.queries import EXAMINED_MAX
+from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.error_groups import CAUSE_FACTOR, Cause, cause_of
 from quorate.cluster.state_machine.records.error_patterns import PATTERN_WORK, first_line, shortened
-from quorate.cluster.state_machine.records.steps import StepOutcome
+from quorate.cluster.state_machine.records.steps import Attempts, Step, StepOutcome
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.searches.causes import CAUSES_MAX
 from quorate.cluster.state_machine.statistics.figures import Figures
@@ -30,6 +41,7 @@ from quorate.cluster.state_machine.statistics.records import (
     row_in,
     unpack,
 )
+from quorate.cluster.state_machine.step_values import OPEN
 from quorate.cluster.state_machine.workflows.records import Workflows
 
 REFUSED_STARTS: Final = "refused_starts"
@@ -52,12 +64,13 @@ class Group(NamedTuple):
 class Retrying(Tally):
     """The tasks of one `Group`."""
 
-    __slots__ = ("attempts", "error", "tasks", "unusual")
+    __slots__ = ("attempts", "error", "polling", "tasks", "unusual")
 
     def __init__(self, error: str) -> None:
         super().__init__()
         self.error = error  # An example.
         self.unusual = 0  # How many of their failed attempts are more than the usual noise.
+        self.polling = 0  # How many have asked for the retry, and have most attempts left.
         # Both by the minute in which they last failed.
         self.tasks: Counter[int] = Counter()
         self.attempts: Counter[int] = Counter()
@@ -93,14 +106,21 @@ class _Periods:
 
 
 class _Count:
-    def __init__(self, view: Viewpoint, groups: dict[Group, Retrying]) -> None:
+    def __init__(self, view: Viewpoint, groups: dict[Group, Retrying], judge: Judge) -> None:
         self.work = 0
-        self._view, self._groups = view, groups
+        self._view, self._groups, self._judge = view, groups, judge
         self._causes: dict[str | None, Cause] = {}
         self._shared: dict[Cause, Cause] = {}  # Equal ones share their memory.
 
     def add(
-        self, task: Task, error: str | None, attempts: int, failed_ms: int, *, is_step: bool
+        self,
+        task: Task,
+        error: str | None,
+        attempts: int,
+        failed_ms: int,
+        *,
+        is_step: bool,
+        is_polling: bool,
     ) -> Retrying:
         known = self._view.state.tables.listing.causes
         cause = known.get(task.number) or self._cause_of(error)
@@ -111,7 +131,9 @@ class _Count:
         if group is None:
             group = self._groups[key] = Retrying(shortened(first_line(error)))
         group.add(task, 1, failed_ms)
-        if attempts >= _ATTEMPTS_ALONE:
+        if is_polling:
+            group.polling += 1
+        elif attempts >= _ATTEMPTS_ALONE:
             group.unusual += attempts
         else:
             group.tasks[failed_ms // MINUTE_MS] += 1
@@ -129,20 +151,72 @@ class _Count:
 
     def add_task(self, task: Task, run: Run) -> None:
         view, timeline = self._view, run.timeline
-        if event_history.newest(timeline)[0] == "snoozed" or not view.sees(task.spec.queue):
+        if not view.sees(task.spec.queue):
             return
-        failed_ms = view.as_wall_ms(event_history.newest_ms(timeline))
-        group = self.add(task, run.error, run.attempts, failed_ms, is_step=False)
-        if group.count == 1:  # The oldest task comes first.
-            failures = [e.time_ms for e in event_history.entries(timeline) if e.kind == "retrying"]
-            group.since_ms = view.as_wall_ms(failures[-max(1, run.attempts) :][0])
+        is_snoozed = event_history.newest(timeline)[0] == "snoozed"
+        is_polling = is_snoozed or _is_polling(
+            run.error, run.attempts, task.spec.policy.max_attempts
+        )
+        if not is_snoozed:
+            failed_ms = view.as_wall_ms(event_history.newest_ms(timeline))
+            group = self.add(
+                task, run.error, run.attempts, failed_ms, is_step=False, is_polling=is_polling
+            )
+            if group.count == 1:  # The oldest task comes first.
+                group.since_ms = _failing_since_ms(view, task, run)
+        self.check_key(task, run, is_polling=is_polling)
+
+    def check_key(self, task: Task, run: Run, *, is_polling: bool) -> None:
+        if task.has_key and keys.is_awaited(task):
+            since_ms = _failing_since_ms(self._view, task, run)
+            self._judge.check_retrying_key(task, since_ms, is_deliberate=is_polling)
+            self.work += CHUNK
+
+    def add_step(self, task: Task, step: Step, attempts: Attempts) -> None:
+        error = (step.outcome or StepOutcome()).error
+        attempts_max = attempts.max_attempts or task.spec.policy.max_attempts
+        is_polling = not attempts.has_counted or _is_polling(error, attempts.failed, attempts_max)
+        if attempts.has_counted:
+            group = self.add(
+                task, error, attempts.failed, attempts.ended_ms, is_step=True, is_polling=is_polling
+            )
+            group.since_ms = min(group.since_ms or step.created_ms, step.created_ms)
+        if task.has_key and keys.is_awaited(task):
+            self._judge.check_retrying_key(task, step.created_ms, is_deliberate=is_polling)
+            self.work += CHUNK
 
 
-def count(view: Viewpoint, groups: dict[Group, Retrying], found: Found) -> Work:
+def is_chosen(error: str | None) -> bool:
+    """Whether a handler has ended its attempt with `Retry`."""
+    return (error or "").partition(":")[0] == CHOSEN_RETRY
+
+
+def _is_polling(error: str | None, attempts: int, attempts_max: int) -> bool:
+    return is_chosen(error) and 2 * attempts < attempts_max
+
+
+def _failing_since_ms(view: Viewpoint, task: Task, run: Run) -> int:
+    """When the first of the failures, refused starts or snoozes in a row happened."""
+    times, has_beginning = list[int](), False
+    for entry in event_history.entries(run.timeline):
+        if entry.kind in ("retrying", "snoozed"):
+            times.append(view.as_wall_ms(entry.time_ms))
+        elif entry.kind not in ("ready", "leased", "released"):
+            times, has_beginning = [], True
+    steps = [] if run.steps is None else run.steps.changes[-CHUNK:]
+    began = [step.created_ms for step in steps if step.attempts and step.status is OPEN]
+    if began and not run.unstarted_by:  # Earlier failures were those of steps that have ended.
+        return min(began)
+    is_cut = event_history.dropped(run.timeline) and not has_beginning
+    return task.created.wall_ms if is_cut else min(times, default=view.wall_ms)
+
+
+def count(view: Viewpoint, groups: dict[Group, Retrying], found: Found, judge: Judge) -> Work:
     """Fill *groups*, and add the starts that workers have refused to *found*."""
-    counter = _Count(view, groups)
+    counter = _Count(view, groups, judge)
     yield from _tasks(view, counter)
     yield from _steps(view, counter)
+    yield from _running_again(view, counter, judge)
     periods = _Periods(view)
     for key, group in groups.items():
         for minute, tasks in group.tasks.items():
@@ -154,7 +228,8 @@ def count(view: Viewpoint, groups: dict[Group, Retrying], found: Found) -> Work:
         periods.work = 0
         for names, row in periods.at(minute).items():
             if row.refused_starts and (view.sees_all if names == OTHER else view.sees(names[0])):
-                tally_of(found, Subject(REFUSED_STARTS, *names[:2])).count += row.refused_starts
+                subject = Subject(REFUSED_STARTS, *names[:2])
+                tally_of(found, subject, Tally).count += row.refused_starts
         yield periods.work
 
 
@@ -175,12 +250,22 @@ def _steps(view: Viewpoint, counter: _Count) -> Work:
             task, attempts = step.owner, step.attempts
             if task is None or attempts is None or task.status is RETRYING:
                 continue
-            has_failed = attempts.has_counted and not attempts.waits_for_limit
-            if has_failed and task.number not in counted and view.sees(task.spec.queue):
-                counted[task.number] = None
-                error = (step.outcome or StepOutcome()).error
-                group = counter.add(task, error, attempts.failed, attempts.ended_ms, is_step=True)
-                group.since_ms = min(group.since_ms or step.created_ms, step.created_ms)
+            is_new = not attempts.waits_for_limit and task.number not in counted
+            if is_new and view.sees(task.spec.queue):
+                if attempts.has_counted:
+                    counted[task.number] = None
+                counter.add_step(task, step, attempts)
+        yield counter.work
+
+
+def _running_again(view: Viewpoint, counter: _Count, judge: Judge) -> Work:
+    """A task that fails again and again also holds its key during its attempts."""
+    for some in chunks(judge.running):
+        counter.work = CHUNK
+        for task in [each.task for each in some if each.task.status is PROCESSING]:
+            run, most = task.run, task.spec.policy.max_attempts
+            if run is not None and run.attempts > 1 and view.sees(task.spec.queue):
+                counter.check_key(task, run, is_polling=_is_polling(run.error, run.attempts, most))
         yield counter.work
 
 

@@ -1,27 +1,38 @@
 """Finds the tasks that cannot start, and the workers that are in trouble.
 
 It counts the scheduler's lists, and not their tasks. What a user has asked for is no problem: a
-pause, a limit, a delay or the order of a key.
+pause, a delay, or a limit through which work flows. `progress.py` judges whether it flows.
 """
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from itertools import islice
+from typing import Final
 
 from quorate.cluster.state_machine.flow_control.queries import ListUnknownLimits, list_unknown
-from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.model import PENDING, WorkerStatus
-from quorate.cluster.state_machine.problems.census import CHUNK, Tally, Viewpoint, Work, chunks
+from quorate.cluster.state_machine.problems.census import (
+    CHUNK,
+    Found,
+    Subject,
+    Tally,
+    Viewpoint,
+    Work,
+    chunks,
+    tally_of,
+)
+from quorate.cluster.state_machine.problems.observations import STARTING_MS
+from quorate.cluster.state_machine.problems.progress import BACKLOG, Backlog, Judge
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.queues import Queue
-from quorate.cluster.state_machine.records.tasks import Task, key_of
+from quorate.cluster.state_machine.records.tasks import Task, key_of, tenant_of
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.searches.waiting import is_served
+from quorate.cluster.state_machine.sorted_records import Ordered
 from quorate.cluster.state_machine.tasks import suspects
 
 NO_WORKER: Final = "no_worker"
-BACKLOG: Final = "backlog"
 SMALL_LIMIT: Final = "small_limit"
 UNKNOWN_LIMIT: Final = "unknown_limit"
 FULL_QUEUE: Final = "full_queue"
@@ -30,83 +41,92 @@ CRASHING_TASKS: Final = "crashing_tasks"
 BLOCKED_SLOTS: Final = "blocked_slots"
 LOST_WORKER: Final = "lost_worker"
 
-BACKLOG_MS: Final = 60_000  # A shorter wait for a slot is usual.
 LOST_MS: Final = 600_000  # For how long a lost worker counts.
 _FULL_PERCENT: Final = 80
 _LIST_WORK: Final = 8
 
 
-class Subject(NamedTuple):
-    """What a problem is about. What does not apply is empty."""
+class Unserved(Tally):
+    """Tasks without a worker."""
 
-    kind: str
-    queue: str = ""
-    type: str = ""
-    name: str = ""  # Of a limit, a worker or a schedule, or the tags that tasks require.
-    worker_id: str = ""
+    def __init__(self) -> None:
+        super().__init__()
+        self.served_ms = 0  # The wall time at which they last had one, if that was just now.
+
+    def is_error(self, now_ms: int) -> bool:
+        """Whether a worker should have started by now."""
+        return now_ms - max(self.since_ms or 0, self.served_ms) >= STARTING_MS
 
 
-Found = dict[Subject, Tally]
-
-
-def count(view: Viewpoint, found: Found) -> Work:
+def count(view: Viewpoint, found: Found, judge: Judge) -> Work:
     """Add all problems of this module to *found*."""
     state = view.state
     for queue in [each for each in state.tables.queues if view.sees(each.name)]:
-        yield from _in_queue(view, found, queue)
-    backlogs = [subject for subject in found if subject.kind == BACKLOG]
-    for subject in backlogs:
-        if view.wall_ms - (found[subject].since_ms or 0) < BACKLOG_MS:
-            del found[subject]
+        yield from _in_queue(view, found, judge, queue)
     yield from _held_keys(view, found)
     yield from _crashing_tasks(view, found)
-    for workers in chunks(list(state.tables.workers.values())):
-        for worker in workers:
-            _of_worker(view, found, worker)
-        yield CHUNK
+    yield from _workers(view, found)
     for name, queue_name, task_id, type_ in list_unknown(state, ListUnknownLimits(view.sees)):
-        tally = tally_of(found, Subject(UNKNOWN_LIMIT, queue_name, type_, name))
+        tally = tally_of(found, Subject(UNKNOWN_LIMIT, queue_name, type_, name), Tally)
         tally.count, tally.task_id = 1, task_id
 
 
-def tally_of(found: Found, subject: Subject) -> Tally:
-    """The tally of *subject*, which is added if there is none."""
-    if subject not in found:
-        found[subject] = Tally()
-    return found[subject]
-
-
-def _in_queue(view: Viewpoint, found: Found, queue: Queue) -> Work:
+def _in_queue(view: Viewpoint, found: Found, judge: Judge, queue: Queue) -> Work:
     state, most = view.state, queue.settings.max_length
     if most and queue.waiting * 100 > most * _FULL_PERCENT:
-        tally_of(found, Subject(FULL_QUEUE, queue.name)).count = queue.waiting
+        tally_of(found, Subject(FULL_QUEUE, queue.name), Tally).count = queue.waiting
     yield _LIST_WORK
-    if queue.is_paused or state.of(Maintenance).mode is not None or not queue.by_status[PENDING]:
+    if not view.may_start(queue) or not queue.by_status[PENDING]:
         return
     for partition in list(state.ready.by_queue.get(queue.name, ())):
         served: dict[str, bool] = {}
         for each in [*partition.task_lists(), *partition.suspects.values()]:
+            judge.work = _LIST_WORK
             if (first := each.tasks.first) is not None:
                 if first.spec.type not in served:
                     served[first.spec.type] = is_served(state, first.spec)
-                if subject := _obstacle(view, first, has_worker=served[first.spec.type]):
-                    tally_of(found, subject).add(first, len(each.tasks), view.due_since_ms(first))
-            yield _LIST_WORK
+                tally = _tally_for(view, found, judge, first, has_worker=served[first.spec.type])
+                if tally is not None:
+                    yield from _add_list(view, tally, first, each.tasks)
+            yield judge.work
 
 
-def _obstacle(view: Viewpoint, task: Task, *, has_worker: bool) -> Subject | None:
-    """What keeps the tasks of a list from starting, unless a user has asked for it."""
+def _tally_for(
+    view: Viewpoint, found: Found, judge: Judge, task: Task, *, has_worker: bool
+) -> Tally | None:
+    """The problem of the list that begins with *task*, unless a user has asked for its wait."""
     state, spec, is_limited = view.state, task.spec, False
     for limiter, units in state.flow.limiters_of(spec) if spec.has_limiters else ():
         if limiter.concurrency is not None and units > limiter.concurrency > 0:
-            return Subject(SMALL_LIMIT, spec.queue, spec.type, limiter.key[1])
+            subject = Subject(SMALL_LIMIT, spec.queue, spec.type, limiter.key[1])
+            return tally_of(found, subject, Tally)
         is_limited = is_limited or _is_bottleneck(limiter, units, view.cluster_ms)
     # An autoscaler may stop all workers of a queue whose tasks wait for a limit.
     if not has_worker and (not is_limited or state.groups.by_queue.get(spec.queue)):
-        return Subject(NO_WORKER, spec.queue, spec.type, ",".join(spec.plain.requires))
-    if is_limited or (spec.notify and notification_room.holds_back(state, task)):
+        subject = Subject(NO_WORKER, spec.queue, spec.type, ",".join(spec.plain.requires))
+        unserved = tally_of(found, subject, Unserved)
+        if not unserved.count and (seen_ms := judge.observations.last_served_ms(spec)) is not None:
+            unserved.served_ms = view.as_wall_ms(seen_ms)
+        return unserved
+    if not has_worker or (spec.notify and notification_room.holds_back(state, task)):
         return None
-    return Subject(BACKLOG, spec.queue)
+    if obstacle := judge.obstacle_of(task):
+        return judge.stall_behind(obstacle, spec.queue)
+    return None if is_limited else tally_of(found, Subject(BACKLOG, spec.queue), Backlog)
+
+
+def _add_list(view: Viewpoint, tally: Tally, first: Task, tasks: Ordered[Task]) -> Work:
+    """A list has one tenant, except for tasks that only derive from the data of tenants."""
+    since_ms = view.due_since_ms(first)
+    some = [] if first.spec.tenant is not None else list(islice(tasks, CHUNK))
+    if not any(map(tenant_of, some)):
+        tally.add(first, len(tasks), since_ms)
+        yield len(some) // 4
+        return
+    for part in chunks(list(tasks)):
+        for task in part:
+            tally.add(task, 1, since_ms)
+        yield CHUNK
 
 
 def _is_bottleneck(limiter: Limiter, units: int, now_ms: int) -> bool:
@@ -126,7 +146,7 @@ def _held_keys(view: Viewpoint, found: Found) -> Work:
             spec = task.spec
             line = spec.queue_record.keys[key_of(task) or ""].waiting
             if line is not None and line.first is not None and view.sees(spec.queue):
-                tally = tally_of(found, Subject(HELD_KEY, spec.queue, spec.type))
+                tally = tally_of(found, Subject(HELD_KEY, spec.queue, spec.type), Tally)
                 tally.add(task, len(line), view.due_since_ms(line.first))
         yield CHUNK
 
@@ -143,18 +163,25 @@ def _crashing_tasks(view: Viewpoint, found: Found) -> Work:
             spec, run = task.spec, task.run
             is_on_trial = run is not None and run.losses > 0 and suspects.is_on_trial(run)
             if is_on_trial and view.sees(spec.queue):
-                tally = tally_of(found, Subject(CRASHING_TASKS, spec.queue, spec.type))
+                tally = tally_of(found, Subject(CRASHING_TASKS, spec.queue, spec.type), Tally)
                 tally.add(task, 1, task.created.wall_ms)
         yield CHUNK
 
 
-def _of_worker(view: Viewpoint, found: Found, worker: Worker) -> None:
-    is_lost = worker.status is WorkerStatus.LOST
-    if not (is_lost or worker.blocked_slots) or not all(map(view.sees, worker.queues)):
-        return
-    if not is_lost:
-        tally = tally_of(found, Subject(BLOCKED_SLOTS, name=worker.name, worker_id=worker.id))
-        tally.count = worker.blocked_slots
-    elif view.wall_ms - worker.last_heartbeat_ms <= LOST_MS and not worker.is_stopping:
-        tally = tally_of(found, Subject(LOST_WORKER, name=worker.name, worker_id=worker.id))
-        tally.count, tally.since_ms = 1, worker.last_heartbeat_ms
+def _workers(view: Viewpoint, found: Found) -> Work:
+    """Lost workers with the same queues are one problem, which names the last of them."""
+    lost: dict[tuple[str, ...], list[Worker]] = {}
+    for some in chunks(list(view.state.tables.workers.values())):
+        for worker in [each for each in some if all(map(view.sees, each.queues))]:
+            if worker.status is WorkerStatus.LOST:
+                if view.wall_ms - worker.last_heartbeat_ms <= LOST_MS and not worker.is_stopping:
+                    lost.setdefault(worker.queues, []).append(worker)
+            elif worker.blocked_slots:
+                subject = Subject(BLOCKED_SLOTS, name=worker.name, worker_id=worker.id)
+                tally_of(found, subject, Tally).count = worker.blocked_slots
+        yield CHUNK
+    for workers in lost.values():
+        workers.sort(key=lambda worker: worker.last_heartbeat_ms)
+        subject = Subject(LOST_WORKER, name=workers[-1].name, worker_id=workers[-1].id)
+        tally = tally_of(found, subject, Tally)
+        tally.count, tally.since_ms = len(workers), workers[0].last_heartbeat_ms

@@ -4,7 +4,7 @@ import { LIMIT_MAX, readAll } from "../api.js";
 import { spark } from "../chart.js";
 import { h } from "../dom.js";
 import { changeTag, failureRate, flowCharts, flowTiles } from "../figures.js";
-import { brief, compact, counted, duration } from "../format.js";
+import { brief, compact, counted, duration, number } from "../format.js";
 import { readNodes } from "../nodes.js";
 import {
 	callout,
@@ -36,6 +36,7 @@ import { usableSlots } from "./workers.js";
 
 const EVERY_MS = 3_000;
 const ROWS = 5;
+const CARDS = 3; // Further problems are folded, so that the figures stay on the screen.
 const KINDS = "queue_paused,queue_resumed,worker_joined,worker_left,worker_lost,leader_changed";
 const QUEUES = { Queue: "grow lead", Waiting: "n", Running: "n", Completed: "n", "": "wider" };
 const TYPES = { Type: "grow lead", Runs: "n", "Failed runs": "n", "Run p95": "n" };
@@ -65,15 +66,25 @@ export const overview = {
 		const { verdicts, work, found, queues, workers, history, range, flow, types } = loaded;
 		const isNew = !queues.length && !flow?.totals.submitted;
 		const said = ({ colour, text, path, query }) => callout(colour, rowLink(path, text, query));
+		const cards = [
+			...verdicts.filter(({ count }) => !count).map(said),
+			...work.problems.map(problemCard),
+			...verdicts.filter(({ count }) => count).map(said),
+		];
 		return [
 			titled(["Overview", summary(found)], flow && rangeChoice(range, route)),
 			h("p.subtitle", notes(loaded)),
 			h(
 				"div.problems",
 				!found.length && allClear(loaded),
-				verdicts.filter(({ count }) => !count).map(said),
-				work.problems.map(problemCard),
-				verdicts.filter(({ count }) => count).map(said),
+				cards.slice(0, CARDS),
+				cards.length > CARDS &&
+					h(
+						"details.further",
+						{ key: "further", open: Boolean(route.query.all) },
+						h("summary", `Show ${number(cards.length - CARDS)} more`),
+						h("div", cards.slice(CARDS)),
+					),
 			),
 			flowTiles(queues, flow, { slots: usableSlots(workers) }),
 			isNew

@@ -19,6 +19,7 @@ import {
 	titled,
 	upgradeAdvice,
 } from "../parts.js";
+import { problemCard, readProblems } from "../problems.js";
 import { go, to } from "../route.js";
 import {
 	marksOf,
@@ -35,6 +36,7 @@ const ROWS = 100;
 const EVERY_MS = 5_000;
 const USUAL = "24h"; // Long enough to include the last deployment.
 const ERRORS_MAX = 5;
+const PROBLEMS_MAX = 3;
 const OPEN_MAX = 3; // How many unfinished tasks of each status are shown.
 // Each column's value for sorting, and how it is shown if it is no duration.
 const FIGURES = {
@@ -187,8 +189,9 @@ function pageOf({ title, field, list }) {
 
 		async load({ path, query }, before, show) {
 			const [range, filter] = [await rangeOf(query, USUAL), { [field]: path[1] }];
-			const [answer, ...pages] = await Promise.all([
+			const [answer, work, ...pages] = await Promise.all([
 				readStatistics(`/${list}`, { range, ...filter }),
+				field === "type" && readProblems(),
 				...OPEN.map((status) => read("tasks", { ...filter, status, limit: OPEN_MAX })),
 			]);
 			const isPartial = pages.some((page) => page.next && !page.tasks.length);
@@ -197,21 +200,28 @@ function pageOf({ title, field, list }) {
 				filter,
 				answer,
 				isPartial,
+				// A broken worker, and not a release, may be the cause of what the figures show.
+				problems: (work.problems ?? []).filter(
+					({ kind, types }) =>
+						kind !== "failing_tasks" && types.some(({ name }) => name === path[1]),
+				),
 				unfinished: pages.flatMap((page) => page.tasks),
 			};
 			show({ ...data, errors: before?.errors }); // The errors may take seconds.
 			return { ...data, errors: await readErrors({ ...filter, limit: ERRORS_MAX }) };
 		},
 
-		view({ range, filter, answer, isPartial, unfinished, errors }, route) {
+		view({ range, filter, answer, isPartial, problems, unfinished, errors }, route) {
 			const one = answer?.[list][0];
+			const blamesWorker = problems.some(({ kind }) => kind === "failing_worker");
 			return [
 				crumbs(link([list], title)),
 				titled(
-					[filter[field], one && changeTag(one), one && refusedTag(one)],
+					[filter[field], one && !blamesWorker && changeTag(one), one && refusedTag(one)],
 					h("a.button", { href: to(["tasks"], filter) }, "All its tasks"),
 					answer && rangeChoice(range, route),
 				),
+				h("div.problems", problems.slice(0, PROBLEMS_MAX).map(problemCard)),
 				one && totals(one, answer, filter),
 				errorsCard(errors, filter),
 				one?.versions && versions(one),

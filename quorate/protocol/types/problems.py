@@ -9,7 +9,7 @@ WorkProblemKind = Literal[
     "crashing_tasks", "no_worker", "failing_tasks", "refused_starts", "blocked_slots",
     "lost_worker", "backlog", "full_queue", "held_key", "small_limit", "unknown_limit",
     "failed_children", "dead_letters", "expired_tasks", "skipped_occurrences",
-    "missed_occurrences",
+    "missed_occurrences", "stalled", "long_runs", "slow_runs", "failing_worker",
 ]  # fmt: skip
 WorkProblemLevel = Literal["error", "warning", "notice"]
 
@@ -47,6 +47,7 @@ class WorkProblem(TypedDict):
     retrying: Annotated[Count, "For `failing_tasks`: how many tasks wait for another attempt."]
     failed: Annotated[Count, "For `failing_tasks`: the dead letters of the last day."]
     failed_children: Annotated[Count, "For `failing_tasks`: the failed children of the last day."]
+    key: Annotated[str | None, "For `stalled`: the ordering key that the tasks wait for."]
 
 
 class OmittedProblems(TypedDict):
@@ -59,6 +60,7 @@ class WorkProblems(TypedDict):
     problems: Annotated[list[WorkProblem], "The most serious first. `limit` is for each kind."]
     omitted: Annotated[list[OmittedProblems], "How many more problems there are."]
     unchecked: Annotated[list[WorkProblemKind], "The kinds that could not be counted in full."]
+    checked: Annotated[list[WorkProblemKind], "All other kinds that this node knows."]
 
 
 class WaitReason(TypedDict):

@@ -47,7 +47,7 @@ async def test_checks_that_need_metrics_are_unknown_without_them(monitored):
     assert await findings(monitored, "maintenance", "disks", "tokens") == [("unknown", None)] * 3
 
 
-async def test_dead_letters_are_a_notice_until_they_are_gone(quorate_cluster):
+async def test_dead_letters_are_listed_until_they_are_gone(quorate_cluster):
     async with Client() as client:
         await client.submit("mail", max_attempts=1)
         (lease,) = await client.lease((await client.register())["worker_id"], wait=30)
@@ -56,8 +56,26 @@ async def test_dead_letters_are_a_notice_until_they_are_gone(quorate_cluster):
 
         await client.delete_task(lease["id"])
 
-    assert before == [("notice", "mail in the queue default: no address")]
+    assert before == [("warning", "mail in the queue default: no address")]
     assert await findings(quorate_cluster.url, "tasks") == [("ok", None)]
+
+
+@pytest.mark.parametrize(
+    ("attempts", "level", "exit_level"), [(1, "warning", "notice"), (2, "error", "warning")]
+)
+async def test_work_has_the_level_of_its_problem_but_counts_less_for_the_exit_status(
+    quorate_cluster, attempts, level, exit_level
+):
+    async with Client() as client:
+        worker_id = (await client.register())["worker_id"]
+        for _ in range(3):
+            await client.submit("mail", max_attempts=attempts, backoff={"initial": 600, "max": 600})
+            (lease,) = await client.lease(worker_id, wait=30)
+            await client.fail(lease["id"], lease["lease_token"], "no address")
+
+    found = examine(await survey([quorate_cluster.url], timeout_seconds=30, with_log=False))
+
+    assert [(e.level, e.exit_level) for e in found if e.check == "tasks"] == [(level, exit_level)]
 
 
 @pytest.mark.slow

@@ -155,7 +155,7 @@ def test_a_task_that_kills_its_workers_is_named_while_it_waits_and_while_it_runs
 
     kinds = [{each.split()[0] for each in found} for found in (once, waiting, stuck(driver))]
     assert ["crashing_tasks" in each for each in kinds] == [False, True, True]
-    assert stuck(driver, HOUR_MS) == {"crashing_tasks default killer": 1}
+    assert stuck(driver, HOUR_MS // 2) == {"crashing_tasks default killer": 1}
     assert stuck(driver, sees=lambda _: False) == {}
 
 

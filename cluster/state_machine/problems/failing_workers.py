@@ -1,0 +1,118 @@
+"""Finds the workers on which the attempts of a type fail, while they succeed on other workers.
+
+It reads the newest events, because the statistics do not tell workers apart.
+"""
+
+from __future__ import annotations
+
+from itertools import accumulate
+from typing import Final
+
+from quorate.cluster.state_machine.event_history import START
+from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.problems.census import (
+    CHUNK,
+    Found,
+    Subject,
+    Tally,
+    Viewpoint,
+    Work,
+    chunks,
+    tally_of,
+)
+from quorate.cluster.state_machine.problems.retrying import is_chosen
+
+FAILING_WORKER: Final = "failing_worker"
+
+_RECENT_MS: Final = 600_000
+_BUSY_MS: Final = 60_000  # The events of a busy cluster may span less time than one good run.
+_NEWEST: Final = 10  # Half of so many of a worker's newest attempts must have failed.
+_TASKS_MIN: Final = 5
+_SUCCESSES_MIN: Final = 3
+_SHARE_FACTOR: Final = 9  # It must have so many times as many failures as the healthy workers.
+_OUTCOMES: Final = ("completed", "retrying", "failed")
+
+_ByWorker = dict[str, list[Event]]  # Oldest first.
+
+
+def count(view: Viewpoint, found: Found) -> Work:
+    """Add a problem for each such worker, queue and type."""
+    state = view.state
+    if not any(worker.attempts_failed >= _TASKS_MIN for worker in state.tables.workers.values()):
+        return
+    events, outcomes = list(state.ring), dict[tuple[str, str], _ByWorker]()
+    for some in chunks(events):
+        for event in some:
+            is_recent = event.kind in _OUTCOMES and view.cluster_ms - event.time_ms <= _RECENT_MS
+            if (
+                is_recent
+                and event.worker_id
+                and event.queue
+                and not is_chosen(event.error)
+                and view.sees(event.queue)
+            ):
+                task = state.tables.tasks.get(event.task_id or "")
+                key = event.queue, "" if task is None else task.spec.type
+                outcomes.setdefault(key, {}).setdefault(event.worker_id, []).append(event)
+        yield CHUNK
+    is_busy = state.ring.dropped != START and view.cluster_ms - events[0].time_ms < _BUSY_MS
+    for (queue, type_), by_worker in outcomes.items():
+        # A task that is not kept after its end may have been of any type.
+        for worker_id, unknown in outcomes.get((queue, ""), {}).items() if type_ else ():
+            completed = [event for event in unknown if event.kind == "completed"]
+            by_worker[worker_id] = sorted([*by_worker.get(worker_id, ()), *completed])
+        if type_:
+            _judge(view, found, Subject(FAILING_WORKER, queue, type_), by_worker, is_busy=is_busy)
+        yield sum(map(len, by_worker.values()))
+
+
+def _judge(
+    view: Viewpoint, found: Found, subject: Subject, by_worker: _ByWorker, *, is_busy: bool
+) -> None:
+    failing = {
+        id_: _since_broken(events) for id_, events in by_worker.items() if _is_failing(events)
+    }
+    others = [event for id_, events in by_worker.items() if id_ not in failing for event in events]
+    for worker_id, failures in failing.items():
+        worker = view.state.tables.workers.get(worker_id)
+        if worker is None or worker.number not in view.state.groups.of_worker:
+            continue
+        meanwhile = [event for event in others if event > failures[0]]
+        failed = len(_failures(meanwhile))
+        successes = len(meanwhile) - failed
+        if is_busy and successes < _SUCCESSES_MIN:
+            successes += _running_elsewhere(view, subject, failing)
+        is_alone = (
+            successes >= max(_SUCCESSES_MIN, failed) and len(failures) >= _SHARE_FACTOR * failed
+        )
+        if is_alone and all(map(view.sees, worker.queues)):
+            tally = tally_of(found, subject._replace(name=worker.name, worker_id=worker_id), Tally)
+            tally.count, tally.task_id = len(failures), failures[-1].task_id
+            tally.since_ms = view.as_wall_ms(failures[0].time_ms)
+
+
+def _failures(events: list[Event]) -> list[Event]:
+    return [event for event in events if event.kind != "completed"]
+
+
+def _since_broken(events: list[Event]) -> list[Event]:
+    """The failures since the moment from which they exceed the successes by the most."""
+    scores = accumulate(-1 if event.kind == "completed" else 1 for event in reversed(events))
+    _, length = max((score, length) for length, score in enumerate(scores, 1))
+    return _failures(events[-max(length, _NEWEST) :])
+
+
+def _is_failing(events: list[Event]) -> bool:
+    """Several tasks must fail, or else the fault may be in a task."""
+    return len({event.task_id for event in _failures(events[-_NEWEST:])}) >= _TASKS_MIN
+
+
+def _running_elsewhere(view: Viewpoint, subject: Subject, failing: _ByWorker) -> int:
+    tables = view.state.tables
+    healthy = [
+        worker
+        for worker in tables.workers.values()
+        if worker.id not in failing and worker.tasks_processed > 2 * worker.attempts_failed
+    ]
+    tasks = [tables.tasks[id_] for worker in healthy[:CHUNK] for id_ in worker.leases.values()]
+    return _SUCCESSES_MIN * any((task.spec.queue, task.spec.type) == subject[1:3] for task in tasks)

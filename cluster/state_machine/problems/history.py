@@ -1,0 +1,167 @@
+"""Reads from the statistics how long the runs of a type take, and how a queue's backlog changes."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from typing import Final, NamedTuple
+
+from quorate.cluster.state_machine.problems.census import Viewpoint
+from quorate.cluster.state_machine.statistics.figures import Figures, percentile_ms
+from quorate.cluster.state_machine.statistics.lapses import MINUTE_MS
+from quorate.cluster.state_machine.statistics.records import (
+    RANGES_MS,
+    SAMPLE_MS,
+    Key,
+    Period,
+    Statistics,
+    Table,
+    pack,
+    unpack,
+)
+
+TREND_MINUTES: Final = 3
+# Shorter runs are never called slow, because a run's time includes its wait while prefetched.
+SLOW_MS: Final = 500
+_SLOWER_FACTOR: Final = 10
+_SLOW_RUNS_MIN: Final = 3
+_USUAL_RUNS_MIN: Final = 20
+_NEW_NORMAL_MS: Final = 3_600_000  # After this time, slow runs are the usual ones.
+_ROW_WORK: Final = 12
+
+
+class Slowdown(NamedTuple):
+    """The newest runs of a type, which are far slower than the earlier ones."""
+
+    runs: int
+    since_ms: int  # Wall time.
+    median_ms: int
+    earlier_median_ms: int
+
+
+class Runs:
+    """The runs of one queue and type in the last week."""
+
+    def __init__(self) -> None:
+        self.periods: list[Figures] = []  # Newest first.
+        self.total = Figures()
+
+    def percentile_ms(self, percent: int) -> int | None:
+        """None if no run has completed: the type then has no history."""
+        return percentile_ms(self.total.ran, percent) if self.total.completed else None
+
+    def slowdown(self, now_ms: int, running_ms: int) -> Slowdown | None:
+        """Compare the newest periods that are about equally slow with the periods before them.
+
+        *running_ms* is the age of the oldest run that has not ended.
+        """
+        newest_ms = percentile_ms(self.periods[0].ran, 25) if self.periods else 0
+        slow, earlier = Figures(), self.periods.copy()
+        while earlier and 4 * percentile_ms(earlier[0].ran, 25) >= newest_ms >= SLOW_MS:
+            slow.add(earlier.pop(0).plain)
+        has_lasted = slow.attempts >= _SLOW_RUNS_MIN and slow.last_ms - slow.first_ms >= MINUTE_MS
+        if not earlier or not has_lasted or now_ms - slow.first_ms > _NEW_NORMAL_MS:
+            return None
+        # The period in which the change began has runs of both sorts.
+        usual, percent = Figures(), 90
+        for period in earlier[1:]:
+            usual.add(period.plain)
+        if usual.attempts < _USUAL_RUNS_MIN:
+            usual.add(earlier[0].plain)
+            percent = 50
+        bound_ms = max(SLOW_MS, _SLOWER_FACTOR * percentile_ms(usual.ran, percent))
+        median_ms = percentile_ms(slow.ran, 50)
+        goes_on = now_ms - slow.last_ms <= MINUTE_MS or running_ms >= bound_ms
+        if median_ms < bound_ms or not goes_on or 2 * usual.completed < usual.attempts:
+            return None
+        return Slowdown(slow.attempts, slow.first_ms, median_ms, percentile_ms(usual.ran, 50))
+
+
+class Flow:
+    """What happened in one queue in the last `TREND_MINUTES`."""
+
+    def __init__(self, waiting: int) -> None:
+        self.waiting = waiting  # The pending tasks now.
+        # And at the end of each earlier period, by its age. A paused queue has no samples.
+        self.samples: dict[int, int] = {}
+        self.ended = 0  # Attempts.
+        self.last_active_ms = 0  # The wall time at which it last had a running task.
+
+    def waiting_before(self, minutes: int) -> int:
+        """The pending tasks so long ago."""
+        ages = [age_ms for age_ms in self.samples if 0 <= age_ms - minutes * MINUTE_MS < MINUTE_MS]
+        return self.samples[min(ages)] if ages else 0
+
+    @property
+    def growth(self) -> int:
+        """By how many the pending tasks have grown."""
+        return self.waiting - self.waiting_before(TREND_MINUTES)
+
+    @property
+    def has_grown(self) -> bool:
+        """Whether they grew in each minute, and by more than random arrivals would explain."""
+        counts = [self.waiting_before(minutes) for minutes in range(TREND_MINUTES, 0, -1)]
+        is_rising = all(0 < a < b for a, b in zip(counts, [*counts[1:], self.waiting], strict=True))
+        return is_rising and self.growth * self.growth > 4 * (2 * self.ended + self.growth)
+
+    def drained_in_ms(self) -> int | None:
+        """When no task will be pending, if they go on shrinking as since their peak."""
+        peak, age_ms = max([(count, age) for age, count in self.samples.items()], default=(0, 0))
+        return self.waiting * age_ms // (peak - self.waiting) if peak > self.waiting else None
+
+
+def read_runs(view: Viewpoint, running: list[Key]) -> Generator[int, None, dict[Key, Runs]]:
+    """The runs of the *running* queues and types, and of those that have just ended a slow run."""
+    found = {key: Runs() for key in running}
+    table = view.state.of(Statistics).types
+    for period in _newest_first(table):
+        is_recent = period.start_ms >= view.wall_ms - 2 * MINUTE_MS
+        if not found and not is_recent:
+            break
+        rows, joined = unpack(period.packed), dict[Key, Figures]()
+        for (queue, type_, _version), plain in rows:
+            key: Key = queue, type_
+            if key in found or (is_recent and queue and plain[7] >= SLOW_MS):
+                joined.setdefault(key, Figures()).add(plain)
+        for key, row in joined.items():
+            if row.ran and (key in found or percentile_ms(row.ran, 50) >= SLOW_MS):
+                runs = found.setdefault(key, Runs())
+                runs.periods.append(row)
+                runs.total.add(row.plain)
+        yield len(rows) + _ROW_WORK * len(joined)
+    return found
+
+
+def read_flows(view: Viewpoint, waiting: dict[str, int]) -> Generator[int, None, dict[str, Flow]]:
+    """The flows of the queues that have so many pending tasks."""
+    flows = {name: Flow(count) for name, count in waiting.items()}
+    table = view.state.of(Statistics).queues
+    for period in _newest_first(table) if flows else ():
+        end_ms = period.start_ms + SAMPLE_MS
+        age_ms = view.wall_ms - end_ms
+        if age_ms >= (TREND_MINUTES + 1) * MINUTE_MS:
+            break
+        rows = unpack(period.packed)
+        for (name, _, _), plain in rows:
+            if (flow := flows.get(name)) is not None:
+                row = Figures()
+                row.add_counts(plain)
+                flow.ended += row.attempts if age_ms < TREND_MINUTES * MINUTE_MS else 0
+                if row.oldest_ms:
+                    flow.samples[age_ms] = row.waiting
+                if row.attempts or row.running:
+                    flow.last_active_ms = max(flow.last_active_ms, end_ms)
+        yield 2 * len(rows)
+    return flows
+
+
+def _newest_first(table: Table) -> list[Period]:
+    """All the table's time, in the shortest periods that it still has."""
+    periods: list[Period] = []
+    end_ms = 0
+    for tier in range(len(table.tiers) - 1, -1, -1):
+        last_ms = table.open_ms - (RANGES_MS[tier - 1] if tier else 0)
+        for period in table.tiers[tier]:
+            if end_ms <= period.start_ms <= last_ms:
+                periods.append(period)
+                end_ms = period.start_ms + table.steps_ms[tier]
+    return [Period(table.open_ms, 0, pack(table.open)), *reversed(periods)]

@@ -1,0 +1,330 @@
+"""Judges whether the work that is due gets done, and otherwise finds what is in its way.
+
+It measures each run against the earlier runs of its queue and type, and words no message.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Hashable, Iterable
+from itertools import islice
+from typing import Final, NamedTuple
+
+from quorate.cluster.state_machine.model import PENDING
+from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.problems import history
+from quorate.cluster.state_machine.problems.census import (
+    CHUNK,
+    Found,
+    Subject,
+    Tally,
+    Viewpoint,
+    Work,
+    chunks,
+    tally_of,
+)
+from quorate.cluster.state_machine.problems.history import Flow, Runs, Slowdown
+from quorate.cluster.state_machine.problems.observations import Observations, Running
+from quorate.cluster.state_machine.records.limiters import Limiter, LimiterKey
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, key_of
+from quorate.cluster.state_machine.schedules.records import Overlap, Schedules
+from quorate.cluster.state_machine.statistics.records import Key
+from quorate.cluster.state_machine.workflows.records import Workflows
+
+STALLED: Final = "stalled"
+LONG_RUNS: Final = "long_runs"
+SLOW_RUNS: Final = "slow_runs"
+BACKLOG: Final = "backlog"
+# What may be in the way, besides the scopes of a `LimiterKey`.
+SLOTS: Final = "slots"
+KEY: Final = "key"
+
+BOUND_MIN_MS: Final = 120_000
+NO_HISTORY_MS: Final = 3_600_000
+BACKLOG_MS: Final = 60_000  # A shorter wait for a slot is usual,
+_GROWING_MS: Final = 5_000  # and even in a growing queue this one is.
+_BOUND_FACTOR: Final = 3
+# Many runs must be late to stall a queue. So a few earlier outliers do not excuse them.
+_STALL_PERCENTILE: Final = 99
+_ERROR_AFTER_MS: Final = 300_000
+_ANCESTORS_MAX: Final = 8
+_RUN_WORK: Final = 6
+
+
+class Obstacle(NamedTuple):
+    """Something that due tasks wait for, and that has made no progress for too long."""
+
+    kind: str  # `SLOTS`, `KEY`, or the scope of a limiter.
+    name: str  # Of the named limit, or the ordering key.
+    holders: tuple[Task, ...]  # The tasks that hold it, as far as the reader may see them.
+    quiet_ms: int
+    bound_ms: int
+    usual_ms: int | None = None  # The median run of the holders, if they have a history.
+    is_retrying: bool = False
+    has_runs: bool = True  # If false, nothing holds the slots, and yet no worker takes a task.
+
+
+class Stall(Tally):
+    """The tasks of a queue that wait for obstacles of one kind."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.obstacles: dict[str, Obstacle] = {}  # By their first holder.
+
+    @property
+    def worst(self) -> Obstacle:
+        """The obstacle that has been quiet for longest."""
+        return max(self.obstacles.values(), key=lambda obstacle: obstacle.quiet_ms)
+
+    def is_error(self, now_ms: int) -> bool:
+        """Whether it has lasted much longer than it took to notice it."""
+        worst, waited_ms = self.worst, now_ms - (self.since_ms or 0)
+        is_old = worst.quiet_ms - worst.bound_ms >= max(_ERROR_AFTER_MS, worst.bound_ms)
+        return is_old and waited_ms >= _ERROR_AFTER_MS
+
+
+class LongRuns(Tally):
+    """The runs of one queue and type that take too long."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.quiet_ms = 0  # Of the oldest run.
+        self.longest_ms: int | None = None  # Of the earlier runs.
+        self.waiting: dict[str, None] = {}  # The workflows and other tasks that wait for them.
+        self.schedules: dict[str, None] = {}  # Those that start no other run meanwhile.
+
+
+class Backlog(Tally):
+    """The tasks of a queue that wait for slots, while work flows."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.flow = Flow(0)
+        self.is_growing = False
+        # If no run has ended lately: how long its tasks take, by the history of those that run.
+        self.usual_wait_ms: int | None = None
+
+
+class SlowRuns(Tally):
+    """The newest runs of one queue and type."""
+
+    def __init__(self, slowdown: Slowdown, flow: Flow) -> None:
+        super().__init__()
+        self.count, self.since_ms = slowdown.runs, slowdown.since_ms
+        self.slowdown, self.flow = slowdown, flow
+
+
+class Judge:
+    """The judgement of one count. Call `prepare` first, and `conclude` last."""
+
+    def __init__(
+        self, view: Viewpoint, found: Found, observations: Observations, running: list[Running]
+    ) -> None:
+        self.observations = observations
+        self.has_assumed = False  # Whether a run might be late, if the node had seen all of it.
+        self.work = 0
+        self._view, self._found = view, found
+        self.running = running
+        self._runs: dict[Key, Runs] = {}
+        self._slots_used: Counter[str] = Counter()  # By queue.
+        self._flows: dict[str, Flow] = {}
+        self._by_worker: dict[int, list[Running]] = {}
+        self._by_limiter: dict[LimiterKey, list[Running]] = {}
+        self._longest: dict[tuple[Key, int], int | None] = {}
+        self._obstacles: dict[Hashable, Obstacle | None] = {}
+
+    def prepare(self) -> Work:
+        """Index the running tasks, and read the statistics."""
+        view, state = self._view, self._view.state
+        older: dict[Key, None] = {}
+        for some in chunks(self.running):
+            for run in some:
+                spec = run.task.spec
+                self._by_worker.setdefault(run.worker_number, []).append(run)
+                for limiter, _ in state.flow.limiters_of(spec) if spec.has_limiters else ():
+                    self._by_limiter.setdefault(limiter.key, []).append(run)
+                self._slots_used[spec.queue] += 1
+                if run.ran_ms >= history.SLOW_MS:
+                    older[spec.queue, spec.type] = None
+            yield _RUN_WORK * len(some)
+        self._runs = yield from history.read_runs(view, list(older))
+        pending = {queue.name: queue.by_status[PENDING] for queue in state.tables.queues}
+        wanted = [*state.groups.by_queue, *[queue for queue, _ in self._runs]]
+        counts = {name: pending.get(name, 0) for name in wanted}
+        self._flows = yield from history.read_flows(view, counts)
+
+    def obstacle_of(self, task: Task) -> Obstacle | None:
+        """What stalls a pending task that has workers. A pause or a rate does not."""
+        state, spec = self._view.state, task.spec
+        limiters = state.flow.limiters_of(spec) if spec.has_limiters else ()
+        closed = [pair for pair in limiters if not pair[0].admits(pair[1], self._view.cluster_ms)]
+        if not closed:
+            return self._of_slots(spec, self._view.due_since_ms(task))
+        if any(each.paused_until_ms is not None or each.concurrency == 0 for each, _ in closed):
+            return None
+        full = [self._of_limiter(each) for each, units in closed if not each.has_room(units)]
+        return next(filter(None, full), None)
+
+    def stall_behind(self, obstacle: Obstacle, queue: str) -> Stall:
+        """The tally for the tasks of *queue* that wait for *obstacle*."""
+        name = f"{obstacle.kind} {'' if obstacle.kind == KEY else obstacle.name}"
+        stall = tally_of(self._found, Subject(STALLED, queue, name=name), Stall)
+        stall.obstacles[obstacle.holders[0].id if obstacle.holders else ""] = obstacle
+        return stall
+
+    def check_retrying_key(self, task: Task, failing_since_ms: int, *, is_deliberate: bool) -> None:
+        """Judge a task that holds a key while it retries. Nobody knows how long polling takes."""
+        bound_ms = NO_HISTORY_MS if is_deliberate else BOUND_MIN_MS
+        quiet_ms = self._view.wall_ms - failing_since_ms
+        if quiet_ms >= bound_ms:
+            key = key_of(task) or ""
+            self._add_line(task, Obstacle(KEY, key, (task,), quiet_ms, bound_ms, is_retrying=True))
+
+    def conclude(self) -> Work:
+        """Judge the runs and the backlogs, after all waiting tasks were counted."""
+        oldest_ms: dict[Key, int] = {}
+        for some in chunks([run for run in self.running if self._view.sees(run.task.spec.queue)]):
+            for run in some:
+                key: Key = run.task.spec.queue, run.task.spec.type
+                oldest_ms[key] = max(oldest_ms.get(key, 0), run.ran_ms)
+                if run.task.has_key and (late := self._if_late(KEY, key_of(run.task) or "", [run])):
+                    self._add_line(run.task, late)
+            yield _RUN_WORK * len(some)
+        yield from self._long_runs()
+        for key, runs in self._runs.items():
+            slowdown = runs.slowdown(self._view.wall_ms, oldest_ms.get(key, 0))
+            if slowdown is not None and self._view.sees(key[0]):
+                self._found[Subject(SLOW_RUNS, *key)] = SlowRuns(slowdown, self._flows[key[0]])
+            yield _RUN_WORK * len(runs.periods)
+        for subject, tally in list(self._found.items()):
+            if isinstance(tally, Backlog) and not self._judge_backlog(subject.queue, tally):
+                del self._found[subject]
+            yield 1
+
+    def _earlier_ms(self, spec: SharedSpec, percent: int) -> int | None:
+        key = spec.queue, spec.type
+        if (key, percent) not in self._longest:
+            ran_ms = self._runs.get(key, Runs()).percentile_ms(percent)
+            step_ms = self.observations.longest_step_ms(self._view, key)
+            self._longest[key, percent] = max(ran_ms or 0, step_ms) if step_ms else ran_ms
+        return self._longest[key, percent]
+
+    def _bound_ms(self, run: Running, percent: int) -> int:
+        earlier_ms = self._earlier_ms(run.task.spec, percent)
+        if earlier_ms is None:
+            return NO_HISTORY_MS
+        return max(BOUND_MIN_MS, _BOUND_FACTOR * earlier_ms)
+
+    def _if_late(self, kind: str, name: str, runs: Iterable[Running]) -> Obstacle | None:
+        """If one of *runs* had ended, a waiting task would have taken its place."""
+        late = []
+        for run in runs:
+            self.work += 1
+            if run.quiet_ms < self._bound_ms(run, _STALL_PERCENTILE):
+                return None
+            late.append(run)
+        if not late:
+            return None
+        late.sort(key=lambda run: -run.quiet_ms)
+        newest = late[-1]
+        seen = tuple(run.task for run in late if self._view.sees(run.task.spec.queue))
+        usual_ms = self._earlier_ms(seen[0].spec, 50) if seen else None
+        bound_ms = self._bound_ms(newest, _STALL_PERCENTILE)
+        return Obstacle(kind, name, seen, newest.quiet_ms, bound_ms, usual_ms)
+
+    def _of_limiter(self, limiter: Limiter) -> Obstacle | None:
+        scope, name, _tenant = key = limiter.key
+        if key not in self._obstacles:
+            self._obstacles[key] = self._if_late(scope, name, self._by_limiter.get(key, ()))
+        return self._obstacles[key]
+
+    def _of_slots(self, spec: SharedSpec, due_ms: int) -> Obstacle | None:
+        known = spec.partition_key, spec.type
+        if known in self._obstacles:
+            return self._obstacles[known]
+        partition = self._view.state.ready.partitions[spec.partition_key]
+        groups = [group for group in partition.groups if group.serves(spec.type)]
+        workers = [worker for group in groups for worker in group.members.values()]
+        self.work += len(workers)
+        runs = [run for worker in workers for run in self._by_worker.get(worker.number, ())]
+        if any(group.available.first and not group.node.is_suspended for group in groups):
+            obstacle = None  # It waits for units that are saved, or for a batch.
+        elif runs:
+            obstacle = self._if_late(SLOTS, "", runs)
+        else:  # The workers are blocked, or do not ask for tasks.
+            flow = self._flows.get(spec.queue, Flow(0))
+            joined_ms = min([each.started_at_ms for each in workers], default=self._view.wall_ms)
+            quiet_ms = self._view.wall_ms - max(due_ms, joined_ms, flow.last_active_ms)
+            is_late = quiet_ms >= BOUND_MIN_MS
+            obstacle = (
+                Obstacle(SLOTS, "", (), quiet_ms, BOUND_MIN_MS, has_runs=False) if is_late else None
+            )
+        return self._obstacles.setdefault(known, obstacle)
+
+    def _add_line(self, holder: Task, obstacle: Obstacle) -> None:
+        queue = holder.spec.queue_record
+        line = queue.keys[obstacle.name].waiting
+        is_new = self._obstacles.setdefault(holder.id, obstacle) is obstacle
+        if is_new and line is not None and line.first is not None and self._view.may_start(queue):
+            stall = self.stall_behind(obstacle, queue.name)
+            stall.add_line(line, self._view.due_since_ms(line.first))
+
+    def _long_runs(self) -> Work:
+        view = self._view
+        stalls = [tally for tally in self._found.values() if isinstance(tally, Stall)]
+        named = {
+            task.id: None
+            for stall in stalls
+            for each in stall.obstacles.values()
+            for task in each.holders
+        }
+        for run in self.running:
+            spec = run.task.spec
+            if run.ran_ms < BOUND_MIN_MS or not view.sees(spec.queue):
+                continue
+            if run.quiet_ms >= self._bound_ms(run, 100):
+                waiting, schedules = _held_up_by(view, run.task)
+                if waiting or schedules or run.task.id not in named:
+                    self._add_long_run(run, waiting, schedules)
+            elif run.is_assumed:
+                self.has_assumed |= run.ran_ms >= self._bound_ms(run, 100)
+            yield _RUN_WORK
+
+    def _add_long_run(self, run: Running, waiting: list[str], schedules: list[str]) -> None:
+        spec = run.task.spec
+        tally = tally_of(self._found, Subject(LONG_RUNS, spec.queue, spec.type), LongRuns)
+        tally.add(run.task, 1, self._view.wall_ms - run.ran_ms)
+        if tally.task_id == run.task.id:
+            tally.quiet_ms, tally.longest_ms = run.quiet_ms, self._earlier_ms(spec, 100)
+        tally.waiting.update(dict.fromkeys(waiting))
+        tally.schedules.update(dict.fromkeys(schedules))
+
+    def _judge_backlog(self, queue: str, backlog: Backlog) -> bool:
+        """Return whether it is worth mentioning."""
+        flow = backlog.flow = self._flows.get(queue, backlog.flow)
+        waited_ms = self._view.wall_ms - (backlog.since_ms or 0)
+        # The samples also count the tasks that wait for limits and keys.
+        backlog.is_growing = flow.has_grown and 2 * backlog.count >= flow.growth
+        slots = self._slots_used[queue]
+        histories = [self._runs.get((queue, type_), Runs()) for type_ in backlog.types]
+        usual_ms = max(runs.percentile_ms(50) or 0 for runs in histories)
+        if usual_ms and slots and not flow.ended:
+            backlog.usual_wait_ms = usual_ms * -(-backlog.count // slots)
+        return waited_ms >= (_GROWING_MS if backlog.is_growing else BACKLOG_MS)
+
+
+def _held_up_by(view: Viewpoint, task: Task) -> tuple[list[str], list[str]]:
+    """The tasks that wait for *task*, and the schedules that do."""
+    state, family = view.state, [task]
+    for _ in range(_ANCESTORS_MAX):
+        parent = state.tables.tasks.get((family[-1].extras or NO_EXTRAS).parent or "")
+        family += [] if parent is None else [parent]
+    first = state.of(Workflows).dependants.get(task.id)
+    dependants = [] if first is None else [step.owner for step in islice(first, CHUNK)]
+    waiting = [each for each in (*family[1:], *dependants) if each and not each.status.is_final]
+    schedule = state.of(Schedules).by_key.get(family[-1].spec.schedule or "")
+    is_held = schedule is not None and schedule.definition.overlap is not Overlap.ALLOW
+    return (
+        [each.id for each in waiting if view.sees(each.spec.queue)],
+        [schedule.name] if schedule and is_held and view.sees(family[-1].spec.queue) else [],
+    )
