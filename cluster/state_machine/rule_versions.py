@@ -281,3 +281,5 @@ CHILD_IDS_FROM: Final = 10
 # compensation, and by filters it takes one run of a schedule that allows no overlap
 # (`operations/resumes.py`). An action can select tasks by the step that their error names.
 FORWARD_RESUME_FROM: Final = 10
+# A retry prefers a worker on which its task has not failed (`scheduling/assignments.py`).
+OTHER_WORKER_FROM: Final = 10

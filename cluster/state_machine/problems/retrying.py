@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.records.error_groups import CAUSE_FACTOR, Cau
 from quorate.cluster.state_machine.records.error_patterns import PATTERN_WORK, first_line, shortened
 from quorate.cluster.state_machine.records.steps import Attempts, Step, StepOutcome
 from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.rule_versions import OTHER_WORKER_FROM
 from quorate.cluster.state_machine.searches.causes import CAUSES_MAX
 from quorate.cluster.state_machine.statistics.figures import Figures
 from quorate.cluster.state_machine.statistics.lapses import MINUTE_MS
@@ -154,9 +155,7 @@ class _Count:
         if not view.sees(task.spec.queue):
             return
         is_snoozed = event_history.newest(timeline)[0] == "snoozed"
-        is_polling = is_snoozed or _is_polling(
-            run.error, run.attempts, task.spec.policy.max_attempts
-        )
+        is_polling = is_snoozed or _task_polls(view, task, run)
         if not is_snoozed:
             failed_ms = view.as_wall_ms(event_history.newest_ms(timeline))
             group = self.add(
@@ -175,7 +174,9 @@ class _Count:
     def add_step(self, task: Task, step: Step, attempts: Attempts) -> None:
         error = (step.outcome or StepOutcome()).error
         attempts_max = attempts.max_attempts or task.spec.policy.max_attempts
-        is_polling = not attempts.has_counted or _is_polling(error, attempts.failed, attempts_max)
+        is_polling = not attempts.has_counted or (
+            is_chosen(error) and 2 * attempts.failed < attempts_max
+        )
         if attempts.has_counted:
             group = self.add(
                 task, error, attempts.failed, attempts.ended_ms, is_step=True, is_polling=is_polling
@@ -191,8 +192,14 @@ def is_chosen(error: str | None) -> bool:
     return (error or "").partition(":")[0] == CHOSEN_RETRY
 
 
-def _is_polling(error: str | None, attempts: int, attempts_max: int) -> bool:
-    return is_chosen(error) and 2 * attempts < attempts_max
+def _task_polls(view: Viewpoint, task: Task, run: Run) -> bool:
+    """Whether the handler has asked for the retry, and most attempts are left.
+
+    Workers in other languages only give a delay. They are then not avoided.
+    """
+    gave_delays = view.state.machine_version >= OTHER_WORKER_FROM and not run.failed_on
+    is_deliberate = is_chosen(run.error) or (gave_delays and not run.unstarted_by)
+    return is_deliberate and 2 * run.attempts < task.spec.policy.max_attempts
 
 
 def _failing_since_ms(view: Viewpoint, task: Task, run: Run) -> int:
@@ -263,9 +270,9 @@ def _running_again(view: Viewpoint, counter: _Count, judge: Judge) -> Work:
     for some in chunks(judge.running):
         counter.work = CHUNK
         for task in [each.task for each in some if each.task.status is PROCESSING]:
-            run, most = task.run, task.spec.policy.max_attempts
+            run = task.run
             if run is not None and run.attempts > 1 and view.sees(task.spec.queue):
-                counter.check_key(task, run, is_polling=_is_polling(run.error, run.attempts, most))
+                counter.check_key(task, run, is_polling=_task_polls(view, task, run))
         yield counter.work
 
 

@@ -251,6 +251,8 @@ class Run:
     # It may have begun a function of which nothing is saved.
     other_code_was_cut_off: bool = False
     kept_until_ms: int = 0  # For a child: when the retention of its parent ends.
+    # The `Worker.number` of the last workers on which an unfinished task has failed, oldest first.
+    failed_on: tuple[int, ...] = ()
     steps: Steps | None = None
     timeout: int | None = None  # The cluster time at which the run times out, encoded by `due_key`.
 
@@ -309,7 +311,7 @@ def blank_run() -> Run:
     run.cancel_requested = run.is_suspect = run.is_kept = run.other_code_was_cut_off = False
     run.output = run.logs = run.steps = run.item = None
     run.timeline = (0,)
-    run.unstarted_by = run.exceptions = ()
+    run.unstarted_by = run.exceptions = run.failed_on = ()
     return run
 
 

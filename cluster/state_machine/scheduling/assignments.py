@@ -26,6 +26,8 @@ def assign(state: State, task: Task, sub_queue: SubQueue, worker: Worker) -> boo
     run = task.run
     if run is not None and run.unstarted_by:
         worker = _least_loaded_other(sub_queue, run.unstarted_by) or worker
+    if run is not None and worker.number in run.failed_on:
+        worker = _least_loaded_other(sub_queue, run.unstarted_by + run.failed_on) or worker
     suspect = suspect_before(state, task, worker)
     if suspect is not None:
         isolation.grant(state, suspect, worker)
@@ -38,8 +40,9 @@ def assign(state: State, task: Task, sub_queue: SubQueue, worker: Worker) -> boo
 
 def may_begin_batch(task: Task, worker: Worker) -> bool:
     """Whether `assign` may lease other tasks with *task*. It may also choose another worker."""
+    run = task.run
     return task.spec.type in worker.batching or (
-        task.run is not None and bool(task.run.unstarted_by)
+        run is not None and (bool(run.unstarted_by) or worker.number in run.failed_on)
     )
 
 

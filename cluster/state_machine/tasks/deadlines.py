@@ -38,6 +38,7 @@ def time_out(state: State) -> bool:
     leases.mark_if_silent(state, worker, run)
     if state.machine_version >= FAILURES_COUNTED_FROM:
         worker.tasks_processed += 1
+    outcomes.avoid_worker(state, run, worker.id)
     outcomes.cut_off(state, task, "timeout", worker.id)
     # A suspect that times out stays a suspect, because it may have crashed the worker.
     run.is_suspect = is_suspect

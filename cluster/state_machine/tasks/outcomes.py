@@ -28,6 +28,7 @@ from quorate.cluster.state_machine.rule_versions import (
     COMPLETE_BATCH_FROM,
     EXCEPTIONS_KEPT_FROM,
     FAILURES_COUNTED_FROM,
+    OTHER_WORKER_FROM,
     UNSTARTED_RETRIED_FROM,
     WHOLE_LEASES_FROM,
 )
@@ -65,6 +66,7 @@ from quorate.cluster.state_machine.tasks.commands import (
 # over ten minutes, so a task survives a rolling deployment of new worker code.
 UNSTARTED_MAX: Final = 16
 UNSTARTED_BACKOFF: Final = Backoff(initial_ms=1_000, max_ms=60_000, jitter_thousandths=0)
+AVOIDED_WORKERS_MAX: Final = 3
 
 
 def fail_attempt(
@@ -130,6 +132,14 @@ def _count_failure(state: State, task: Task, run: Run, worker_id: str | None) ->
     durations.add_run(state, task, run, has_failed=True)
     if worker_id is not None and state.machine_version >= FAILURES_COUNTED_FROM:
         task.spec.tables.workers[worker_id].attempts_failed += 1
+
+
+def avoid_worker(state: State, run: Run, worker_id: str | None) -> None:
+    """Let the task's next attempts prefer other workers, because this one may be broken."""
+    if worker_id is not None and state.machine_version >= OTHER_WORKER_FROM:
+        number = state.tables.workers[worker_id].number
+        others = [each for each in run.failed_on if each != number]
+        run.failed_on = (*others, number)[-AVOIDED_WORKERS_MAX:]
 
 
 def cut_off(state: State, task: Task, error: str, worker_id: str | None) -> None:
@@ -343,6 +353,8 @@ def fail(state: State, command: Fail) -> Accepted | Refused:
             limits = step.attempts.limits
         if refused := pauses.begin(state, task, command.pause, delay_ms, limits):
             return refused
+    if command.started and not command.chooses_retry and task.status is PROCESSING:
+        avoid_worker(state, run, run.worker_id)
     if step is None:
         _accept_failure(state, task, run, command)
     else:

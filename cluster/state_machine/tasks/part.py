@@ -57,7 +57,7 @@ _TASKS = Layout(
 )
 _RUNS = Layout(
     Run,
-    last={2: "timeline", 3: "code_version", 4: "stepped_at_ms", 5: "item"},
+    last={2: "timeline", 3: "code_version", 4: "stepped_at_ms", 5: "item", 9: "kept_until_ms"},
     derived=("steps", "timeout"),  # Steps have their own sections.
     shared=("worker_id", "progress_content_type", "result_content_type", "code_version"),
 )

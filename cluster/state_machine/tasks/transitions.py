@@ -244,6 +244,7 @@ def finish(
     move(state, task, status, next_sort_key(state))
     run.is_suspect = False
     run.item = None
+    run.failed_on = ()
     state.happened(status, task, worker_id, attempt, error)
     state.bytes_ended += sizes.task_bytes(task)
     state.disk.count_ended(task, 1)

@@ -313,6 +313,7 @@ class Reference(Rules):
         if not command.counts:
             self.snooze(task)
         elif command.started or self.version < 3:
+            self.avoid(task, worker if chosen_ms is None else None)
             self.fail_attempt(task, command.error, worker, may_retry=command.retry)
         else:
             self.fail_unstarted(task, command.error, worker)

@@ -46,6 +46,7 @@ class KnownTask:
     witness_of: str | None = None
     # None: the worker was lost.
     unstarted_by: list[KnownWorker | None] = field(default_factory=list)
+    failed_on: list[KnownWorker] = field(default_factory=list)
     worker_id: str | None = None
     token: int | None = None
     accepted: int | None = None

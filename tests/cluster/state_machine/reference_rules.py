@@ -52,6 +52,7 @@ class Rules(Suspects):
                     worker.is_silent = True
                 if self.version >= 3:
                     worker.processed += 1
+                self.avoid(task, worker)
                 self.fail_attempt(task, "timeout", worker, may_retry=True)
                 task.is_suspect = is_suspect
 
@@ -267,6 +268,7 @@ class Rules(Suspects):
                 place=task.sort_key,
                 requires=task.spec.requires,
                 avoids=[each.id for each in self.workers.values() if each in task.unstarted_by],
+                failed_on=[each.id for each in self.workers.values() if each in task.failed_on],
             )
             for task in (self.tasks.values() if workers else ())
             if task.status == "pending" and not task.is_suspect
@@ -366,6 +368,10 @@ class Rules(Suspects):
             if self.version >= 3:
                 self.hear(worker)
 
+    def avoid(self, task, worker):
+        if worker is not None and self.version >= 10:
+            task.failed_on = [*(each for each in task.failed_on if each is not worker), worker][-3:]
+
     def fail_attempt(self, task, error, worker, *, may_retry):
         task.forget_losses()
         task.error = error
@@ -416,6 +422,7 @@ class Rules(Suspects):
         task.status = status
         task.late = task.retry_ms = None
         task.finished_ms = self.wall_ms
+        task.failed_on = []
         task.is_suspect = False
         task.came = self.moment()
         self.tell_of(task, status)

@@ -53,6 +53,7 @@ class Task:
     is_urgent: bool = False  # Whether it is a workflow that a timer, signal or cancel has woken.
     lacks_room: bool = False  # Whether the cluster has no room for its notification.
     avoids: tuple[str, ...] = ()  # The workers that could not start it.
+    failed_on: tuple[str, ...] = ()  # The last three on which it has failed, unless by its choice.
     # For `reference_batches.py`.
     waited_ms: int = 0
     ttl_left_ms: int | None = None
@@ -157,7 +158,9 @@ def next_lease(cluster):
     task = in_turn_of(cluster, first_of(cluster, startable))
     # 7. The least loaded worker.
     free = free_workers(cluster, task)
-    return task, min(free, key=lambda worker: (worker.id in task.avoids, worker.load))
+    fit = [worker for worker in free if worker.id not in task.avoids]
+    fresh = [worker for worker in fit if worker.id not in task.failed_on]
+    return task, min(fresh or fit or free, key=lambda worker: worker.load)
 
 
 def next_prefetch(cluster, worker):

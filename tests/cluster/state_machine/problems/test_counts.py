@@ -180,7 +180,7 @@ def test_blocked_slots_and_refused_starts_are_counted(driver):
 @pytest.mark.parametrize(("completed", "unusual"), [(12, 3), (13, 0)])
 def test_failures_are_compared_with_the_runs_of_their_time(driver, completed, unusual):
     driver.worker(slots=50)
-    driver.submit(*ids(3 + completed))
+    driver.submit(*ids(3 + completed), max_attempts=2)
     for each in ids(3):
         fail(driver, each)
     driver.work_off()
@@ -196,7 +196,7 @@ def test_failures_are_compared_with_the_runs_of_their_time(driver, completed, un
 def test_failures_of_several_minutes_are_counted_after_their_periods_were_joined(driver):
     for each in ids(3):
         driver.worker(each)
-        driver.submit(each)
+        driver.submit(each, max_attempts=2)
         driver.do(Fail(each, driver.token(each), "down", retry_after_ms=24 * HOUR_MS))
         driver.after(MINUTE_MS)
     driver.after(12 * HOUR_MS)
@@ -248,7 +248,7 @@ def test_a_workflow_counts_once_for_the_backoffs_of_its_steps(driver):
 
 
 def test_a_workflow_that_is_retrying_does_not_count_for_its_step_too(driver):
-    driver.start("run")
+    driver.start("run", max_attempts=2)
     driver.add("run", NewStep("a#1", error="down", attempt=NewAttempt(retry_after_ms=HOUR_MS)))
     fail(driver, "run")
 

@@ -298,9 +298,12 @@ def test_workers_that_take_no_task_are_a_stall(site):
     ]
 
 
-def test_polling_is_an_error_only_when_most_attempts_are_used(site):
-    site.handler = lambda *_: NOT_READY
-    site.submit(3, type_="poll", max_attempts=60)
+@pytest.mark.parametrize(
+    "failure", [NOT_READY, {"error": "Retry"}, {"error": "pending", "retry_after_ms": 10_000}]
+)
+def test_polling_is_an_error_only_when_most_attempts_are_used(site, failure):
+    site.handler = lambda *_: failure
+    site.submit(3, type_="poll", max_attempts=60, backoff=SOON)
 
     assert site.watch(280, step=10) == {("failing_tasks", "notice")}
     assert site.watch(20, step=10) == {("failing_tasks", "error")}

@@ -124,6 +124,7 @@ def task_of(state, task, limits, worker_ids):
         is_urgent=spec.is_urgent,
         lacks_room=notification_room.holds_back(state, task),
         avoids=tuple(worker_ids.get(each) for each in task.run.unstarted_by) if task.run else (),
+        failed_on=tuple(map(worker_ids.get, task.run.failed_on)) if task.run else (),
         waited_ms=state.now.cluster_ms
         - arrival_of(task.sort_key, spec.priority) // ARRIVALS_PER_MS,
         ttl_left_ms=task.expires_at_ms and task.expires_at_ms - state.now.wall_ms,
