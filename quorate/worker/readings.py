@@ -10,11 +10,16 @@ import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
+from datetime import date, time, timedelta
+from decimal import Decimal
+from enum import Enum
 from functools import cached_property
 from inspect import Parameter, Signature
 from itertools import takewhile
+from pathlib import PurePath
 from types import NoneType, UnionType
-from typing import Any, Union, get_args, get_origin
+from typing import Annotated, Any, Literal, Union, get_args, get_origin
+from uuid import UUID
 
 from quorate.client.submissions import ALL_ARGUMENTS
 from quorate.conversion.annotations import Annotation, Misfit
@@ -29,6 +34,10 @@ Arguments = dict[str, Any]
 Sent = tuple[Any, str]  # The fields `data` and `argument` of a task.
 
 _NO_OBJECTS = (NoneType, str, bytes, int, float, list, tuple, set, frozenset)
+_SINGLE_VALUES = (
+    *(NoneType, str, bytes, int, float, Decimal, Enum),
+    *(date, time, timedelta, UUID, PurePath),
+)
 _OPEN = (Any, object, Parameter.empty)
 _MENTIONS_CONTEXT = re.compile(r"context|ctx", re.IGNORECASE)
 
@@ -146,6 +155,8 @@ class Reading:
             return self.bind_members({argument: data})
         if self.var_keyword and argument not in (None, ALL_ARGUMENTS) and not self._required:
             return self.bind_members({argument: data})
+        if argument is None and not data and type(data) in (dict, list) and self._ignores_empty:
+            return {}
         main, is_for_main = self._main, self._is_for_only if self.only else self._is_for_main
         if main is None or not is_for_main(main, data, argument):
             return self.bind_members(data)
@@ -235,6 +246,19 @@ class Reading:
         except (TypeError, ValueError, OverflowError):
             return False
         return True
+
+    @cached_property
+    def _ignores_empty(self) -> bool:
+        """Whether `{}` and `[]` mean "no data". As a value, they would turn a default false."""
+        if self._required or self._is_variadic:
+            return False
+        if not self.declared:
+            return True
+        first = self.declared[0]
+        if first.annotation is not first.empty:
+            return _is_single_value(self.annotation_of(first.name).hint)
+        # None says nothing of the type, and may mean "all" where `[]` means "none".
+        return first.default is not None and _is_single_value(type(first.default))
 
     def _is_for_only(self, only: str, data: Any, argument: str | None) -> bool:
         """Whether the only parameter gets all of the data, and not its member or its default."""
@@ -436,6 +460,20 @@ def may_be_object(hint: Any) -> bool:
     if origin in (Union, UnionType):
         return any(map(may_be_object, get_args(hint)))
     return not (isinstance(origin, type) and issubclass(origin, _NO_OBJECTS))
+
+
+def _is_single_value(hint: Any) -> bool:
+    """Whether no value of this type is encoded as a JSON object or list."""
+    origin = get_origin(hint)
+    if origin in (Union, UnionType):
+        return all(map(_is_single_value, get_args(hint)))
+    if origin is Annotated:
+        return _is_single_value(get_args(hint)[0])
+    if hasattr(hint, "__supertype__"):  # A NewType.
+        return _is_single_value(hint.__supertype__)
+    if type(hint).__name__ == "TypeAliasType":
+        return _is_single_value(hint.__value__)
+    return origin is Literal or (isinstance(hint, type) and issubclass(hint, _SINGLE_VALUES))
 
 
 def _admits(annotation: Annotation, members: dict[str, Any]) -> bool:

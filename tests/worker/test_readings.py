@@ -346,3 +346,39 @@ def test_a_cluster_runs_plain_functions_in_every_way(quorate_cluster):
 
     assert [each.result(timeout=60) for each in handles] == [6, [2030] * 3, 2, ["a", "b", "c", 3]]
     assert [each.arguments for each in quorate_cluster.submitted(add)] == [{"x": 1, "y": 2}]
+
+
+@pytest.mark.parametrize("empty", [{}, []])
+@pytest.mark.parametrize(
+    "parameters",
+    [
+        "",
+        "dry_run: bool = True",
+        "dry_run=True",
+        "*, dry_run: Annotated[bool, 'a note'] = True",
+        "days: int | None = None",
+        "mode: Literal['fast', 'safe'] = 'safe'",
+        "day: date = DAY",
+        "dry_run=True, days=30",
+        "context, dry_run: bool = True",
+    ],
+)
+def test_an_empty_container_is_no_data_for_a_default_that_cannot_hold_it(parameters, empty):
+    assert handler_with(parameters).bind(empty) == {}
+
+
+@pytest.mark.parametrize("empty", [{}, []])
+@pytest.mark.parametrize(
+    ("parameters", "argument"),
+    [
+        ("it: bool", None),
+        ("it: bool = True", "it"),
+        ("it: list[int] | None = None", None),
+        ("it: Filter | None = None", None),
+        ("it: Any = True", None),
+        ("it=(1, 2)", None),
+        ("context, it=None", None),
+    ],
+)
+def test_an_empty_container_is_a_value_wherever_it_may_be_meant(parameters, argument, empty):
+    assert handler_with(parameters).bind(empty, argument) == {"it": empty}
