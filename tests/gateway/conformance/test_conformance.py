@@ -104,7 +104,7 @@ def ask(url: str, directory: Path, options: tuple[str, ...]) -> subprocess.Compl
             "--generation-deterministic",
         ],
         cwd=directory,
-        env=os.environ | {"PYTHONPATH": str(HERE), "SCHEMATHESIS_HOOKS": "msgpack_answers"},
+        env=os.environ | {"PYTHONPATH": str(HERE), "SCHEMATHESIS_HOOKS": "lenient_requests"},
         capture_output=True,
         text=True,
         check=False,

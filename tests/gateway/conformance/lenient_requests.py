@@ -1,0 +1,49 @@
+"""A hook for Schemathesis: the node may accept what the document's description adds to its schemas.
+
+That is null for an optional field, an empty list for an empty object, and diagnostics of any shape.
+"""
+
+import jsonschema_rs
+import msgpack_answers  # noqa: F401 - It registers its hooks.
+import schemathesis
+from schemathesis.openapi.checks import AcceptedNegativeData
+
+DIAGNOSTICS = {"error": "text", "exception": {}}
+
+
+def as_meant(value, schema, components):
+    """*value* in the form that *schema* describes."""
+    if "$ref" in schema:
+        return as_meant(value, components["schemas"][schema["$ref"].rpartition("/")[2]], components)
+    if "anyOf" in schema:
+        return as_meant(value, schema["anyOf"][0], components)
+    if value == [] and schema.get("type") == "object":
+        return {}
+    if isinstance(value, list):
+        return [as_meant(item, schema.get("items", {}), components) for item in value]
+    if not isinstance(value, dict):
+        return value
+    fields, meant = schema.get("properties", {}), {}
+    for name, inner in value.items():
+        field = fields.get(name) or schema.get("additionalProperties") or {}
+        if inner is None and "type" in field and name in fields.keys() - schema.get("required", ()):
+            continue
+        if inner is None and name in ("priority", "unique", "cron", "cancel"):  # They have no type.
+            continue
+        is_diagnostic = name in DIAGNOSTICS and "exception" in fields
+        meant[name] = DIAGNOSTICS[name] if is_diagnostic else as_meant(inner, field, components)
+    return meant
+
+
+@schemathesis.hook
+def filter_failure(_context, failure, case, _response):
+    if not isinstance(failure, AcceptedNegativeData):
+        return True
+    body = case.operation.definition.raw.get("requestBody")
+    if body is None:
+        return True
+    components = case.operation.schema.raw_schema["components"]
+    schema = body["content"]["application/json"]["schema"]
+    meant = as_meant(case.body, schema, components)
+    is_valid = jsonschema_rs.is_valid({**schema, "components": components}, meant)
+    return meant == case.body or not is_valid
