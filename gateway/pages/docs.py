@@ -154,7 +154,9 @@ def _limits(schema: Mapping[str, Any]) -> str:
         return json.dumps(schema["const"])
     if "enum" in schema:
         return ", ".join("null" if each is None else str(each) for each in schema["enum"])
-    kind = schema.get("format") or schema.get("type") or "any value"
+    kind = schema.get("type") or "any value"
+    if kind == "string":
+        kind = schema.get("format", kind)
     if kind == "array":
         kind = f"list of {_limits(schema['items'])}"
     bounds = [schema.get(name) for name in _BOUNDS if name in schema]

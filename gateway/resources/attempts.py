@@ -35,7 +35,7 @@ from quorate.cluster.state_machine.tasks.commands import (
 from quorate.cluster.state_machine.tasks.queries import ListDurations
 from quorate.gateway.access.roles import WORK
 from quorate.gateway.delivery.awaited_results import are_awaited
-from quorate.gateway.resources import polls
+from quorate.gateway.resources import diagnostics, polls
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.steps import CURSOR, check_signal_name, check_step_name, cursor_of
 from quorate.gateway.routing.calls import Body, BodyParser, Call
@@ -51,7 +51,7 @@ from quorate.protocol.validation import field_types
 from quorate.protocol.validation.fields import Field, Members, Shape
 from quorate.protocol.validation.task_options import check_name, check_seconds
 from quorate.protocol.validation.tickets import UPLOAD, replacing
-from quorate.protocol.wire.encoding import Format, encode, pack
+from quorate.protocol.wire.encoding import encode, pack
 from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/tasks", key=TASK_ID)
@@ -64,7 +64,11 @@ LEASE_TOKEN = Field(
     "lease_token", check_token, "Token of the lease under which the task ran.", is_required=True
 )
 RESULT = Field("result", field_types.anything, "The result; null if omitted; 64 MiB at most.")
-ERROR = Field("error", field_types.string, "Error message; 1 MiB at most.", is_required=True)
+ERROR = Field(
+    "error",
+    diagnostics.check_error,
+    "Error message. Any other value is converted to text, and it is shortened to 1 MiB.",
+)
 RETRY = Field("retry", field_types.boolean, "Whether the task may be tried again.", default=True)
 PROGRESS = Field("progress", field_types.anything, "Any value; 1 MiB at most.", is_required=True)
 SIGNALS_READ = Field(
@@ -87,24 +91,11 @@ STARTED = Field(
     "another worker if one has a free slot.",
     default=True,
 )
-EXCEPTION_BYTES_MAX = 32 << 10
-EXCEPTION_TYPE = Field(
-    "type",
-    field_types.text(characters_max=255),
-    "Name of the exception's type, for example `billing.CardDeclined`.",
-)
-TRACEBACK = Field("traceback", field_types.string, "The traceback, as text of any form.")
-ATTRIBUTES = Field(
-    "attributes",
-    field_types.object_of(
-        field_types.text(characters_max=255), field_types.anything, entries_max=100
-    ),
-    "Further data about the exception, for example an error code.",
-)
 EXCEPTION = Field(
     "exception",
-    Shape("Exception", EXCEPTION_TYPE, TRACEBACK, ATTRIBUTES, what="the exception").nested(),
-    "The exception that ended the attempt; 32 KiB at most. It is shown with the task.",
+    diagnostics.check_exception,
+    "The exception that ended the attempt. It is shown with the task, shortened to 32 KiB. Any "
+    "shape is accepted: a text or a list is the traceback, and unknown fields become attributes.",
 )
 RETRY_AFTER = Field(
     "retry_after", check_seconds, "Seconds until the next run, instead of the task's `backoff`."
@@ -239,15 +230,14 @@ def _failure_of(body: Body) -> _Failure:
         if not members[COUNTS] and not members[field]:
             members.refuse(COUNTS.name, f"cannot be false if {field.name} is false")
     problems.raise_errors(members)
-    bounded(members[ERROR].encode(), "error")
     is_kept = members[COUNTS] and rules >= EXCEPTIONS_KEPT_FROM
     return partial(
         Fail,
         lease_token=members[LEASE_TOKEN],
-        error=members[ERROR],
+        error=members.get(ERROR, diagnostics.NO_MESSAGE),
         retry=members[RETRY],
         started=members[STARTED] or rules < UNSTARTED_RETRIED_FROM,
-        exception=packed_exception(members, EXCEPTION.name) if is_kept else None,
+        exception=members[EXCEPTION] if is_kept else None,
         retry_after_ms=members.get(RETRY_AFTER, None),
         counts=members[COUNTS],
         pause=members.get(PAUSE, None),
@@ -257,14 +247,6 @@ def _failure_of(body: Body) -> _Failure:
         has_crashed=members[CRASHED],
         is_of_batch=members[OF_BATCH] and rules >= BATCH_HANDLERS_FROM,
     )
-
-
-def packed_exception(members: Members, path: str) -> bytes | None:
-    """The field `exception` as it is stored, if it was given. An error calls it *path*."""
-    if not members.has(EXCEPTION):
-        return None
-    described = encode(members[EXCEPTION].values, Format.MSGPACK)
-    return bounded(described, path, bytes_max=EXCEPTION_BYTES_MAX)
 
 
 def _batch_of(body: Body) -> CompleteBatch:
@@ -325,7 +307,9 @@ async def complete_batch(call: Call, command: CompleteBatch) -> Reply[types.Comp
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=False,
-    body=BodyParser(FAILURE, _failure_of, uses_rules=True),
+    body=BodyParser(
+        FAILURE, _failure_of, uses_rules=True, decode_refused=diagnostics.decode_leniently
+    ),
     problems=[*LEASE_PROBLEMS, "limit_unused", "limit_unknown", "upgrade_pending"],
 )
 async def fail(call: Call, task_id: str, failure: _Failure) -> Reply[types.Settled]:

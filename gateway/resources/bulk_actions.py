@@ -104,7 +104,11 @@ def action_shape(
         ]
     }
     return Shape(
-        name, *fields, *options, ALL, DRY_RUN, OPERATION_ID, rule=rule, only_with=only_with or {}
+        name,
+        *(*fields, *options, ALL, DRY_RUN, OPERATION_ID),
+        rule=rule,
+        only_with=only_with or {},
+        never_null=fields,
     )
 
 

@@ -36,7 +36,7 @@ PAGING = queries.paging_by_number("d", limit=queries.LIST_LIMIT)
 
 QUEUE = Field("queue", check_name, "Only dead letters of this queue.")
 TYPE = Field("type", check_type, "Only dead letters of this type.")
-FILTER = Shape("DeadFilter", QUEUE, TYPE, retries.KEEP_KEYS, OVER)
+FILTER = Shape("DeadFilter", QUEUE, TYPE, retries.KEEP_KEYS, OVER, never_null=(QUEUE, TYPE))
 
 
 def _listing_of(members: Members) -> tuple[ListDead, Reading]:

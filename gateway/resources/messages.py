@@ -35,6 +35,7 @@ def _recipient(value: object) -> dict[str, Any]:
     """Refuse what a message's task cannot have. `submissions.py` checks the rest."""
     if not isinstance(value, dict):
         raise field_types.refused(f"must be an object, not {field_types.shown(value)}")
+    value = RECIPIENT.without_nulls(value)
     if names := sorted(NOT_OF_RECIPIENT.intersection(value)):
         raise Invalid(
             *((f".{name}", "cannot be given for the task of a message") for name in names)
@@ -42,7 +43,7 @@ def _recipient(value: object) -> dict[str, Any]:
     if value.get("unique", _UNIQUE) != _UNIQUE:
         given = field_types.shown(value["unique"])
         raise Invalid((".unique", f'must be "{_UNIQUE}" for the task of a message, not {given}'))
-    return {"data": None, **value, "unique": _UNIQUE}
+    return {**value, "unique": _UNIQUE}
 
 
 TASK = Field(

@@ -40,8 +40,8 @@ from quorate.gateway.resources.attempts import (
     EXCEPTION,
     LEASE_TOKEN,
     RETRY_AFTER,
-    packed_exception,
 )
+from quorate.gateway.resources.diagnostics import check_error
 from quorate.gateway.responses.steps import CURSOR, check_step_name, cursor_of
 from quorate.gateway.routing.calls import Body, BodyParser
 from quorate.gateway.schema import problems
@@ -83,16 +83,14 @@ class _Child(NamedTuple):
 
 def _child(value: object) -> _Child:
     """Refuse the options that a child cannot have. `submissions.py` checks the others."""
-    if isinstance(value, dict) and not NOT_OF_CHILD.isdisjoint(value):
-        names = sorted(NOT_OF_CHILD.intersection(value))
+    if not isinstance(value, dict):
+        raise field_types.refused(f"must be an object, not {field_types.shown(value)}")
+    submission = CHILD_TASK.without_nulls(value)
+    if names := sorted(NOT_OF_CHILD.intersection(submission)):
         raise Invalid(*((f".{name}", "cannot be given for a child task") for name in names))
-    if not isinstance(value, dict) or FORWARD_OUTPUT.name not in value:
-        return _Child(value)
-    submission = value.copy()
-    try:
-        return _Child(submission, FORWARD_OUTPUT.check(submission.pop(FORWARD_OUTPUT.name)))
-    except Invalid as error:
-        raise Invalid((f".{FORWARD_OUTPUT.name}", error.errors[0][1])) from None
+    forwards = submission.pop(FORWARD_OUTPUT.name, False)
+    path = f".{FORWARD_OUTPUT.name}"
+    return _Child(submission, field_types.each(path, FORWARD_OUTPUT.check, forwards))
 
 
 def _true(value: object) -> bool:
@@ -108,7 +106,7 @@ NAME = Field(
     is_required=True,
 )
 RESULT = Field("result", field_types.anything, "The result of a function; 1 MiB, or else `upload`.")
-ERROR = Field("error", field_types.string, "The error of a function; 1 MiB at most.")
+ERROR = Field("error", check_error, "The error of a function; it is shortened to 1 MiB.")
 SLEEP = Field("sleep", check_seconds, "Seconds until the step completes.")
 UNTIL = Field("until", field_types.instant, "The time at which the step completes.")
 TASK = Field("task", Check(_child, CHILD_TASK.schema), "A child task, whose end ends the step.")
@@ -157,7 +155,7 @@ _OUTCOMES = tuple(field.name for field in (RESULT, ERROR, SLEEP, UNTIL, TASK, CA
 _STEP = Shape(
     "NewStep",
     *(NAME, RESULT, ERROR, SLEEP, UNTIL, TASK, CANCELS, ATTEMPT, INPUTS, COMPENSATES, UNCERTAIN),
-    Field(EXCEPTION.name, EXCEPTION.check, "With `error`; 32 KiB at most."),
+    Field(EXCEPTION.name, EXCEPTION.check, "With `error`; it is shortened to 32 KiB."),
     UPLOAD,
     what="a step",
     rule={
@@ -296,11 +294,9 @@ def _outcome(step: Members, place: int, body: Body) -> dict[str, Any]:
         return {"result": bounded(encode(step[RESULT], body.written_in), f"steps[{place}].result")}
     attempt = _attempt(step[ATTEMPT], body) if step.has(ATTEMPT) else None
     if step.has(ERROR):
-        bounded(step[ERROR].encode(), f"steps[{place}].error")
-        exception = packed_exception(step, f"steps[{place}].exception")
         if attempt is not None:  # The step keeps no more, so no more must count against limits.
             return {"error": step[ERROR][:EVENT_ERROR_MAX], "attempt": attempt}
-        return {"error": step[ERROR], "exception": exception}
+        return {"error": step[ERROR], "exception": step[EXCEPTION]}
     if step.has(UNTIL):
         return {"until_ms": max(step[UNTIL], 0)}
     return {"sleep_ms": step[SLEEP], "cancel": step.has(CANCELS), "attempt": attempt}

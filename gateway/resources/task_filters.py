@@ -61,7 +61,7 @@ def _check_parameters(field: str) -> Check[tuple[tuple[str, str], ...]]:
 
 def _check_members() -> Check[tuple[tuple[str, str], ...]]:
     def read(value: object) -> tuple[tuple[str, str], ...]:
-        if value == {}:
+        if value in ({}, []):
             raise field_types.refused("must have at least one member")
         return _check_pairs(value)
 

@@ -33,7 +33,7 @@ resource = Resource("/topics", key=PATH_NAME)
 
 # Publishing.
 
-DATA = Field("data", field_types.anything, "Any value; 1 MiB at most.", is_required=True)
+DATA = Field("data", field_types.anything, "Any value; null if omitted; 1 MiB at most.")
 PUBLICATION = Shape("Publication", DATA)
 
 

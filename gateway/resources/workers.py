@@ -156,9 +156,13 @@ LARGE = Field(
 LARGE_AGAIN = Field(LARGE.name, LARGE.check, "Repeats `large`, like `steps`.", default=False)
 OPTIONS = Field(
     "options",
-    check_options,
+    # PHP sends `[]` for what it has not set. As `{}`, that would remove the stored defaults.
+    field_types.Check(
+        lambda value: None if value == [] else check_options(value), check_options.schema
+    ),
     "Default options for each task type. They apply when a submission omits an option. If a type "
-    "is listed in `types` but not here, its previously stored defaults are removed.",
+    "is listed in `types` but not here, its stored defaults are removed, also by `{}`. To keep "
+    "them, omit this field. `[]` counts as omitted.",
 )
 REGISTRATION = Shape(
     "Registration",

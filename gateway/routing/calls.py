@@ -82,6 +82,8 @@ class BodyParser(Generic[T_co]):
     # If true, an omitted body is parsed as an empty object, even if the shape does not allow one.
     reads_empty: bool = False
     uses_rules: bool = False  # Whether the result depends on `Service.rules`.
+    # Decodes a JSON body that the strict rules have refused.
+    decode_refused: Callable[[bytes], object] | None = None
 
     @property
     def takes_lines(self) -> bool:
@@ -250,7 +252,12 @@ def _decoded(content: bytes, media: str, parser: BodyParser[T]) -> object:
         media != Format.JSON or json_bytes_min(content) > CONTENT_BYTES_MAX
     ):
         raise too_large(CONTENT_BYTES_MAX)
-    return decode(content, _WRITTEN_IN[media], stored=parser.stored)
+    try:
+        return decode(content, _WRITTEN_IN[media], stored=parser.stored)
+    except Undecodable:
+        if parser.decode_refused is None or media != Format.JSON:
+            raise
+    return parser.decode_refused(content)
 
 
 def header_of(request: web.Request) -> str:

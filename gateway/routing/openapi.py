@@ -15,6 +15,7 @@ from typing import Any
 from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.gateway.access.roles import ALL, Roles
 from quorate.gateway.routing.calls import CONTENT_BYTES_MAX, BodyParser
+from quorate.gateway.routing.generated_clients import for_generators
 from quorate.gateway.routing.resource import Route, Stream
 from quorate.gateway.schema import queries, responses
 from quorate.gateway.schema.bulk import LINES, VALUES_MAX
@@ -29,7 +30,10 @@ from quorate.protocol.wire.frames import PATH, PROTOCOL
 OPENAPI = "3.1.0"
 DESCRIPTION = (
     "A durable, replicated task queue. Send any request to any node. Bodies are JSON or msgpack, "
-    "chosen by Content-Type and Accept. Errors are application/problem+json (RFC 9457)."
+    "chosen by Content-Type and Accept. Errors are application/problem+json (RFC 9457). "
+    "Besides what the schemas allow, a body may have `[]` for an empty object, and `null` for an "
+    "optional field. The field then counts as omitted, unless its schema allows `null` as a value. "
+    "A filter of a request that changes tasks cannot be `null`."
 )
 _ALWAYS = ("forbidden_host", "starting")
 _JUDGED = ("unauthorized", "forbidden")  # Errors of routes that need a role.
@@ -76,8 +80,8 @@ def document_of(routes: Sequence[Route], streams: Iterable[Stream]) -> Mapping[s
     return {
         "openapi": OPENAPI,
         "info": {"title": "Quorate", "version": version("quorate"), "description": DESCRIPTION},
-        "paths": dict(paths),
-        "components": {"schemas": _schemas(routes), "securitySchemes": _SCHEMES},
+        "paths": for_generators(paths),
+        "components": {"schemas": for_generators(_schemas(routes)), "securitySchemes": _SCHEMES},
     }
 
 
@@ -187,9 +191,9 @@ def _query_parameters(query: Shape) -> list[Schema]:
 
 def parameter(field: Field[Any], place: str) -> dict[str, Any]:
     """Describe *field* as a parameter in the "query" or in a "header"."""
-    default = {"default": field.default} if field.has_default else {}
-    schema = {**field.check.schema, **default}
-    found = {"name": field.name, "in": place, "description": field.description, "schema": schema}
+    schema = dict(field.schema)
+    description = schema.pop("description")
+    found = {"name": field.name, "in": place, "description": description, "schema": schema}
     return found | {"required": True} if field.is_required else found
 
 

@@ -473,7 +473,7 @@ def stream(
 def _with_fields(parser: BodyParser[T]) -> BodyParser[Any]:
     """A parser that also returns the body as it was sent."""
     paired: BodyParser[Any] = parser
-    return replace(paired, parse=lambda body: (parser.parse(body), body.value))
+    return replace(paired, parse=lambda body: (parser.parse(body), body.value or {}))
 
 
 def _summary_of(function: object) -> str:

@@ -97,7 +97,7 @@ def _subjects(action: Action, command: Command[Any]) -> tuple[Subject, ...]:
     if isinstance(command, SetTypeOptions):
         options = fields.get("options") or {}
         types = dict.fromkeys([*command.types, *options])
-        return tuple((each, _json(_kept(options.get(each, {})))) for each in types)
+        return tuple((each, _json(_kept(options.get(each) or {}))) for each in types)
     return (subject_of(fields, action.path_parameter),)
 
 

@@ -311,14 +311,16 @@ def _read(
     If the result is None, the caller gets the list of errors by validating the body with
     `SUBMISSION`.
     """
-    if not isinstance(body, dict) or "data" not in body or len(body) > _FIELDS_MAX:
+    if not isinstance(body, dict) or len(body) > _FIELDS_MAX:
         return None
     # The cache key keeps the names of the unshared options, because some depend on each other.
     shared = body.copy()
-    shared["data"] = None
+    data = shared.pop("data", None)
+    if None in shared.values():
+        shared = SUBMISSION.without_nulls(shared)
     own = {}
     try:
-        for name in body:
+        for name in shared:
             if name in _OWN_CHECKS:
                 own[name] = _OWN_CHECKS[name](body[name])
                 shared[name] = None
@@ -337,23 +339,26 @@ def _read(
             _templates.clear()
         if len(packed) <= TEMPLATE_BYTES_MAX:
             _templates[packed, defaults, written_in, rules] = template
-    new = template.task(own, body["data"], key, trace, by)
+    new = template.task(own, data, key, trace, by)
     if new.idempotency is None or new.spec.implicit is None:
         return new
     key, digest = new.idempotency
-    return new._replace(idempotency=Idempotency(key, digest + _chosen_digest(new, body, own)))
+    digest += _chosen_digest(new, shared.keys(), own, data)
+    return new._replace(idempotency=Idempotency(key, digest))
 
 
-def _chosen_digest(new: NewTask, body: Mapping[str, Any], own: Mapping[str, Any]) -> bytes:
+def _chosen_digest(
+    new: NewTask, given: Iterable[str], own: Mapping[str, Any], data: object
+) -> bytes:
     """A digest of the task without its implicit options. *own* has its unshared options."""
     ignored = _NEVER_COMPARED.union(new.spec.implicit or ()) - _ALWAYS_COMPARED
     chosen = {
         name: own[name] if name in own else OPTIONS[name].stored_in(new.spec, NO_EXTRAS)
-        for name in body
+        for name in given
         if name in OPTIONS and ("run_at" if name == "delay" else name) not in ignored
     }
     meta = [entry for entry in chosen.pop("meta", ()) if f"meta.{entry[0]}" not in ignored]
-    data = read_ticket(new.payload)[1] if new.spec.is_large else plain(body["data"])
+    data = read_ticket(new.payload)[1] if new.spec.is_large else plain(data)
     return _digest([new.spec.type, data, chosen, meta])
 
 

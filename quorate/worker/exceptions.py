@@ -20,6 +20,7 @@ import msgpack
 from quorate.conversion.scrubbing import run_secrets, scrubbed
 from quorate.former_names import released_name
 from quorate.protocol.wire.encoding import Format, decode
+from quorate.protocol.wire.shortening import shortened
 
 TRACEBACK_BYTES_MAX = 16_000
 ATTRIBUTES_BYTES_MAX = 8_000  # The limit for all attributes together.
@@ -127,10 +128,7 @@ def _traceback(error: BaseException) -> str:
         text = encodable("".join(map(_shown, _parts(error, frames, frames_max))))
         if len(text.encode()) <= TRACEBACK_BYTES_MAX:
             return text
-    half = TRACEBACK_BYTES_MAX // 2 - 50
-    written = text.encode()
-    first, last = (part.decode(errors="ignore") for part in (written[:half], written[-half:]))
-    return f"{first}\n… {len(written) - 2 * half:,} bytes omitted …\n{last}"
+    return shortened(text, TRACEBACK_BYTES_MAX)
 
 
 def _parts(error: BaseException, frames: TracebackType | None, frames_max: int) -> list[str]:

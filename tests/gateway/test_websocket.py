@@ -73,7 +73,7 @@ async def test_path_and_query_members_may_be_plain_numbers(
         ("task", {}, "invalid"),
         ("task", {"id": 7, "wait": [1]}, "invalid"),
         ("tasks", {"limit": "many"}, "invalid"),
-        ("submit", {"type": "t"}, "invalid"),
+        ("submit", {"data": "t"}, "invalid"),
         ("submit", {"type": "t", "data": 1, "colour": "red"}, "invalid"),
         ("submit", {"type": "t", "data": "x" * (1 << 20)}, "too_large"),
         ("submit", {"type": "t", "data": "x" * (3 << 20)}, "too_large"),

@@ -10,7 +10,8 @@ from typing import Any
 import msgpack
 import pytest
 
-from quorate.gateway.resources.attempts import EXCEPTION, EXCEPTION_BYTES_MAX
+from quorate.gateway.resources.attempts import EXCEPTION
+from quorate.gateway.resources.diagnostics import EXCEPTION_BYTES_MAX
 from quorate.worker import exceptions
 from quorate.worker.exceptions import describe
 
@@ -181,7 +182,7 @@ def test_a_long_message_leaves_room_for_the_frames() -> None:
 def test_whatever_was_raised_a_node_accepts_its_description(error: BaseException) -> None:
     described = describe(error)
 
-    assert EXCEPTION.check(described).values == described
+    assert msgpack.unpackb(EXCEPTION.check(described)) == described
     assert len(msgpack.packb(described)) <= EXCEPTION_BYTES_MAX
 
 

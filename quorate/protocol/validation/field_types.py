@@ -191,6 +191,8 @@ def string_map(
 
     def read(value: object) -> tuple[tuple[str, str], ...]:
         if not isinstance(value, dict):
+            if value == []:  # PHP's empty object.
+                return ()
             raise refused("must be an object of strings")
         if len(value) > entries_max:
             raise refused(f"must have at most {entries_max} members, has {len(value)}")
@@ -214,6 +216,8 @@ def object_of(
 
     def read(value: object) -> Mapping[str, T]:
         if not isinstance(value, dict):
+            if value == []:  # PHP's empty object.
+                return {}
             raise refused("must be an object")
         if len(value) > entries_max:
             raise refused(f"must have at most {entries_max:,} members, has {len(value):,}")

@@ -2,6 +2,9 @@
 
 A `Shape` lists the fields of one object. It refuses unknown fields and reports all errors at once.
 `field_types.py` has the rules for single values.
+
+Other languages send null for what they have not set, and PHP sends `[]` for an empty object. So an
+optional field that is null counts as omitted, unless its check takes null as a value.
 """
 
 from __future__ import annotations
@@ -31,6 +34,7 @@ class Field(Generic[T_co]):
         "has_default",
         "is_required",
         "name",
+        "takes_null",
     )
 
     def __init__(
@@ -51,6 +55,13 @@ class Field(Generic[T_co]):
         self.has_default = default is not None
         # The value of an omitted field; None if there is no default.
         self.default_value: Any = check(default) if self.has_default else None
+        self.takes_null = _takes_null(check)
+
+    @property
+    def schema(self) -> Schema:
+        """The field as JSON Schema. Generated clients send its `default` with every request."""
+        described = {**self.check.schema, "description": self.description}
+        return described | ({"default": self.default} if self.has_default else {})
 
 
 class Shape:
@@ -65,6 +76,7 @@ class Shape:
         only_with: Mapping[str, str] = MappingProxyType({}),
         rule: Schema | None = None,
         misplaced: Mapping[str, str] = MappingProxyType({}),
+        never_null: tuple[Field[Any], ...] = (),
         check: Callable[[Mapping[str, object], Members], None] | None = None,
     ) -> None:
         """Declare the fields. Error messages call the object *what*.
@@ -72,7 +84,8 @@ class Shape:
         At most one of the fields *never_together* may be given. *only_with* maps a field to the
         field that must be given with it. *rule* is extra JSON Schema for other constraints between
         fields. It only documents them, so the caller or *check* must check them. *misplaced* has
-        the error messages for fields that belong to a similar object.
+        the error messages for fields that belong to a similar object. The fields *never_null* are
+        the filters of a change: if null counted as omitted there, it would reach more tasks.
         """
         self.name = name
         self.fields = fields
@@ -84,6 +97,11 @@ class Shape:
         self._check = check
         self._by_name = {field.name: field for field in fields}
         self._required = tuple(field.name for field in fields if field.is_required)
+        self._omitted_if_null = frozenset(
+            field.name
+            for field in fields
+            if not (field.is_required or field.takes_null or field in never_null)
+        )
 
     @property
     def allows_empty(self) -> bool:
@@ -93,7 +111,7 @@ class Shape:
     @property
     def schema(self) -> Schema:
         """The shape as JSON Schema."""
-        properties = {field.name: _described(field) for field in self.fields}
+        properties = {field.name: field.schema for field in self.fields}
         schema: dict[str, object] = {"type": "object", "properties": properties}
         schema["additionalProperties"] = False
         if self._required:
@@ -109,12 +127,19 @@ class Shape:
         """A reference to the shape in `/openapi.json`."""
         return {"$ref": f"#/components/schemas/{self.name}"}
 
+    def without_nulls(self, value: Mapping[str, object]) -> dict[str, Any]:
+        """*value* without the fields that count as omitted, because they are null."""
+        return {
+            name: member
+            for name, member in value.items()
+            if member is not None or name not in self._omitted_if_null
+        }
+
     def read(self, value: object) -> Members:
         """Read *value*. Errors are not raised, but listed in the result."""
-        members = Members()
         if type(value) is not dict and not isinstance(value, Mapping):  # `isinstance` is slow.
-            members.refuse("", f"{self.what} must be an object")
-            return members
+            return self._read_other(value)
+        members = Members()
         for name, member in value.items():
             if len(members.errors) >= ERRORS_MAX:  # Further errors are not reported.
                 return members
@@ -122,6 +147,8 @@ class Shape:
             if field is None:
                 members.refuse(name[:_NAME_SHOWN_MAX], self._misplaced.get(name, "unknown field"))
                 continue
+            if member is None and name in self._omitted_if_null:
+                return self.read(self.without_nulls(value))
             try:
                 members.values[name] = field.check.read(member)
             except Invalid as error:
@@ -145,6 +172,13 @@ class Shape:
             return members
 
         return Check(read, self.schema)
+
+    def _read_other(self, value: object) -> Members:
+        if value == []:
+            return self.read({})
+        members = Members()
+        members.refuse("", f"{self.what} must be an object")
+        return members
 
     def _check_combinations(self, value: Mapping[str, object], members: Members) -> None:
         given = [field.name for field in self._never_together if field.name in value]
@@ -173,10 +207,7 @@ class Members:
         return value
 
     def get(self, field: Field[T], default: D) -> T | D:
-        """The field's value, or *default* if it was omitted.
-
-        A field that is explicitly null counts as given, so *default* does not apply to it.
-        """
+        """The field's value, or *default* if it was omitted. Null is a value if it `takes_null`."""
         value: T | D = self.values.get(field.name, default)
         return value
 
@@ -203,6 +234,9 @@ class Members:
             raise Invalid(*((f".{name}" if name else "", said) for name, said in self.errors))
 
 
-def _described(field: Field[Any]) -> Schema:
-    described = {**field.check.schema, "description": field.description}
-    return described | ({"default": field.default} if field.has_default else {})
+def _takes_null(check: Check[Any]) -> bool:
+    try:
+        check(None)
+    except Invalid:
+        return False
+    return True

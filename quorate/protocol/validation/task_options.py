@@ -116,6 +116,18 @@ class Option(Field[T]):
         self.is_returned = is_returned and self.record is not None
         self.bit = LEFT_OUT_BITS.get(self.attribute, 0)  # 0 if a task type cannot set the option.
 
+    @property
+    def schema(self) -> field_types.Schema:
+        """The option as JSON Schema, with its default only in the description.
+
+        Sending the default would override that of the task's type, or conflict with other options.
+        """
+        description = self.description
+        if self.default:
+            unless = ", unless the task's type has another" if self.bit else ""
+            description += f" The default is `{self.default}`{unless}."
+        return {**self.check.schema, "description": description}
+
     def stored_in(self, spec: TaskSpec, extras: Extras) -> Any:
         """The stored value of a task with these records."""
         record = (
@@ -397,8 +409,7 @@ TYPE = Field("type", check_type, "Type of the task; it selects the handler.", is
 DATA = Field(
     "data",
     field_types.anything,
-    "Input for the handler; 64 MiB at most in `POST /tasks`, otherwise 1 MiB.",
-    is_required=True,
+    "Input for the handler; null if omitted; 64 MiB at most in `POST /tasks`, otherwise 1 MiB.",
 )
 # Only a child has this option, so it is not in the table.
 FORWARD_OUTPUT = Field(
@@ -472,7 +483,7 @@ NOT_OF_RECIPIENT = frozenset({"id", "idempotency_key", "implicit", UPLOAD.name})
 RECIPIENT = Shape(
     "Recipient",
     TYPE,
-    Field(DATA.name, DATA.check, "The task's input; null if omitted; 1 MiB at most."),
+    DATA,
     *(option for option in _TABLE if option.name not in NOT_OF_RECIPIENT),
     never_together=(OPTIONS["delay"], OPTIONS["run_at"]),
 )

@@ -15,7 +15,7 @@ LIMITS = {
         "newest output that a task keeps": f"{MACHINE}.output.commands:OUTPUT_BYTES_MAX",
         "newest logs that a task keeps": f"{MACHINE}.output.commands:LOGS_BYTES_MAX",
         "newest exceptions that a task keeps": f"{MACHINE}.tasks.exceptions:ATTEMPTS_MAX",
-        "size of each exception": "gateway.resources.attempts:EXCEPTION_BYTES_MAX",
+        "size of each exception": "gateway.resources.diagnostics:EXCEPTION_BYTES_MAX",
         "events that a task keeps": f"{MACHINE}.event_history:ENTRIES_MAX",
         "items in one call of a batch handler": "cluster.constants:BATCH_SIZE_MAX",
     },

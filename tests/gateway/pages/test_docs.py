@@ -16,6 +16,7 @@ from quorate.gateway.app import create_app
 from quorate.gateway.pages import docs
 from quorate.gateway.resources.catalogue import ROUTES
 from quorate.gateway.routing.calls import CONTENT_BYTES_MAX
+from quorate.gateway.routing.generated_clients import for_generators
 from quorate.gateway.schema import responses
 from quorate.gateway.schema.problems import PROBLEM_TYPES
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
@@ -64,11 +65,27 @@ def test_every_object_is_a_valid_schema_under_a_name_of_its_own() -> None:
 
     for schema in schemas.values():
         meta.validate(schema)
-    assert {shape.name: shape.schema for shape in shapes}.items() <= schemas.items()
     for shape in shapes:
-        assert schemas[shape.name] == shape.schema
+        assert schemas[shape.name] == for_generators(shape.schema)
     for answer in answers:
-        assert schemas[responses.name_of(answer)] == responses.schema_of(answer, answers)
+        expected = for_generators(responses.schema_of(answer, answers))
+        assert schemas[responses.name_of(answer)] == expected
+
+
+def test_no_name_collides_with_the_constructor_that_a_generator_writes_for_another() -> None:
+    names = docs.document()["components"]["schemas"].keys()
+
+    assert {f"{prefix}{name}" for name in names for prefix in ("New", "Nullable")}.isdisjoint(names)
+
+
+def test_numbers_that_can_exceed_32_bits_have_a_format() -> None:
+    schemas = docs.document()["components"]["schemas"]
+    lease = schemas["Leases"]["properties"]["tasks"]["items"]["properties"]
+
+    assert lease["lease_token"]["format"] == "int64"
+    assert schemas["Failure"]["properties"]["lease_token"]["format"] == "int64"
+    assert schemas["Submission"]["properties"]["delay"]["format"] == "double"
+    assert "format" not in schemas["Submission"]["properties"]["max_attempts"]
 
 
 def test_every_reference_leads_somewhere() -> None:
@@ -89,8 +106,8 @@ def test_limits_are_those_that_are_checked() -> None:
         "maxLength": 255,
         "description": "Type of the task; it selects the handler.",
     }
-    assert submission["queue"]["default"] == "default"
-    assert SUBMISSION.schema["required"] == ["type", "data"]
+    assert "The default is `default`, unless the task's type" in submission["queue"]["description"]
+    assert SUBMISSION.schema["required"] == ["type"]
     assert SUBMISSION.schema["additionalProperties"] is False
     assert listing["status"]["enum"] == [*(each.value for each in TaskStatus), "waiting", "running"]
 

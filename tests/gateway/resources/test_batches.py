@@ -179,7 +179,7 @@ async def test_lines_are_tasks(http: aiohttp.ClientSession, queue: str) -> None:
         (b"", 422, "tasks: must have 1 to 1000 items, has 0"),
         (b"\n \r\n", 422, "tasks: must have 1 to 1000 items, has 0"),
         (b"{}\nnot json", 400, "line 2: not JSON: Expecting value at line 1 column 1"),
-        (b'{"type": "a"}', 422, "tasks[0].data: is required"),
+        (b'{"data": "a"}', 422, "tasks[0].type: is required"),
         (b"5\n" * 1_001, 422, "tasks: must have 1 to 1000 items, has 1001"),
     ],
 )

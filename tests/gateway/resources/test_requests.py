@@ -167,7 +167,6 @@ def test_a_well_formed_trace_is_carried_and_another_ignored() -> None:
         ({"x" * 1_000: 1}, "x" * 64, "unknown field"),
         ({"id": 7}, "id", "must be a UUID"),
         ({"id": "x"}, "id", "must be a UUID"),
-        ({"id": None}, "id", "must be a UUID"),
         ({"type": ""}, "type", "1 to 255 characters, has 0"),
         ({"type": "x" * 256}, "type", "1 to 255 characters, has 256"),
         ({"type": 5}, "type", "must be a string"),
@@ -205,13 +204,13 @@ def test_a_well_formed_trace_is_carried_and_another_ignored() -> None:
         ({"backoff": {"multiplier": 0.5}}, "backoff.multiplier", "from 1 to 1,000"),
         ({"backoff": {"factor": 2}}, "backoff.factor", "unknown field"),
         ({"timeout": 0}, "timeout", "from 0.001"),
-        ({"timeout": None}, "timeout", "must be a number"),
+        ({"timeout": {}}, "timeout", "must be a number"),
         ({"ttl": -5}, "ttl", "from 0.001"),
         ({"retention": []}, "retention", "must be a number"),
         ({"requires": "gpu"}, "requires", "must be a list"),
         ({"requires": ["gpu", 5]}, "requires[1]", "must be a string"),
         ({"requires": ["x"] * 33}, "requires", "0 to 32 items, has 33"),
-        ({"meta": []}, "meta", "object of strings"),
+        ({"meta": ["a"]}, "meta", "object of strings"),
         ({"meta": {"a": 1}}, "meta.a", "must be a string"),
         ({"meta": {"a": "x" * 1_025}}, "meta.a", "0 to 1024 characters, has 1025"),
         ({"meta": {"x" * 257: ""}}, "meta", "0 to 256 characters, has 257"),
@@ -245,7 +244,7 @@ def test_a_wrong_member_is_named_with_its_limit(
     assert message in complaints(lambda: new_task(TASK | members))[field]
 
 
-@pytest.mark.parametrize("body", [None, 5, "x", [], [TASK], b"{}", True])
+@pytest.mark.parametrize("body", [None, 5, "x", [TASK], b"{}", True])
 def test_a_body_that_is_no_object_is_refused(body: object) -> None:
     assert complaints(lambda: new_task(body)) == {"": "the body must be an object"}
 
@@ -253,7 +252,7 @@ def test_a_body_that_is_no_object_is_refused(body: object) -> None:
 def test_every_mistake_is_told_at_once() -> None:
     told = complaints(lambda: new_task({"priority": 99, "nope": 1, "backoff": {"max": "x"}}))
 
-    assert set(told) == {"type", "data", "priority", "nope", "backoff.max"}
+    assert set(told) == {"type", "priority", "nope", "backoff.max"}
 
 
 def test_data_is_counted_as_it_is_stored() -> None:
@@ -278,7 +277,7 @@ def test_data_is_counted_as_it_is_stored() -> None:
         ("heartbeat", {"lease_tokens": 1}, "lease_tokens"),
         ("heartbeat", {"lease_tokens": [1, "2"]}, "lease_tokens[1]"),
         ("complete", {}, "lease_token"),
-        ("fail", {"lease_token": 1}, "error"),
+        ("fail", {"error": "no luck"}, "lease_token"),
         ("fail", {"lease_token": 1, "error": "", "retry": 0}, "retry"),
         ("release", {"lease_token": 0}, "lease_token"),
         ("release", {"lease_token": 1.5}, "lease_token"),
@@ -359,7 +358,7 @@ def test_a_wrong_page_of_workers_is_named(query: dict[str, str]) -> None:
 
 
 @pytest.mark.parametrize(
-    "members", [{"max_attempts": True}, {"id": "x"}, {"id": None}, {"idempotency_key": ""}]
+    "members", [{"max_attempts": True}, {"id": "x"}, {"type": None}, {"idempotency_key": ""}]
 )
 def test_a_similar_valid_submission_does_not_hide_an_error(members: dict[str, object]) -> None:
     valid = TASK | {"max_attempts": 1, "id": ID, "idempotency_key": "k"}

@@ -235,7 +235,7 @@ async def test_a_page_of_large_schedules_is_shorter(http: aiohttp.ClientSession)
             "timezone: must be a time zone such as Europe/Berlin, not 'Europe/Atlantis'",
         ),
         ({"timezone": 1}, "timezone: must be a string"),
-        ({"task": {"type": "t"}}, "task.data: is required"),
+        ({"task": {"data": "t"}}, "task.type: is required"),
         ({"task": {**REPORT, "delay": 5}}, "task.delay: unknown field"),
         ({"overlap": "never"}, "overlap: must be one of skip, allow, queue, replace, not 'never'"),
         (

@@ -113,7 +113,6 @@ async def test_the_largest_values_are_applied_and_shown(run):
                 ({"cancel": True}, ""),
                 ({"error": "no", "sleep": 1}, ""),
                 ({"exception": {}}, ".exception"),
-                ({"attempt": None}, ".attempt"),
                 ({"attempt": {"number": 0}}, ".attempt.number"),
                 ({"attempt": {"max_attempts": 1_001}}, ".attempt.max_attempts"),
                 ({"attempt": {"backoff": {"jitter": 2}}}, ".attempt.backoff.jitter"),
@@ -129,7 +128,6 @@ async def test_the_largest_values_are_applied_and_shown(run):
             ]
         ),
         ("steps", {"steps": [UPLOADED | {"upload": "x"}]}, "steps[0].upload"),
-        ("steps", {"steps": [UPLOADED | {"upload": None}]}, "steps[0].upload"),
         ("steps", {"steps": [UPLOADED | {"result": 1}]}, "steps[0].result"),
         ("steps", {"steps": [], "replay": 4}, "replay"),
         (

@@ -112,7 +112,8 @@ def test_a_similar_submission_does_not_pass_on_its_tenant():
 @pytest.mark.parametrize(
     ("valid", "invalid"),
     [
-        ({"key": "a"}, {"key": None}),
+        ({"key": "a"}, {"key": 1}),
+        ({"key_on_failure": "hold", "key": "a"}, {"key_on_failure": "hold", "key": None}),
         ({"meta": {"a": "b"}}, {"meta": {"a": 1}}),
         ({"meta": {"a": "b"}}, {"meta": {"a": "b" * 1_025}}),
         ({"meta": {"a": "b"}}, {"meta": {"a" * 257: "b"}}),
