@@ -61,6 +61,7 @@ from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.listings import Read, visible_counts, visible_page
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import MONITOR, SUBMIT
+from quorate.gateway.schema.outcomes import unknown
 from quorate.gateway.schema.problems import Problem, of_refusal
 from quorate.gateway.schema.queries import Reading
 
@@ -290,7 +291,7 @@ async def check_unlisted(replica: Replica, problem: Problem, name: str) -> None:
 
 def unknown_task(task_id: str) -> Problem:
     """The error for a hidden task, which is the same as for one that does not exist."""
-    return Problem("task_unknown", f"there is no task {task_id}")
+    return unknown("task", task_id)
 
 
 def unknown_worker(worker_id: str) -> Problem:

@@ -44,8 +44,14 @@ def known(record: A | None, noun: str, key: str, headers: Mapping[str, str]) -> 
         Problem: 404 with a code such as `task_unknown`, if there is none.
     """
     if record is None:
-        raise Problem(f"{noun}_unknown", f"there is no {noun} {key}", headers=headers)
+        raise unknown(noun, key, headers)
     return record
+
+
+def unknown(noun: str, key: str, headers: Mapping[str, str] | None = None) -> Problem:
+    """The error for a record that does not exist. Tasks disappear by themselves, so it says why."""
+    why = ": the id is wrong, or the task's retention is over" if noun == "task" else ""
+    return Problem(f"{noun}_unknown", f"there is no {noun} {key}{why}", headers=headers)
 
 
 @contextmanager

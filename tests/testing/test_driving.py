@@ -6,7 +6,7 @@ from datetime import UTC, date, datetime, timedelta
 
 import pytest
 
-from quorate import BlockingClient, GiveUp, TaskFailed, schedule, task
+from quorate import BlockingClient, GiveUp, TaskFailed, TaskUnknown, schedule, task
 from quorate.testing import idleness
 from quorate.worker.session.session import STALL_SECONDS
 
@@ -314,3 +314,12 @@ def test_a_handlers_key_expires_when_time_is_advanced(quorate_cluster):
     quorate_cluster.advance(HOUR + 1)
 
     assert greet_once.submit().result()
+
+
+def test_the_error_for_a_task_that_was_removed_meanwhile_names_the_retention(quorate_cluster):
+    quorate_cluster.serve(note)
+    handle = note.submit()
+    quorate_cluster.advance(4 * 24 * HOUR)
+
+    with pytest.raises(TaskUnknown, match="the task's retention is over"):
+        handle.ended()
