@@ -14,30 +14,6 @@ from tests.ports import next_base
 from tests.testing.crashes.running import run_pytest
 
 QUICKSTART = "docs/guide/quickstart.md"
-SHOP = """
-class Provider:
-    def __init__(self):
-        self.charges, self.keys = [], set()
-
-    def charge(self, order_id, key=None):
-        if key is None or key not in self.keys:
-            self.charges.append(order_id)
-            self.keys.add(key)
-
-    ask_for_review = charge
-
-bank, mail = Provider(), Provider()
-"""
-FAKES = """
-import pytest
-import shop
-
-@pytest.fixture
-def bank():
-    shop.bank.__init__()
-    shop.mail.__init__()
-    return shop.bank
-"""
 
 
 @pytest.mark.scan
@@ -48,20 +24,25 @@ def test_the_first_screen_of_the_readme_has_the_commands_and_a_task():
 
 
 @pytest.mark.slow
-def test_the_crash_test_of_the_readme_passes_and_fails_without_the_key(tmp_path):
+def test_the_crash_test_of_the_readme_passes_only_with_the_key_and_the_mail(tmp_path):
     orders, test = block("README.md", "# orders.py"), block("README.md", "# test_orders.py")
-    keyless = orders.replace("charge(order_id, key=context.step_key)", "charge(order_id)")
-    test += f"    assert shop.mail.charges == [13]\n{FAKES}"
-    (tmp_path / "shop.py").write_text(SHOP)
-    for name, source in {"orders": orders, "keyless": keyless}.items():
+    sources = {
+        "orders": orders,
+        "keyless": orders.replace("charge(order_id, key=context.step_key)", "charge(order_id)"),
+        "silent": orders.replace("mail.ask_for_review", "mail.no_such_method"),
+    }
+    (tmp_path / "shop.py").write_text("bank = mail = None")
+    for name, source in sources.items():
         (tmp_path / f"{name}.py").write_text(source)
-        (tmp_path / f"test_{name}.py").write_text(test.replace("from orders", f"from {name}"))
+        imported = test.replace("import orders", f"import {name} as orders")
+        (tmp_path / f"test_{name}.py").write_text(imported)
 
     errors, _ = run_pytest(tmp_path)
 
     assert errors["test_orders.test_an_order_is_charged_once"] is None
     assert "assert [13, 13] == [13]" in errors["test_keyless.test_an_order_is_charged_once"]
     assert "after the step 'charge'" in errors["test_keyless.test_an_order_is_charged_once"]
+    assert "assert [] == [13]" in errors["test_silent.test_an_order_is_charged_once"]
 
 
 @pytest.mark.integration
