@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import sys
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from pathlib import Path
@@ -64,6 +65,11 @@ PORT = 0  # Any free one.
 DRAIN_SECONDS = 1.0  # How long the end of a test waits for running handlers.
 LEAVE_SECONDS = 0.1  # How long the end of a test waits for clients to disconnect.
 IDLE_SECONDS = 60.0  # How long a test waits for an idle cluster.
+_UNCOMMITTED = (
+    "This test runs inside a database transaction. Tasks run on other threads, which neither see"
+    " its rows nor get its locks, and `on_commit` never submits a task. Use"
+    " `@pytest.mark.django_db(transaction=True)` in place of `db`, or `TransactionTestCase`."
+)
 
 
 class MemoryCluster:
@@ -104,6 +110,8 @@ class MemoryCluster:
         trace: TracebackType | None,
     ) -> None:
         with self._stack:
+            if error is not None:
+                self._explain(error)
             if (trial := Trial.current) is not None and trial.dead_letter is None:
                 trial.dead_letter = self._node_portal.run(self._history.take_failure())
 
@@ -229,6 +237,13 @@ class MemoryCluster:
         until_ms = on_node(self._clock.tick()) + math.ceil(duration * 1000)
         while on_node(self._clock.skip_towards(until_ms)):
             self._settle(on_node(self._begin_waiting(IDLE_SECONDS)), skips_long_runs=True)
+
+    def _explain(self, error: BaseException) -> None:
+        """Add a note to the *error* of a test, if Django's test transaction may be its cause."""
+        if self._names and (database := sys.modules.get("django.db")):
+            opened = database.connections.all(initialized_only=True)
+            if any(block._from_testcase for each in opened for block in each.atomic_blocks):
+                error.add_note(_UNCOMMITTED)
 
     def _settle(self, until: float, *, skips_long_runs: bool) -> int:
         """Wait until the workers are idle, and no outbox has a task. Returns `History.changes`."""

@@ -5,7 +5,7 @@ pytest loads it wherever Quorate is installed, so it imports Quorate only when o
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -43,8 +43,8 @@ def pytest_configure(config: pytest.Config) -> None:
     """Declare the marker."""
     config.addinivalue_line(
         "markers",
-        f"{CRASHES}(modules=[], cancels=False, lost_answers=False, points_max=100): run the test"
-        " once for each point at which a worker can die in the served handlers",
+        f"{CRASHES}(modules=[], exclude=[], cancels=False, lost_answers=False, skip_cleanup=False,"
+        " points_max=100): run the test once for each point at which a worker can die in your code",
     )
 
 
@@ -54,15 +54,28 @@ def pytest_collection_finish(session: pytest.Session) -> None:
         session.config.pluginmanager.import_plugin("quorate.testing.crashes.hooks")
 
 
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+    """Let the fixture explain a failure that comes from Django's test transaction."""
+    __tracebackhide__ = True
+    try:
+        return (yield)
+    except (Exception, pytest.fail.Exception) as error:
+        cluster = (getattr(item, "funcargs", None) or {}).get("quorate_cluster")
+        if hasattr(cluster, "_explain"):  # A project may have a fixture of its own by this name.
+            cluster._explain(error)  # type: ignore[union-attr]
+        raise
+
+
 def pytest_terminal_summary(terminalreporter: Any) -> None:
     """Say for each crash test what was tried, and what was left out."""
-    lines = sorted(
+    lines = {
         f"{report.nodeid}: {summary}"
         for outcome in ("passed", "failed")
         for report in terminalreporter.getreports(outcome)
         for name, summary in getattr(report, "user_properties", ())
         if name == CRASHES and report.when == "call"
-    )
+    }
     if lines:
         terminalreporter.section("crash tests")
-        terminalreporter.line("\n".join(lines))
+        terminalreporter.line("\n".join(sorted(lines)))

@@ -1,25 +1,29 @@
 """Runs a test with the marker `quorate_crashes` once for each point, and reports it as one test.
 
 The trials come first, and are not reported. Then pytest runs the test as usual, so its plugins see
-nothing special. That run repeats the first fault that has broken the test, if there is one.
+nothing special. That run repeats the first fault that has broken the test, if there is one. So does
+each further run that a plugin makes, and each has the same verdict.
 """
 
 from __future__ import annotations
 
 import os
 from collections.abc import Generator, Sequence
+from contextlib import ExitStack
 from types import ModuleType
-from typing import NamedTuple, NoReturn, cast
-from unittest import TestCase
+from typing import Any, NamedTuple, NoReturn, cast
 
 import pytest
 from _pytest.runner import runtestprotocol
 
 from quorate.testing.crashes.points import POINTS_MAX, Broken, Point, Report
+from quorate.testing.crashes.sources import Sources
 from quorate.testing.crashes.trial import Scope, Trial
 from quorate.testing.pytest_plugin import CRASHES
 
-_ARGUMENTS = ("modules", "cancels", "lost_answers", "points_max")
+_SWITCHES = ("cancels", "lost_answers", "skip_cleanup")
+_ARGUMENTS = ("modules", "exclude", *_SWITCHES, "points_max")
+_TIMEOUT = "Failed: Timeout"  # How an error of pytest-timeout begins.
 _NO_POINT = (
     "the crash test has no point to crash at, because no handler has run: `serve` the handlers,"
     " submit a task, and call `run_until_idle`"
@@ -31,14 +35,35 @@ _NOT_REPEATABLE = (
 
 
 class _Plan(NamedTuple):
-    """The trial that pytest's own run is, and the text with which that run must fail."""
+    """The fault of pytest's own run, and the text with which that run must fail."""
 
-    trial: Trial
+    scope: Scope
     failure: str | None = None
+    point: Point | None = None
     is_first_failure: bool = False  # Whether an error of that run needs no further text.
+    is_out_of_time: bool = False  # Whether the test must not run, because nothing would end it.
+
+
+class _Unreported:
+    """Stands for pytest's hooks in a trial, which must not reach the terminal or the debugger."""
+
+    def __init__(self, hooks: Any, subtests: list[pytest.TestReport]) -> None:
+        self._hooks = hooks
+        self._subtests = subtests
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._hooks, name)
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        self._subtests.append(report)
+
+    def pytest_exception_interact(self, **_arguments: object) -> None:
+        """It would start the debugger, and cancel the timer of pytest-timeout."""
 
 
 _PLAN = pytest.StashKey[_Plan]()
+_OWN_RUN = pytest.StashKey[ExitStack]()
+_HAS_FAILED = pytest.StashKey[bool]()  # Whether a subtest of that run has.
 
 
 @pytest.hookimpl(wrapper=True, trylast=True)  # The filters for warnings apply to the trials too.
@@ -47,35 +72,59 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
     marker = item.get_closest_marker(CRASHES)
     if marker is None:
         return (yield)
-    plan = item.stash[_PLAN] = _plan(item, marker)
-    with plan.trial:
-        return (yield)
+    item.stash[_PLAN] = _plan(item, marker)
+    try:
+        with item.stash.setdefault(_OWN_RUN, ExitStack()):
+            return (yield)
+    finally:
+        del item.stash[_PLAN]
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
+    """Begin a new trial for each run that pytest or one of its plugins makes."""
+    if (plan := item.stash.get(_PLAN, None)) is not None:
+        item.stash[_HAS_FAILED] = False
+        item.stash[_OWN_RUN].close()
+        item.stash[_OWN_RUN].enter_context(Trial(plan.scope, plan.point))
+    return (yield)
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
     """Let pytest's own run of a crash test fail if a trial has."""
     __tracebackhide__ = True
-    plan = item.stash.get(_PLAN, None)
-    if plan is None:
+    plan, trial = item.stash.get(_PLAN, None), Trial.current
+    if plan is None or trial is None:
         return (yield)
-    del item.stash[_PLAN]
+    if plan.failure is not None and plan.is_out_of_time:
+        _fail(plan.failure)
     try:
         yield
-    except (Exception, pytest.fail.Exception) as error:
+    except (Exception, pytest.fail.Exception, pytest.skip.Exception) as error:
         if plan.failure is not None and not plan.is_first_failure:
             _fail(plan.failure, error)
-        if plan.trial.fault is not None:
-            error.add_note(f"\n{plan.trial.fault}")
+        if trial.fault is not None:
+            error.add_note(f"\n{trial.fault}")
         raise
-    if plan.failure is not None:
-        if isinstance(getattr(item, "instance", None), TestCase):  # Its own error comes first.
-            item.add_report_section("call", "crash test", plan.failure)
+    if plan.failure is not None and not (plan.is_first_failure and item.stash[_HAS_FAILED]):
         _fail(plan.failure)
-    if (point := item.config.getoption("quorate_crash")) and plan.trial.fault is None:
-        places = ", ".join(plan.trial.visits)
-        _fail(f"--quorate-crash: the test does not come to {point}, but to: {places or 'none'}")
+    if plan.point is not None and trial.fault is None:
+        places = ", ".join(trial.visits) or "none"
+        _fail(f"--quorate-crash: the test does not come to {plan.point}, but to: {places}")
     return None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, pytest.TestReport]:
+    """Name the fault in a failure that no exception brings here: of a subtest, or of unittest."""
+    report: pytest.TestReport = yield
+    plan, trial = item.stash.get(_PLAN, None), Trial.current
+    if plan and trial and report.failed and report.when == "call":
+        item.stash[_HAS_FAILED] = True
+        if trial.fault is not None and trial.fault.what not in report.longreprtext:
+            report.sections.append(("crash test", plan.failure or str(trial.fault)))
+    return report
 
 
 def _fail(text: str, error: BaseException | None = None) -> NoReturn:
@@ -90,29 +139,39 @@ def _plan(item: pytest.Item, marker: pytest.Mark) -> _Plan:
     try:
         scope, points_max = _read(item, marker)
     except ValueError as error:
-        return _Plan(Trial(Scope(item.path, item.config.rootpath)), f"{CRASHES}: {error}")
+        return _Plan(Scope(Sources(item.path, item.config.rootpath)), f"{CRASHES}: {error}")
     if (name := item.config.getoption("quorate_crash")) is not None:
-        return _Plan(Trial(scope, Point.named(name)))
+        return _Plan(scope, point=Point.named(name))
+    try:
+        return _try_all(item, scope, points_max)
+    except pytest.fail.Exception as error:
+        text = f"{error}\n\nThe limit applies to all runs of a crash test together."
+        return _Plan(scope, text, is_out_of_time=True)
+
+
+def _try_all(item: pytest.Item, scope: Scope, points_max: int) -> _Plan:
     first = Trial(scope)
     if (error_text := _try(item, first)) is not None:
-        return _Plan(Trial(scope), f"{_NOT_REPEATABLE}\n\n{error_text}", is_first_failure=True)
+        return _Plan(scope, f"{_NOT_REPEATABLE}\n\n{error_text}", is_first_failure=True)
     report = Report.planned(first.visits, points_max)
+    report.dead_letter = first.dead_letter
     for point in report.points:
         error_text = _try(item, trial := Trial(scope, point))
+        report.cleanup |= trial.cleanup
         if error_text is None and trial.dead and trial.dead_letter and not first.dead_letter:
             error_text = f"a task has become a dead letter: {trial.dead_letter!r}"
         if error_text is not None:
             is_to_blame = trial.fault and (report.broken or _try(item, Trial(scope)) is None)
             if trial.fault is None or not is_to_blame:
-                return _Plan(Trial(scope), f"{_NOT_REPEATABLE}\n\n{error_text}")
+                return _Plan(scope, f"{_NOT_REPEATABLE}\n\n{error_text}")
             report.broken.append(Broken(point, trial.fault, error_text))
         elif trial.fault is None:
             report.unreached.append(point)
     item.user_properties.append((CRASHES, report.summary()))
     if not report.broken:
-        return _Plan(Trial(scope), None if report.tried else _NO_POINT)
+        return _Plan(scope, None if report.tried else _NO_POINT)
     test = f"{os.path.relpath(item.path)}::{item.nodeid.partition('::')[2]}"
-    return _Plan(Trial(scope, report.broken[0].point), report.failure(test))
+    return _Plan(scope, report.failure(test), report.broken[0].point)
 
 
 def _read(item: pytest.Item, marker: pytest.Mark) -> tuple[Scope, int]:
@@ -122,21 +181,28 @@ def _read(item: pytest.Item, marker: pytest.Mark) -> tuple[Scope, int]:
     points_max = given.get("points_max", POINTS_MAX)
     if type(points_max) is not int or points_max < 1:
         raise ValueError(f"points_max must be a whole number from 1 up, not {points_max!r}")
-    modules = given.get("modules", ())
-    modules = modules if isinstance(modules, list | tuple | set) else [modules]
-    if not all(isinstance(each, str | ModuleType) for each in modules):
-        raise ValueError(f"modules must be a list of modules or their names, not {modules!r}")
-    faults = {name: given.get(name, False) for name in ("cancels", "lost_answers")}
-    for name, value in faults.items():
+    switches = {name: given.get(name, False) for name in _SWITCHES}
+    for name, value in switches.items():
         if type(value) is not bool:
             raise ValueError(f"{name} must be True or False, not {value!r}")
-    return Scope(item.path, item.config.rootpath, list(modules), **faults), points_max
+    modules, exclude = (_modules(name, given.get(name, ())) for name in ("modules", "exclude"))
+    return Scope(Sources(item.path, item.config.rootpath, modules, exclude), **switches), points_max
+
+
+def _modules(argument: str, given: Any) -> list[ModuleType | str]:
+    modules = list(given) if isinstance(given, list | tuple | set) else [given]
+    if not all(isinstance(module, str | ModuleType) for module in modules):
+        raise ValueError(f"{argument} must be a list of modules or their names, not {given!r}")
+    return modules
 
 
 def _try(item: pytest.Item, trial: Trial) -> str | None:
-    """Run the test with new function-scoped fixtures. Returns its error, unless it has passed."""
+    """Run the test with new function-scoped fixtures. Returns its error, but raises a timeout."""
     properties = list(item.user_properties)
-    with trial:
+    subtests: list[pytest.TestReport] = []
+    hooks_for = item.session.gethookproxy
+    with pytest.MonkeyPatch.context() as patch, trial:
+        patch.setattr(item.session, "gethookproxy", lambda at: _Unreported(hooks_for(at), subtests))
         # With its parent as the next item, all fixtures of a wider scope stay.
         reports = runtestprotocol(item, log=False, nextitem=cast("pytest.Item", item.parent))
     item.user_properties[:] = properties
@@ -144,7 +210,11 @@ def _try(item: pytest.Item, trial: Trial) -> str | None:
     if getattr(item, "cls", None) is not None:  # Like each test, each run gets a new `self`.
         vars(item).pop("_instance", None)
         vars(item).pop("_obj", None)
-    return _error_in(reports)
+    error_text = _error_in([*(report for report in subtests if report.failed), *reports])
+    if error_text is not None and error_text.startswith(_TIMEOUT):
+        run = "without a crash" if trial.point is None else f"for --quorate-crash={trial.point}"
+        pytest.fail(f"{error_text.removeprefix('Failed: ')} That was in the run {run}.")
+    return error_text
 
 
 def _error_in(reports: Sequence[pytest.TestReport]) -> str | None:

@@ -7,16 +7,33 @@ It injects no fault: `trial.py` does. A *place* is where a fault can happen, suc
 from __future__ import annotations
 
 import linecache
-import re
 import shlex
-from collections.abc import Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from enum import Enum
+from itertools import groupby
 from typing import NamedTuple
 
 POINTS_MAX = 100
 _NAMES_SHOWN = 8
 _LINES_SHOWN = 6
+_CLEANUP = "cleanup ran after a crash, but a kill would skip it, as skip_cleanup=True does"
 _KINDS = ("step", "task", "checkpoint", "cancel", "lost")  # Other places begin with a file.
+
+
+class Moment(Enum):
+    """What happens in a line, with the end of its place's name, and its words in a report."""
+
+    STATEMENT = "", "before"
+    END = ":end", "at the end of the block that begins at"
+    COMMIT = ":commit", "just before a commit in"
+    COMMITTED = ":committed", "just after a commit, and before its callbacks, in"
+    FINALLY = "", "before the `finally` block at"
+    CLEANUP = "", "in the `finally` block, before"
+
+    def __init__(self, suffix: str, words: str) -> None:
+        self.suffix, self.words = suffix, words
 
 
 class Line(NamedTuple):
@@ -49,6 +66,11 @@ class Point(NamedTuple):
         start = self.place.partition(":")[0]
         return None if start in _KINDS else start
 
+    @property
+    def line(self) -> tuple[str, int] | None:
+        """The file and the number, if the place is a line."""
+        return None if self.file is None else (self.file, int(self.place.split(":")[1]))
+
     @classmethod
     def named(cls, name: str) -> Point:
         """The point whose text is *name*."""
@@ -65,7 +87,7 @@ class Fault(NamedTuple):
 
     def __str__(self) -> str:
         after, before = self.after, self.before
-        if after is None or before is None:
+        if after is None or before is None or after == before:
             line = before or after
             return self.what if line is None else f"{self.what}\n\n{line}\n{line.quoted('>')}"
         if after.path != before.path:
@@ -90,8 +112,11 @@ class Report:
 
     points: Sequence[Point]
     left_out: Sequence[Point]
+    repeated: Sequence[Point]  # The last visits to the places that have more than three.
     broken: list[Broken] = field(default_factory=list)
     unreached: list[Point] = field(default_factory=list)
+    cleanup: set[Line] = field(default_factory=set)  # The lines that have run after a crash.
+    dead_letter: Exception | None = None  # The error of one without a fault, if the test hides it.
 
     @classmethod
     def planned(cls, visits: Mapping[str, int], points_max: int) -> Report:
@@ -104,22 +129,30 @@ class Report:
             for place, count in visits.items()
             for number in sorted({1, min(2, count), count})
         ]
-        by_worth = sorted(found, key=_rank)
+        by_worth = _by_worth(found)
         chosen = set(by_worth[:points_max])
-        return cls([each for each in found if each in chosen], by_worth[points_max:])
+        repeated = [point for point in found if point.number > 3]
+        return cls([each for each in found if each in chosen], by_worth[points_max:], repeated)
 
     def summary(self) -> str:
-        """What was tried, and what was not."""
+        """What was tried, with a further line for each kind of thing that was not."""
         files = ", ".join(sorted({each.file for each in self.points if each.file}))
-        parts = [_crashes(self.tried) + (f" in {files}" if files else "")]
+        parts = [f"{_crashes(self.tried)} in {files or 'no line of your code'}"]
         if self.broken:
-            parts.append(f"it fails at {len(self.broken)}")
+            parts[0] += f"; it fails at {len(self.broken)}"
         if self.unreached:
-            parts.append(f"{len(self.unreached)} not reached again: {_listed(self.unreached)}")
+            parts.append(f"{len(self.unreached)} not reached again: {_named(self.unreached)}")
         if self.left_out:
             limit = f"points_max={len(self.points)}"
-            parts.append(f"{len(self.left_out)} left out by {limit}: {_listed(self.left_out)}")
-        return "; ".join(parts)
+            parts.append(f"{len(self.left_out)} left out by {limit}: {_named(self.left_out)}")
+        if loops := [point for point in self.repeated if point in self.points]:
+            parts.append(f"not tried between the second and the last visit: {_places(loops)}")
+        if self.cleanup:
+            lines = _places([Point(str(line)) for line in self.cleanup])
+            parts.append(f"{_CLEANUP}: {lines}")
+        if self.dead_letter is not None:
+            parts.append(f"even without a crash, a task fails: {self.dead_letter!r}")
+        return "\n  ".join(parts)
 
     def failure(self, test: str) -> str:
         """The text for a *test* that a fault has broken."""
@@ -143,10 +176,39 @@ class Report:
         return len(self.points) - len(self.unreached)
 
 
-def _rank(point: Point) -> tuple[bool, bool, str]:
-    """Each place gets a point before any gets two. The ends of steps and tasks find most."""
-    is_line = point.file is not None
-    return point.number > 1, is_line, re.sub(r"\d+", lambda n: n[0].zfill(9), str(point))
+def _by_worth(points: Iterable[Point]) -> list[Point]:
+    """Each place gets a point before any gets two, and the files take turns.
+
+    The ends of steps and tasks find most, and then the commits.
+    """
+    groups: dict[tuple[bool, int, str], list[Point]] = defaultdict(list)
+    for point in sorted(points, key=lambda point: (point.line or ("", 0), point)):
+        kind = 0 if point.file is None else 1 if point.place.endswith(":committed") else 2
+        groups[point.number > 1, kind, point.file or ""].append(point)
+    ranks: dict[Point, tuple[bool, int, int, str]] = {}
+    for (is_later, kind, file), group in groups.items():
+        # In the order of the reversed bits, each next point halves one of the gaps in the file.
+        spread = sorted(range(len(group)), key=lambda index: f"{index:032b}"[::-1])
+        ranks |= {group[index]: (is_later, kind, turn, file) for turn, index in enumerate(spread)}
+    return sorted(ranks, key=ranks.__getitem__)
+
+
+def _named(points: Sequence[Point]) -> str:
+    """Name a few *points* exactly, and many by their lines."""
+    if len(points) <= _NAMES_SHOWN:
+        return _listed(points)
+    first = _places([point for point in points if point.number == 1])
+    later = _places([point for point in points if point.number > 1])
+    return "; ".join(filter(None, [first, later and f"later visits to {later}"]))
+
+
+def _places(points: Sequence[Point]) -> str:
+    """Such as `step:charge, shop.py:3,4,9`."""
+    names = sorted({point.place for point in points if point.line is None})
+    lines = sorted({point.line for point in points if point.line is not None})
+    for file, group in groupby(lines, lambda line: line[0]):
+        names.append(f"{file}:{','.join(str(number) for _, number in group)}")
+    return ", ".join(names)
 
 
 def _crashes(count: int) -> str:

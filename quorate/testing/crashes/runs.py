@@ -22,7 +22,8 @@ from quorate.client.current_run import pooled_origin
 from quorate.client.locks import LOCK_WAIT
 from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.testing.crashes.node import Node
-from quorate.testing.crashes.points import Fault, Line
+from quorate.testing.crashes.points import Fault, Line, Moment
+from quorate.testing.crashes.statements import OBSERVER
 from quorate.worker.context import Context, ignore
 from quorate.worker.executor import ENDED
 from quorate.worker.outcomes import GivenBack
@@ -40,7 +41,9 @@ UNWIND_SECONDS = 2.0  # After this time, a crashed async handler that has not en
 LOOKS_MAX = 3  # A run that asks this often for a key of the store is polling it.
 POLLING_SECONDS = 2.0  # If it only reads the key, it must also have gone on for this long.
 
+is_importing: ContextVar[bool] = ContextVar("quorate.is_importing", default=False)
 _run: ContextVar[Run | None] = ContextVar("quorate.crash_test_run", default=None)
+_called: ContextVar[Single | None] = ContextVar("quorate.called_step", default=None)
 _last_line: ContextVar[Line | None] = ContextVar("quorate.last_line", default=None)
 
 
@@ -55,35 +58,56 @@ class AnswerLost(ConnectionError):
 def watch(trial: Trial, node: Node, context: Context) -> Iterator[None]:
     """The middleware of a crash test. It must be outside the program's, which may commit."""
     run = Run(trial, node, context)
-    _run.set(run)
     trial.runs[context.task_id] = run
     try:
-        with run.calling(None):
+        # Afterwards, the worker may call the project's code, such as a filter of the log.
+        with setting(_run, run), run.calling(None):
             yield
         run.on_end(None)
     except BaseException:
         if not run.is_dead:
             raise
     if run.is_dead:
+        for action in run.after_crash:
+            action()
         gc.collect()  # This closes the connections that only the run had, as a kill does.
         node.skip_lease()
         raise GivenBack("its worker has died in a crash test")
 
 
-def on_line(trial: Trial, path: str, number: int, is_end: bool) -> None:
-    """The handlers' code comes to a statement, or to the end of a `with` block."""
-    if (run := _current(trial)) is not None:
-        run.on_line(run.trial.line(path, number), is_end=is_end)
+def on_line(trial: Trial, path: str, number: int, moment: Moment) -> None:
+    """The project's code comes to a statement, or to the start or the end of a block."""
+    if (run := current(trial)) is not None and (shown := run.trial.sources.shown(path)):
+        run.on_line(Line(path, shown, number), moment)
+
+
+def on_commit(trial: Trial, moment: Moment) -> None:
+    """A commit belongs to the project's nearest line. A fake's commit is no point."""
+    if (run := current(trial)) is None:
+        return
+    sources, line = run.trial.sources, _last_line.get()
+    for frame, number in traceback.walk_stack(sys._getframe()):
+        path = frame.f_code.co_filename
+        is_of_test = path == sources.test_file and OBSERVER not in frame.f_code.co_names
+        if (shown := sources.shown(path)) and not is_of_test:
+            line = Line(path, shown, number)
+            break
+        if is_of_test or path in sources.fakes:
+            return
+    if line is not None:
+        run.on_line(line, moment)
 
 
 def check_call(trial: Trial, name: str, body: Mapping[str, Any]) -> None:
     """A client is about to call the cluster."""
-    if (run := _current(trial)) is not None:
+    if (run := current(trial)) is not None:
         run.on_call(name, body)
 
 
-def _current(trial: Trial) -> Run | None:
-    """A job of a `ThreadPoolExecutor` has no context variables, but knows its task."""
+def current(trial: Trial) -> Run | None:
+    """The caller's run. A job of a thread pool has no context variables, but knows its task."""
+    if is_importing.get():
+        return None
     return _run.get() or trial.runs.get((pooled_origin.get() or {}).get("origin", ""))
 
 
@@ -94,6 +118,7 @@ class Run:
         self.trial = trial
         self.is_dead = False
         self.watched: set[str] = set()  # The steps whose functions are wrapped.
+        self.after_crash: list[Callable[[], object]] = []  # What others would do after a kill.
         self._node = node
         self._context = context
         self._root = asyncio.current_task() if asyncio._get_running_loop() else None
@@ -103,22 +128,35 @@ class Run:
         self._unsaved: Fault | None = None  # The crash that is due, because a checkpoint was lost.
         context.on_checkpoint = partial(self._on_checkpoint, context.on_checkpoint)
 
-    def on_line(self, line: Line, *, is_end: bool) -> None:
+    def on_line(self, line: Line, moment: Moment) -> None:
         """Crash here, or end a part of the run that has outlived its crash."""
+        step = running_step.get()
+        if step is not None and step is not _called.get() and step.name in self.watched:
+            return  # The worker converts a step's result or logs, and cannot unwind from here.
         if self.is_dead:
-            if sys.exception() is None:  # Otherwise it cleans up, as a kill does for connections.
-                raise WorkerDied
+            self._on_line_after_crash(line, moment)
             return
+        if moment in (Moment.FINALLY, Moment.CLEANUP):
+            # A crash inside the block would keep the test's locks taken, unless it is skipped.
+            is_point = (moment is Moment.CLEANUP) == self.trial.skip_cleanup
+            if not is_point or not isinstance(sys.exception(), Exception | None):
+                return
+            moment = Moment.STATEMENT
         last = _last_line.get()
-        if not is_end:
+        if moment is Moment.STATEMENT:
             _last_line.set(line)
         if self._context.is_replaying:  # An earlier run has had this point.
             return
-        if self.trial.is_at(f"{line}:end" if is_end else str(line)):
-            step = running_step.get()
+        if self.trial.is_at(f"{line}{moment.suffix}"):
             inside = f"task {self._context.type!r}" if step is None else _named(step)
-            where = "at the end of the block that begins at" if is_end else "before"
-            self._die(Fault(f"the worker died in the {inside}, {where} {line}", last, line))
+            self._die(Fault(f"the worker died in the {inside}, {moment.words} {line}", last, line))
+
+    def _on_line_after_crash(self, line: Line, moment: Moment) -> None:
+        error = sys.exception()
+        if self.trial.skip_cleanup or (error is None and moment is not Moment.CLEANUP):
+            raise error if isinstance(error, GeneratorExit) else WorkerDied
+        if moment in (Moment.STATEMENT, Moment.CLEANUP):
+            self.trial.cleanup.add(line)
 
     def on_call(self, name: str, body: Mapping[str, Any]) -> None:
         """Refuse the call of a dead run. Spare a live one the wait for a dead one's lock."""
@@ -172,7 +210,8 @@ class Run:
         """Wraps the function of *step*, or else the handler. If that returns, call `on_end`."""
         self._refuse_if_dead()
         try:
-            yield
+            with setting(_called, running_step.get()):
+                yield
         except Exception:
             self.on_end(step, has_returned=False)
             raise
@@ -283,6 +322,17 @@ def _watched(run: Run, step: Single, function: Callable[..., Any]) -> Callable[.
 
     wrapper = call_async if inspect.iscoroutinefunction(function) else call
     return wraps(function, updated=())(wrapper)
+
+
+@contextlib.contextmanager
+def setting(variable: ContextVar[Any], value: object) -> Iterator[None]:
+    """Give *variable* a value within a block."""
+    token = variable.set(value)
+    try:
+        yield
+    finally:
+        with contextlib.suppress(ValueError):  # The collector ends the block, in another context.
+            variable.reset(token)
 
 
 def _named(step: Any) -> str:

@@ -6,36 +6,37 @@ It knows nothing of pytest. While a trial is entered, it watches the workers of 
 from __future__ import annotations
 
 import gc
+import sys
 import threading
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack
 from functools import partial
-from pathlib import Path
+from importlib.machinery import SourceFileLoader
 from types import ModuleType
 from typing import Any, ClassVar, NamedTuple, Self
 
 from quorate.client.errors import TaskFailed
 from quorate.client.read_only import checking
 from quorate.testing.crashes import runs
+from quorate.testing.crashes.commits import WATCHERS
 from quorate.testing.crashes.node import Node
 from quorate.testing.crashes.points import Fault, Line, Point
+from quorate.testing.crashes.sources import Sources
 from quorate.testing.crashes.statements import Observer, Statements
 from quorate.worker.context import Context, GiveUp
 from quorate.worker.handler import Handler
-from quorate.worker.loading.modules import load_modules
 from quorate.worker.middleware import RunMiddleware, middleware
 from quorate.worker.steps.errors import StepFailed
 
 
 class Scope(NamedTuple):
-    """What the trials of one test have in common. The names of lines are relative to *root*."""
+    """What the trials of one test have in common."""
 
-    test_file: Path
-    root: Path
-    modules: Sequence[ModuleType | str] = ()
+    sources: Sources
     cancels: bool = False
     lost_answers: bool = False
+    skip_cleanup: bool = False
 
 
 class Trial:
@@ -44,25 +45,27 @@ class Trial:
     current: ClassVar[Trial | None] = None
 
     def __init__(self, scope: Scope, point: Point | None = None) -> None:
-        self.cancels, self.lost_answers = scope.cancels, scope.lost_answers
+        self.sources, self.cancels, self.lost_answers, self.skip_cleanup = scope
         self.visits: Counter[str] = Counter()
         self.fault: Fault | None = None  # What has happened at the point.
         self.runs: dict[str, runs.Run] = {}  # The newest of each task.
         self.dead: runs.Run | None = None
+        self.cleanup: set[Line] = set()  # The lines that the dead run has run after its crash.
         self.dead_letter: Exception | None = None  # The error of one that the test has not seen.
         self.losing: object = None  # The step or the child whose answers are lost.
         self.compensating: set[str] = set()  # The ids of the workflows that undo their steps.
-        self._scope = scope
-        self._point = point
-        self._lock = threading.Lock()
+        self.point = point
+        self._lock = threading.RLock()
         self._waits: set[tuple[str, str]] = set()
-        self._shown: dict[str, str] = {}
-        self._statements = Statements(Observer(partial(runs.on_line, self)), str(scope.test_file))
+        self._unwatched = dict(WATCHERS)
+        self._statements = Statements(Observer(partial(runs.on_line, self)), self.sources.test_file)
 
     def __enter__(self) -> Self:
         self._stack = ExitStack()
+        self.sources.find_all_functions()
         gc.freeze()  # The collection after a crash would take seconds in a large test process.
         self._stack.callback(gc.unfreeze)
+        self._stack.callback(self.sources.find_new_functions)
         self._stack.enter_context(checking(partial(runs.check_call, self)))
         self._stack.callback(self._statements.restore)
         self._stack.callback(self.runs.clear)
@@ -74,8 +77,10 @@ class Trial:
         self._stack.close()
 
     def watch(self, handlers: Iterable[Handler[..., Any]], node: Node) -> RunMiddleware:
-        """Observe the code of *handlers*, and return the middleware that their worker needs."""
-        self._statements.observe([each.function for each in handlers], self._modules())
+        """Observe the code that *handlers* can reach, and return their worker's middleware."""
+        self.sources.add_handlers(handler.function for handler in handlers)
+        self._observe()
+        self._watch_imports()
 
         @middleware
         def crash_test(context: Context) -> Iterator[None]:
@@ -87,7 +92,7 @@ class Trial:
         """Count a visit to *place*, and return whether the fault is due."""
         with self._lock:
             self.visits[place] += 1
-            return self._point == (place, self.visits[place])
+            return self.point == (place, self.visits[place])
 
     def is_new(self, task_id: str, step: str) -> bool:
         """Whether no run has come to this step before."""
@@ -104,15 +109,23 @@ class Trial:
             return self.losing is not None
         return error is not None and self.has_caused(error.__cause__)
 
-    def line(self, path: str, number: int) -> Line:
-        """Return a line with the name that it has in points."""
-        if path not in self._shown:
-            file, root = Path(path), self._scope.root
-            # Another folder may be temporary, and so have a new name in each trial.
-            short = file.relative_to(root) if file.is_relative_to(root) else Path(file.name)
-            self._shown[path] = short.as_posix()
-        return Line(path, self._shown[path], number)
+    def _observe(self) -> None:
+        with self._lock:
+            self.sources.find_new_functions()
+            for path, functions in self.sources.functions():
+                self._statements.observe(path, functions)
+            for name in [name for name in self._unwatched if name in sys.modules]:
+                self._unwatched.pop(name)(self, self._stack, sys.modules[name])
 
-    def _modules(self) -> Iterator[ModuleType]:
-        for each in self._scope.modules:
-            yield from load_modules(each).values() if isinstance(each, str) else (each,)
+    def _watch_imports(self) -> None:
+        """A function may import a module. That has no points, because only one trial does it."""
+        execute = SourceFileLoader.exec_module
+
+        def exec_module(loader: SourceFileLoader, module: ModuleType) -> None:
+            with runs.setting(runs.is_importing, True):
+                execute(loader, module)
+            if not runs.is_importing.get():
+                self._observe()
+
+        SourceFileLoader.exec_module = exec_module  # type: ignore[assignment, method-assign]
+        self._stack.callback(setattr, SourceFileLoader, "exec_module", execute)

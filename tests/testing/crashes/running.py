@@ -1,6 +1,7 @@
 """Runs pytest as its user would, and reads its report."""
 
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -15,8 +16,32 @@ class Results(NamedTuple):
     errors: dict
     output: str
 
+    def summary(self, test):
+        """What the summary says about *test*, with its further lines."""
+        (found,) = re.findall(
+            rf"^\S+::{re.escape(test)}: (.*(?:\n  .*)*)", self.output, re.MULTILINE
+        )
+        return found
 
-def run_pytest(directory, *arguments, plugins=(), program=("pytest",)):
+
+def write_files(directory, files):
+    for name, text in files.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text.removeprefix("\n"))
+
+
+def place_of(files, comment):
+    """The file and the number of the line that ends in this comment."""
+    (place,) = (
+        f"{name}:{number}"
+        for name, text in files.items()
+        for number, line in enumerate(text.removeprefix("\n").splitlines(), 1)
+        if line.endswith(f"# {comment}.")
+    )
+    return place
+
+
+def run_pytest(directory, *arguments, plugins=(), program=("pytest",), given="", **variables):
     """Only Quorate's plugin and the given *plugins* are loaded, because the others take long."""
     loaded = [f"-p{each}" for each in ("quorate.testing.pytest_plugin", *plugins)]
     with tempfile.TemporaryDirectory() as scratch:
@@ -25,7 +50,8 @@ def run_pytest(directory, *arguments, plugins=(), program=("pytest",)):
         ended = subprocess.run(
             [sys.executable, "-m", *program, *loaded, *files, *arguments],
             cwd=directory,
-            env=os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
+            env=os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"} | variables,
+            input=given,
             capture_output=True,
             text=True,
             check=False,

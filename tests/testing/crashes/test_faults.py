@@ -18,10 +18,26 @@ from quorate.protocol.wire.timestamps import as_datetime
 from quorate.testing import MemoryCluster
 from quorate.testing.crashes import runs
 from quorate.testing.crashes.points import Point, Report
+from quorate.testing.crashes.sources import Sources
 from quorate.testing.crashes.trial import Scope, Trial
 
 HERE = Path(__file__)
-SCOPE = Scope(HERE, HERE.parent, cancels=True, lost_answers=True)
+SCOPE = Scope(Sources(HERE, HERE.parent), cancels=True, lost_answers=True)
+
+
+@pytest.fixture(autouse=True)
+def _short_searches():
+    """These tests share one search of the process. A trial thaws all objects at its end."""
+    SCOPE.sources.find_all_functions()
+    gc.freeze()
+    yield
+    gc.freeze()
+
+
+def trial_of(point, scope=SCOPE):
+    scope.sources.find_all_functions()
+    scope.sources.find_new_functions()  # Those that the test has defined.
+    return Trial(scope, point)
 
 
 def marked(function):
@@ -35,7 +51,7 @@ def marked(function):
 def faulty(place, handler, *others, scope=SCOPE):
     """Run one task of *handler* with the fault at *place*, and yield its handle."""
     point = None if place is None else Point.named(place)
-    with Trial(scope, point) as trial, MemoryCluster() as cluster:
+    with trial_of(point, scope) as trial, MemoryCluster() as cluster:
         cluster.serve(handler, *others)
         handle = handler.submit()
         cluster.run_until_idle()
@@ -221,7 +237,7 @@ def test_all_items_of_a_batch_run_again():
         calls.append(numbers)
         return [2 * each for each in numbers]  # Dies.
 
-    with Trial(SCOPE, Point(marked(double))), MemoryCluster() as cluster:
+    with trial_of(Point(marked(double))), MemoryCluster() as cluster:
         handles = [double.submit(each) for each in (1, 2)]
         cluster.serve(double)
         cluster.run_until_idle()
@@ -248,7 +264,7 @@ def test_a_run_that_polls_for_a_dead_lock_gets_it_but_not_a_live_one():
             locks.put("other", "me", if_version=0, ttl=60)
         return locks.get("other").value  # Dies.
 
-    with Trial(SCOPE, Point(marked(work))), MemoryCluster() as cluster, BlockingClient() as client:
+    with trial_of(Point(marked(work))), MemoryCluster() as cluster, BlockingClient() as client:
         client.bucket("locks").put("other", "somebody", ttl=60)
         cluster.serve(work)
 
@@ -275,7 +291,7 @@ def test_a_crash_takes_no_lock_from_a_holder_that_lives():
     def work():
         return "done"  # Dies.
 
-    with Trial(SCOPE, Point(marked(work))), MemoryCluster() as cluster, BlockingClient() as client:
+    with trial_of(Point(marked(work))), MemoryCluster() as cluster, BlockingClient() as client:
         cluster.serve(work)
         with client.lock("other", ttl=14):  # Its end raises if the key has expired.
             assert work.submit().result() == "done"
@@ -408,7 +424,8 @@ def test_named_modules_have_points_in_all_their_functions(tmp_path, monkeypatch)
     def work():
         return orders.Orders.static() + orders.Orders().value + orders.hidden() + orders.cached()
 
-    places = places_of(work, scope=Scope(HERE, tmp_path, ["crashing_orders"]))
+    sources = Sources(HERE, HERE.parent, ["crashing_orders"])
+    places = places_of(work, scope=SCOPE._replace(sources=sources))
 
     assert list(places)[1:] == [*(f"crashing_orders.py:{n}" for n in (7, 10, 17, 21)), "task:work"]
     assert orders.Orders.static.__code__ is own_code
@@ -439,3 +456,22 @@ def test_the_choice_of_points_does_not_depend_on_their_order():
     assert [*map(str, reports[0].points)] == ["a.py:1", "a.py:2", "step:b", "step:b@2"]
     assert {*reports[0].points} == {*reports[1].points}
     assert [*map(str, reports[0].left_out)] == ["a.py:1@2", "a.py:1@9"]
+
+
+def test_the_files_take_turns_and_each_is_covered_evenly():
+    visits = {f"{file}.py:{line}": 1 for file in ("a", "b") for line in range(1, 9)}
+    visits |= {"z.py:1": 1, "b.py:8:committed": 1, "task:work": 500}
+
+    report = Report.planned(visits, 7)
+
+    lines = "a.py:2,3,4,6,7,8, b.py:2,3,4,6,7,8"
+    assert report.summary().split("\n  ") == [
+        "7 crashes in a.py, b.py, z.py",
+        f"14 left out by points_max=7: {lines}; later visits to task:work",
+    ]
+
+
+def test_the_summary_names_the_loops_of_which_it_has_tried_three_rounds():
+    summary = Report.planned({"a.py:1": 3, "a.py:2": 4, "a.py:10": 500}, 100).summary()
+
+    assert summary.endswith("not tried between the second and the last visit: a.py:2,10")

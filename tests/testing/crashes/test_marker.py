@@ -151,10 +151,11 @@ def test_an_async_test_passes_and_keeps_its_wider_fixtures(results):
 
 def test_the_summary_names_the_points_that_were_not_tried(results):
     left_out = "3 left out by points_max=2: shop.py:10, shop.py:10@2, shop.py:10@5"
-    assert f"test_async: 2 crashes in shop.py; {left_out}\n" in results.output
+    assert f"test_async: 2 crashes in shop.py\n  {left_out}\n" in results.output
     assert "test_twice: 3 crashes in shop.py; it fails at 1\n" in results.output
     assert (
-        "test_shorter: 3 crashes in shop.py; 1 not reached again: shop.py:10@2\n" in results.output
+        "test_shorter: 3 crashes in shop.py\n  1 not reached again: shop.py:10@2\n"
+        in results.output
     )
 
 
@@ -186,7 +187,7 @@ def test_a_dead_letter_from_a_crash_fails_a_test_that_does_not_look_for_one(resu
         ("leak", "AssertionError: the test passes in one run and fails in another, both without"),
         ("wrong", "AssertionError: assert [] == ['never']"),
         ("idle", "Failed: the crash test has no point to crash at"),
-        ("typo", "Failed: quorate_crashes: unknown argument 'cancel': it takes modules=, cancels="),
+        ("typo", "Failed: quorate_crashes: unknown argument 'cancel': it takes modules=, exclude="),
         ("zero", "Failed: quorate_crashes: points_max must be a whole number from 1 up, not 0"),
     ],
 )

@@ -12,6 +12,7 @@ from quorate import Client, Worker, WorkerSettings
 from quorate.client.defaults import cluster_of_test
 from quorate.testing import MemoryCluster
 from quorate.testing.crashes.points import Point
+from quorate.testing.crashes.sources import Sources
 from quorate.testing.crashes.trial import Scope, Trial
 from tests.manual.pages import ROOT
 from tests.suites import others_in_search
@@ -20,7 +21,7 @@ from tests.waiting import wait_until
 
 pytestmark = pytest.mark.faults
 
-SCOPE = Scope(Path(__file__), Path(__file__).parent)
+SCOPE = Scope(Sources(Path(__file__), Path(__file__).parent, exclude=[world]))
 NAMES = [each.__name__ for both in (*pairs.PAIRS, *pairs.SAGAS) for each in both[:2]]
 
 

@@ -1,0 +1,75 @@
+"""Tells a crash test of each commit of Django, and of SQLAlchemy's sessions.
+
+It imports neither library, and leaves nothing in them when the trial's stack is closed.
+"""
+
+from __future__ import annotations
+
+import sys
+import weakref
+from contextlib import ExitStack
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from quorate.testing.crashes import runs
+from quorate.testing.crashes.points import Moment
+
+if TYPE_CHECKING:
+    from quorate.testing.crashes.trial import Trial
+
+
+def _watch_django(trial: Trial, stack: ExitStack, module: Any) -> None:
+    """Django has no hook before a commit, and its `on_commit` callbacks come too late."""
+    original = module.BaseDatabaseWrapper.commit
+
+    def commit(connection: Any) -> None:
+        if (run := runs.current(trial)) is not None:
+            # If a crash drops these callbacks, a real worker's sweep still finds the outbox's rows.
+            callbacks = (getattr(entry[1], "func", entry[1]) for entry in connection.run_on_commit)
+            run.after_crash += filter(_is_of_outbox, callbacks)
+        try:
+            runs.on_commit(trial, Moment.COMMIT)
+            original(connection)
+            runs.on_commit(trial, Moment.COMMITTED)
+        except runs.WorkerDied:
+            connection.rollback()  # This also drops the callbacks, which `atomic` would call.
+            raise
+
+    module.BaseDatabaseWrapper.commit = commit
+    stack.callback(setattr, module.BaseDatabaseWrapper, "commit", original)
+
+
+def _is_of_outbox(callback: object) -> bool:
+    return getattr(callback, "__module__", None) == "quorate.django.outbox"
+
+
+def _watch_sqlalchemy(trial: Trial, stack: ExitStack, orm: Any) -> None:
+    def on_commit(moment: Moment, session: Any) -> None:
+        if not session.in_nested_transaction():
+            runs.on_commit(trial, moment)
+
+    def on_begin(session: Any, _transaction: Any, connection: Any) -> None:
+        if not connection.dialect.is_async and (run := runs.current(trial)):
+            run.after_crash.append(partial(_roll_back, weakref.ref(session)))
+
+    event = sys.modules["sqlalchemy.event"]
+    for name, listener in (
+        ("after_begin", on_begin),
+        ("before_commit", partial(on_commit, Moment.COMMIT)),
+        ("after_commit", partial(on_commit, Moment.COMMITTED)),
+    ):
+        event.listen(orm.Session, name, listener, insert=name != "before_commit")
+        stack.callback(event.remove, orm.Session, name, listener)
+
+
+def _roll_back(reference: weakref.ref[Any]) -> None:
+    """A kill ends the transaction of a session that outlives its run, as a scoped one does."""
+    if (session := reference()) is not None:
+        try:
+            session.rollback()
+        except sys.modules["sqlalchemy.exc"].InvalidRequestError:  # It has died within its commit.
+            session.close()
+
+
+# For each library's module, the function that begins to watch it.
+WATCHERS = {"django.db.backends.base.base": _watch_django, "sqlalchemy.orm": _watch_sqlalchemy}

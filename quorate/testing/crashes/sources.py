@@ -1,0 +1,168 @@
+"""Decides which files are the project's code, and so have points, and finds their functions.
+
+It changes no function: `statements.py` does.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import re
+import sysconfig
+import weakref
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from pathlib import Path
+from types import CellType, FunctionType, ModuleType
+from typing import Any
+
+from quorate.worker.handler import Handler
+from quorate.worker.loading.modules import load_modules
+
+Modules = Sequence[ModuleType | str]
+
+_TESTS = re.compile(r"tests?(\.py)?|test_.*\.py|.*_test\.py|conftest\.py")
+_MIGRATIONS = {"migrations", "alembic"}
+_INSTALLED = {"site-packages", "dist-packages"}
+_STANDARD_LIBRARY = Path(os.path.realpath(sysconfig.get_path("stdlib")))
+_DJANGO_TASKS = ("quorate.django.", "django.tasks.", "django_tasks.")
+
+
+class Sources:
+    """The files of one crash test. The names of lines are relative to *root*."""
+
+    def __init__(
+        self, test_file: Path, root: Path, modules: Modules = (), exclude: Modules = ()
+    ) -> None:
+        self.test_file = str(test_file)
+        self.fakes: set[str] = set()  # The files of tests and of `exclude` that it has seen.
+        self._root = Path(os.path.realpath(root))
+        self._named = ((modules, True), (exclude, False))
+        self._chosen: dict[str, bool] = {}  # Whether a named module or package has points.
+        self._handler_files: set[str] = set()
+        self._handler_packages: set[str] = set()
+        self._shown: dict[str, str | None] = {}  # None for a file without points.
+        self._functions: dict[tuple[str, str], set[weakref.ref[FunctionType]]] = defaultdict(set)
+
+    def find_all_functions(self) -> None:
+        """Search the whole process, unless that was done before. Thaws the collector's objects."""
+        if not self._functions:
+            gc.unfreeze()
+            self.find_new_functions()
+
+    def find_new_functions(self) -> None:
+        """Search the objects since `gc.freeze`. Only the collector knows those in any registry."""
+        for function in [found for found in gc.get_objects() if type(found) is FunctionType]:
+            self._functions[function.__code__.co_filename, _module_of(function)].add(
+                weakref.ref(function)
+            )
+
+    def add_handlers(self, handlers: Iterable[Callable[..., Any]]) -> None:
+        """Count the files and the packages of *handlers* as the project's.
+
+        Raises:
+            ConfigurationError: `modules` or `exclude` names a module that does not exist.
+        """
+        for modules, has_points in self._named:
+            for module in modules:
+                name = module.__name__ if isinstance(module, ModuleType) else module
+                if isinstance(module, str):
+                    load_modules(name)
+                self._chosen[name.removesuffix(".*")] = has_points
+        files = {
+            function.__code__.co_filename: _module_of(function)
+            for handler in handlers
+            for function in _written_by_user(handler)
+        }
+        modules_of = {path: name for path, name in files.items() if path != self.test_file}
+        # Beside handlers in a working tree, an installed one belongs to a library.
+        local = [name for path, name in modules_of.items() if not _is_library(path)]
+        packages = {name.partition(".")[0] for name in local or modules_of.values()}
+        if not (files.keys() <= self._handler_files and packages <= self._handler_packages):
+            self._handler_files |= files.keys()
+            self._handler_packages |= packages
+            self._shown = {path: name for path, name in self._shown.items() if name}
+
+    def functions(self) -> Iterator[tuple[str, list[FunctionType]]]:
+        """Yield each file that has points, with its functions."""
+        for (path, module), references in list(self._functions.items()):
+            if path not in self._shown:
+                self._shown[path] = self._name_in_points(path, module)
+            if self._shown[path] is not None:
+                yield path, [function for found in list(references) if (function := found())]
+
+    def shown(self, path: str) -> str | None:
+        """The name that a file has in points, or None if it has none."""
+        return self._shown.get(path)
+
+    def _name_in_points(self, path: str, module: str) -> str | None:
+        if _is_ours(module) or not (path.endswith(".py") or path in self._handler_files):
+            return None
+        file = Path(os.path.realpath(path))
+        is_in_root = file.is_relative_to(self._root) and not self._is_in_environment(file)
+        # Another folder may be temporary, and so have a new name in each trial.
+        depth = module.count(".") + 1 + (file.name == "__init__.py")
+        name = file.relative_to(self._root) if is_in_root else Path(*Path(path).parts[-depth:])
+        chosen = [other for other in self._chosen if f"{module}.".startswith(f"{other}.")]
+        nearest = max(chosen, key=len, default=None)
+        is_excluded = nearest is not None and not self._chosen[nearest]
+        if not is_excluded and (nearest == module or path in self._handler_files):
+            return name.as_posix()
+        if not (is_in_root or nearest or module.partition(".")[0] in self._handler_packages):
+            return None
+        if is_excluded or path == self.test_file or any(map(_TESTS.fullmatch, name.parts)):
+            self.fakes.add(path)
+            return None
+        return name.as_posix() if _MIGRATIONS.isdisjoint(name.parts) else None
+
+    def _is_in_environment(self, file: Path) -> bool:
+        folders = file.parents[: len(file.parts) - len(self._root.parts) - 1]
+        return _is_library(str(file)) or any((path / "pyvenv.cfg").exists() for path in folders)
+
+
+def _written_by_user(handler: Callable[..., Any]) -> Iterator[FunctionType]:
+    """The functions that are under the decorators of *handler*, or that our own function calls."""
+    seen: dict[int, int] = {}
+    found: list[tuple[Any, int]] = [(handler, 2)]  # With how many more objects may lie in between.
+    while found:
+        value, depth = found.pop()
+        kind = type(value)  # `isinstance` would evaluate lazy objects.
+        if seen.get(id(value), -1) >= depth or issubclass(kind, ModuleType | type):
+            continue
+        seen[id(value)] = depth
+        if kind is not FunctionType:
+            if kind is CellType or depth:
+                rest = depth - (kind is not CellType)
+                found += [(inner, rest) for inner in gc.get_referents(value)]
+        elif "__wrapped__" in vars(value):
+            found.append((value.__wrapped__, 2))
+        elif _is_users(value):
+            yield value
+        else:
+            found += [(cell, depth) for cell in value.__closure__ or ()]
+
+
+def _is_users(function: FunctionType) -> bool:
+    """The user's project may be installed like a library. But then its module has a task."""
+    if _is_ours(_module_of(function)):
+        return False
+    kinds = set(map(type, list(function.__globals__.values())))
+    return not _is_library(function.__code__.co_filename) or any(
+        issubclass(kind, Handler)
+        or (kind.__name__.endswith("Task") and kind.__module__.startswith(_DJANGO_TASKS))
+        for kind in kinds
+    )
+
+
+def _module_of(function: FunctionType) -> str:
+    return str(function.__globals__.get("__name__"))
+
+
+def _is_ours(module: str) -> bool:
+    return module.partition(".")[0] == "quorate"
+
+
+def _is_library(path: str) -> bool:
+    file = Path(os.path.realpath(path))
+    is_standard = path.startswith("<frozen ") or file.is_relative_to(_STANDARD_LIBRARY)
+    return is_standard or not _INSTALLED.isdisjoint(file.parts)
