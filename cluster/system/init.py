@@ -4,14 +4,21 @@ Linux drops each signal for which process 1 has no handler yet, and makes that p
 all orphans. A worker cannot reap them itself, because it would take the exit statuses that its
 handlers wait for.
 
+Starting a command again would lose what a debugger, an instrumentation or a program such as
+`manage.py` has set up in the process. So only the plain command gets the init.
+
 This file also runs as a script, so it imports only the standard library.
 """
 
+import contextlib
 import os
 import signal
 import sys
 
-_VARIABLE = "QUORATE_INIT"
+_VARIABLE = "QUORATE_INIT"  # The init sets it for its child.
+_OFF_VARIABLE = "QUORATE_NO_INIT"
+_FALSE = {"", "0", "false", "no", "off"}
+_PLAIN_OPTIONS = {"-B", "-E", "-I", "-O", "-OO", "-P", "-m", "-s", "-u"}  # Of Python.
 _KILLED = 128  # Plus the number of the signal, as in shells.
 
 if sys.platform == "win32":
@@ -23,6 +30,9 @@ if sys.platform == "win32":
     def run_under_init() -> None:
         """No process has the id 1."""
 
+    def end_at_sigterm() -> None:
+        """No process has the id 1."""
+
 else:
 
     def is_first_command() -> bool:
@@ -30,20 +40,43 @@ else:
         return os.getpid() == 1 or (os.getppid() == 1 and _VARIABLE in os.environ)
 
     def run_under_init() -> None:
-        """If this is process 1, become the init, and start the same command again as its child."""
+        """If a plain `quorate` is process 1, become the init, and start it again as the child."""
         if os.getpid() != 1:
+            return
+        if os.environ.get(_OFF_VARIABLE, "").lower() not in _FALSE or not _is_plain_command():
+            end_at_sigterm()
             return
         # Blocked signals are not dropped, and stay pending through `exec`.
         signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
-        os.execv(sys.executable, [sys.executable, "-PS", __file__, *_own_arguments()])  # noqa: S606 - This file.
+        os.execv(sys.executable, [sys.executable, "-PS", __file__, *sys.orig_argv[1:]])  # noqa: S606 - This file.
 
-    def _own_arguments() -> list[str]:
-        """A script such as `manage.py` may have changed the working directory."""
-        arguments = list(sys.orig_argv)
-        script = len(arguments) - len(sys.argv)
-        if arguments[script:] == sys.argv and not os.path.exists(sys.argv[0]):  # noqa: PTH110 - A slow import.
-            arguments[script] = getattr(sys.modules["__main__"], "__file__", sys.argv[0])
-        return arguments[1:]
+    def end_at_sigterm() -> None:
+        """Let SIGTERM end process 1 as it ends any other, until the command sets its handler."""
+        if os.getpid() == 1 and signal.getsignal(signal.SIGTERM) is signal.SIG_DFL:
+            with contextlib.suppress(ValueError):  # This is not the main thread.
+                signal.signal(signal.SIGTERM, lambda number, _frame: os._exit(_KILLED + number))
+
+    def _is_plain_command() -> bool:
+        """Whether Python was told to run `quorate`, and has run no other program's code before.
+
+        A debugger or a profiler is named on Python's command line. An instrumentation is not: it
+        has Python import a `sitecustomize` module, or another one from a `.pth` file.
+        """
+        *options, program = sys.orig_argv[1 : len(sys.orig_argv) - len(sys.argv) + 1] or [""]
+        return (
+            program.rpartition("/")[2] == "quorate"
+            and all(option in _PLAIN_OPTIONS for option in options)
+            and not any(map(_is_foreign, list(sys.modules)))
+        )
+
+    def _is_foreign(module: str) -> bool:
+        package = module.partition(".")[0]
+        # The modules with which installers set up an environment begin with an underscore.
+        if package in sys.stdlib_module_names or package.startswith(("_", "quorate")):
+            return False
+        file = getattr(sys.modules[module], "__file__", None)  # A namespace package has no code.
+        # Debian has a `sitecustomize` of its own in the standard library.
+        return file is not None and file != f"{os.__file__.rpartition('/')[0]}/sitecustomize.py"
 
     def _become(arguments: list[str]) -> None:
         """In a session of its own, the command gets Ctrl-C and signals to our group only once."""

@@ -44,6 +44,13 @@ def own_descendants() -> None:
         windows.Job(os.getpid())
 
 
+def reap(pid: int) -> None:
+    """Discard the exit status of a child, if it has ended."""
+    if sys.platform != "win32":
+        with contextlib.suppress(ChildProcessError):
+            os.waitpid(pid, os.WNOHANG)
+
+
 @contextlib.contextmanager
 def signal_sender(pid: int) -> Iterator[Callable[[int], None]]:
     """Yield a function that signals the process. On Linux, it never reaches a later one of its id.

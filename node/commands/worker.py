@@ -18,7 +18,7 @@ from quorate.client.defaults import adopt_cluster
 from quorate.client.urls import parse_urls
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.model import SLOTS_MAX
-from quorate.cluster.system.init import is_first_command, run_under_init
+from quorate.cluster.system.init import is_first_command
 from quorate.cluster.system.loops import new_users_loop
 from quorate.cluster.system.signals import cancel_alarm, leave_terminal
 from quorate.cluster.system.support import IS_POSIX
@@ -267,7 +267,6 @@ def start_processes(
         # On Windows, a process cannot restart itself.
         if process.workers > 1 or (kills and (is_first_command() or not IS_POSIX)):
             parse_urls(settings.urls)  # Otherwise each worker would report a mistake.
-            run_under_init()  # A program of its own may have called Django's command.
             return supervise(process.workers, drain_seconds=settings.drain_seconds)
     watch_process(settings.name, kills_when_frozen=kills, liveness_file=liveness_file)
     return None

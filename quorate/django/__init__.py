@@ -12,7 +12,7 @@ from quorate.cluster.system import init as _init
 
 # Django imports this package before any models, and the module of a command only after them.
 if _sys.argv[1:2] == ["quorate_worker"]:
-    _init.run_under_init()
+    _init.end_at_sigterm()
     _os.environ.setdefault("QUORATE_WORKER_NUMBER", "1")
 
 from quorate.django.backend import QuorateBackend

@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.ports import next_port
 from tests.processes import children_of
 from tests.waiting import until
-from tests.worker.hosts import END_SECONDS, running_host, until_ended
+from tests.worker.hosts import END_SECONDS, WRAPPERS, running_host, until_ended
 
 pytestmark = pytest.mark.integration
 
@@ -22,6 +23,9 @@ def plain(): unruly.plain.function("plain")
 
 @task
 def freeze(): unruly.freeze.function("pipe")
+
+@task
+def pid_if_imported(module): return unruly.pid_if_imported.function(module)
 
 def log_as_django():
     import logging
@@ -134,6 +138,24 @@ def test_sigterm_during_the_imports_ends_the_first_process_of_a_container(host, 
     os.kill(first, signal.SIGTERM)
 
     assert container.wait(END_SECONDS) == 128 + signal.SIGTERM
+
+
+@pytest.mark.parametrize("wrapper", WRAPPERS)
+def test_as_process_1_it_runs_tasks_in_the_process_of_its_wrapper(host, wrapper):
+    module = host.wrap(wrapper, "manage.py", "quorate_worker")
+
+    host.start_in_container()
+
+    assert host.run("shop.tasks.pid_if_imported", {"args": [module], "kwargs": {}}) == 1
+
+
+def test_as_process_1_it_keeps_the_debugger_that_manage_py_has_started(host):
+    script = host.directory / "manage.py"
+    script.write_text(f"import debugpy\ndebugpy.listen({next_port()})\n{script.read_text()}")
+
+    host.start_in_container()
+
+    assert host.run("shop.tasks.pid_if_imported", {"args": ["debugpy"], "kwargs": {}}) == 1
 
 
 @pytest.mark.parametrize("name", ["logs", "logs_in_process"])

@@ -1,5 +1,6 @@
 """A real node with short leases, and a directory in which tests run worker commands."""
 
+import importlib.util
 import os
 import shutil
 import signal
@@ -11,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from quorate import BlockingClient
-from tests.ports import next_base
+from tests.ports import next_base, next_port
 from tests.processes import children_of, is_running
 from tests.waiting import until
 
@@ -20,6 +21,16 @@ END_SECONDS = 60
 CONTAINER = ("unshare", "--map-root-user", "--pid", "--kill-child", "--mount-proc", "setsid")
 # As in docs/reference/workers.md.
 PROBE = "import fcntl; fcntl.flock(open('liveness', 'a'), fcntl.LOCK_EX | fcntl.LOCK_NB)"
+
+WRAPPERS = {
+    "debugpy": ((sys.executable, "-m", "debugpy", "--listen", "127.0.0.1:{port}"), "debugpy"),
+    "coverage": ((sys.executable, "-m", "coverage", "run"), "coverage"),
+    "cProfile": ((sys.executable, "-m", "cProfile", "-o", "profile"), "_lsprof"),
+    "opentelemetry": (
+        (str(Path(sys.executable).with_name("opentelemetry-instrument")), sys.executable),
+        "opentelemetry.instrumentation.auto_instrumentation",
+    ),
+}
 
 
 @contextmanager
@@ -64,6 +75,14 @@ class Host:
         container = self.start(*options, before=CONTAINER, **variables)
         (first,) = until(lambda: children_of(container.pid))
         return container, first
+
+    def wrap(self, wrapper, *program):
+        """Put one of `WRAPPERS` before Python's arguments. Returns a module that it imports."""
+        command, module = WRAPPERS[wrapper]
+        if not importlib.util.find_spec(".".join(module.split(".")[:2])):
+            pytest.skip(f"needs {module}")
+        self.command = (*(word.format(port=next_port()) for word in command), *program)
+        return module
 
     @property
     def log(self):

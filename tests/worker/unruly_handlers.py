@@ -5,6 +5,7 @@ import ctypes
 import multiprocessing
 import os
 import subprocess
+import sys
 from pathlib import Path
 
 from quorate import task
@@ -16,6 +17,11 @@ SCRIPT = "env -i sleep 600 & echo $! > {}; wait; touch continued"
 @task("pid")
 def pid():
     return os.getpid()
+
+
+@task("pid_if_imported")
+def pid_if_imported(module):
+    return module in sys.modules and os.getpid()
 
 
 @task("wait")

@@ -13,7 +13,8 @@ import signal
 from functools import cache
 
 from quorate.cluster.system.descendants import kill, suspend_descendants
-from quorate.cluster.system.process_status import has_parent
+from quorate.cluster.system.process_status import children_by_parent, has_parent
+from quorate.cluster.system.processes import reap
 from quorate.runtime import systemd
 from quorate.runtime.child_process import Child, announce, hold_on_to_parent
 from quorate.runtime.event_loop import unless_set
@@ -70,6 +71,7 @@ class _Supervisor:
         if has_reloader():  # It counts the signals, because this process may get each one twice.
             self._asked_again = asyncio.Event()
         self._children: dict[int, Child] = {}
+        self._starting = asyncio.Lock()
         self._status = 0
 
     async def run(self, workers: int) -> int:
@@ -104,9 +106,18 @@ class _Supervisor:
 
     async def _start(self, number: int) -> Child:
         variables = {_SUPERVISED_VARIABLE: "yes", NUMBER_VARIABLE: str(number)}
-        child = self._children[number] = await Child.rerun(f"worker {number}", variables)
+        async with self._starting:  # A worker that is not listed yet would look like an orphan.
+            if os.getpid() == 1:
+                self._reap_orphans()
+            child = self._children[number] = await Child.rerun(f"worker {number}", variables)
         log.info("started worker %d as process %d", number, child.pid)
         return child
+
+    def _reap_orphans(self) -> None:
+        """Without an init, this process inherits the processes of dead workers."""
+        workers = {child.pid for child in self._children.values()}
+        for pid in set(children_by_parent().get(os.getpid(), ())) - workers:
+            reap(pid)
 
     def _signal_all(self, number: int) -> None:
         for child in self._children.values():
