@@ -33,6 +33,7 @@ from quorate.worker.batch_run import BatchRun
 from quorate.worker.context import Context
 from quorate.worker.executor import HandlerRun
 from quorate.worker.handler import Handler
+from quorate.worker.loading import flask_context
 from quorate.worker.loading.declared import limits_in
 from quorate.worker.loading.handlers import by_type, on_thread
 from quorate.worker.loading.missing_limits import create_missing
@@ -252,7 +253,7 @@ class _Runner(SessionDriver):
         if not any(each.in_process for each in self._handlers.values()):
             return {}
         return {
-            "modules": modules_that_set_up(),
+            "modules": [*modules_that_set_up(), *flask_context.modules_that_push()],
             "middleware": [each.place() for each in self._own_middleware],
             "replaced": self._resources.replaced,
             "keeps_logs": self._settings.keep_logs,
@@ -324,6 +325,7 @@ class _Runner(SessionDriver):
         self._middleware: Sequence[Middleware[Context]] = (
             *self._process_middleware,
             *([own_decimal_context] if has_decimal_context() else []),
+            *([flask_context.in_own_context] if flask_context.active() else []),
             *self._own_middleware,
         )
         # Each handler starts with a copy of these context variables.

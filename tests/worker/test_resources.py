@@ -73,9 +73,12 @@ async def test_a_resource_that_cannot_be_opened_ends_the_worker_and_is_named(
     def model():
         yield {}["weights"]
 
-    with pytest.raises(ResourceFailed, match=r"\.model could not be opened: KeyError: 'weights'"):
+    with pytest.raises(
+        ResourceFailed, match=r"\.model could not be opened: KeyError: 'weights'"
+    ) as failed:
         await worker_of(quorate_cluster.url, database, model, pool).run()
 
+    assert "If this worker does not need it, move the resource" in str(failed.value)
     assert notes() == ["open database", "close database"]
     assert 'yield {}["weights"]' in caplog.text
 

@@ -15,6 +15,7 @@ from types import ModuleType
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.logs import enable_loggers
+from quorate.worker.loading import flask_context
 
 _ALL = ".*"
 # Importing these would start a program, or need what production does not have.
@@ -71,6 +72,7 @@ def import_module(name: str) -> ModuleType:
     module = importlib.import_module(name)
     if is_new:
         enable_loggers()
+        flask_context.note_import(name)
     return module
 
 

@@ -35,6 +35,7 @@ from quorate.runtime.terminal import prepare_log_output
 from quorate.worker.context import Context, NotStarted
 from quorate.worker.exceptions import message_of
 from quorate.worker.handler import Handler
+from quorate.worker.loading import flask_context
 from quorate.worker.loading.modules import import_module
 from quorate.worker.outcomes import (
     CANCELLED,
@@ -52,6 +53,7 @@ from quorate.worker.runs.garbage import GARBAGE
 from quorate.worker.runs.kept_logs import keep_logs
 from quorate.worker.runs.open_resources import ProcessResources
 from quorate.worker.runs.run_logs import mark_all_records
+from quorate.worker.runs.run_meta import RunMeta
 from quorate.worker.runs.run_variables import portable
 from quorate.worker.runs.sentry_scopes import in_own_scopes
 from quorate.worker.runs.thread_pools import POOL_SUBMIT
@@ -145,6 +147,7 @@ class _Reporter:
     ) -> Context:
         """Create the run's context, which sends all that the handler reports to the worker."""
         scheduled_for = timestamps.as_datetime(fields.pop("scheduled_for"))
+        fields["meta"] = RunMeta(fields["meta"])
         link = ProcessLink(answers, fields.pop("lease", {}), partial(self._send, "steps"))
         return Context(
             **fields,
@@ -210,7 +213,7 @@ def _run(
         # Check again, because this process may have imported a newer version of the handler than
         # the worker did.
         handler.check(arguments)
-        middleware = (*around, *own, *inside)
+        middleware = (*around, flask_context.in_own_context, *own, *inside)
         return contextvars.copy_context().run(_call, handler, context, arguments, middleware)
     except SystemExit as error:
         return failure(exited(error))

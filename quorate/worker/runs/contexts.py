@@ -18,6 +18,7 @@ from quorate.worker.kept_values import kept, kept_checkpoint
 from quorate.worker.outcomes import Outcome
 from quorate.worker.progress import NO_PROGRESS, Progress
 from quorate.worker.resources import Resource
+from quorate.worker.runs.run_meta import RunMeta
 from quorate.worker.session.output import RunOutput
 
 _ATTEMPTS_MAX = 1_000  # No task has more, so no attempt is wrongly taken for the last.
@@ -49,7 +50,7 @@ def context_of(
     context.queue = lease["queue"]
     context.attempt = lease["attempt"]
     context.lease_token = lease["lease_token"]
-    context.meta = lease["meta"]
+    context.meta = RunMeta(lease["meta"])
     context.traceparent = lease["traceparent"]
     context.last_checkpoint = reporter.progress.checkpoint
     context.cancelled = Cancellation()

@@ -21,6 +21,10 @@ from quorate.worker.exceptions import frames_of_handler, message_of
 from quorate.worker.resources import Deferred, OffersResource, Resource, offers_resource
 
 CLOSE_SECONDS = 10.0  # How long a worker waits for each resource to close.
+_UNNEEDED = (
+    ". If this worker does not need it, move the resource and the tasks that use it to a module of"
+    " their own. A worker whose --queues have none of that module's tasks does not open it"
+)
 
 # The resources to open, or a mapping of each resource to the value or resource that replaces it.
 Resources = Iterable[OffersResource] | Mapping[Resource[Any], object]
@@ -80,7 +84,7 @@ class WorkerResources:
             if each in without or each in self.values:
                 continue
             if isinstance(source, Resource):
-                self._held.append(_Held(source, self._on_failure))
+                self._held.append(_Held(source, self._on_failure, is_at_start=True))
                 self.values[each] = await self._held[-1].opened()
             elif each not in self.deferred:
                 self.values[each] = source
@@ -196,8 +200,11 @@ class _Held:
         resource: Resource[Any],
         on_failure: Callable[[], None],
         thread: _OnThread | None = None,
+        *,
+        is_at_start: bool = False,
     ) -> None:
         """*thread* has already begun to open the resource."""
+        self._advice = _UNNEEDED if is_at_start and not resource.is_outbox else ""
         self.failure: ResourceFailed | None = None
         self._resource = resource
         self._on_failure = on_failure
@@ -238,7 +245,7 @@ class _Held:
                 return
             what = "failed" if self._value.done() else "could not be opened"
             _log(resource, what, error)
-            self.failure = _failure(resource, what, error)
+            self.failure = _failure(resource, what, error, "" if self.has_opened else self._advice)
             self._on_failure()
 
 
@@ -299,8 +306,10 @@ def _log(resource: Resource[Any], what: str, error: BaseException) -> None:
     log.error("the resource %s %s", resource.name, what, exc_info=raised)
 
 
-def _failure(resource: Resource[Any], what: str, error: BaseException) -> ResourceFailed:
+def _failure(
+    resource: Resource[Any], what: str, error: BaseException, advice: str = ""
+) -> ResourceFailed:
     reason = f"{type(error).__name__}: {message_of(error)}"
-    failure = ResourceFailed(f"the resource {resource.name} {what}: {reason}")
+    failure = ResourceFailed(f"the resource {resource.name} {what}: {reason}{advice}")
     failure.__cause__ = error
     return failure
