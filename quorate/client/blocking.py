@@ -34,7 +34,7 @@ from quorate.client.client import Client, many_tasks, one_message, one_task
 from quorate.client.following import OnGap, OnRestart, OnRewind
 from quorate.client.handles import Handle, refuse_attribute
 from quorate.client.items import Items
-from quorate.client.locks import TTL_SECONDS, BlockingLock
+from quorate.client.locks import BUCKET, TTL_SECONDS, BlockingLock
 from quorate.client.map_window import Window
 from quorate.client.maps import Results, counting
 from quorate.client.middleware import entered
@@ -345,10 +345,16 @@ class BlockingClient(BlockingSchedules):
         return BlockingBucket(self._original.bucket(name), self._portal, self)
 
     def lock(
-        self, name: str, *, ttl: Duration = TTL_SECONDS, timeout: Duration | None = None
+        self,
+        name: str,
+        *,
+        ttl: Duration = TTL_SECONDS,
+        timeout: Duration | None = None,
+        bucket: str = BUCKET,
     ) -> BlockingLock:
         """Return a lock for one `with` block, as `Client.lock` does."""
-        return BlockingLock(self._original.lock(name, ttl=ttl, timeout=timeout), self._portal, self)
+        lock = self._original.lock(name, ttl=ttl, timeout=timeout, bucket=bucket)
+        return BlockingLock(lock, self._portal, self)
 
     def subscribe(
         self, prefix: str = "", *, on_gap: Callable[[], object] | None = None

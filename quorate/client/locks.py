@@ -68,16 +68,22 @@ class Locks(Calls):
     """Distributed locks."""
 
     def lock(
-        self, name: str, *, ttl: Duration = TTL_SECONDS, timeout: Duration | None = None
+        self,
+        name: str,
+        *,
+        ttl: Duration = TTL_SECONDS,
+        timeout: Duration | None = None,
+        bucket: str = BUCKET,
     ) -> Lock:
         """Return a lock for one `async with` block, which waits until nobody else holds it.
 
         The lock renews itself until the block ends. In a workflow, use it inside a step's function.
 
         Args:
-            name: a text of 1 to 256 characters. It is the lock's key in the bucket `locks`.
+            name: a text of 1 to 256 characters. It is the lock's key in the bucket.
             ttl: the lock expires this long after its last renewal; from 1 second to 1 day.
             timeout: how long to wait for other holders. By default for ever, and with 0 not at all.
+            bucket: the bucket of the store that has the key, so that each team has its own locks.
 
         Raises:
             TimeoutError: on entering the block, if the lock is still held after *timeout*.
@@ -90,10 +96,11 @@ class Locks(Calls):
                 print("Exporting with the fencing token", lock.token)
             ```
         """
-        if not isinstance(name, str):
-            raise TypeError(f"name must be a text, not {name!r:.64}")
+        for field, value in (("name", name), ("bucket", bucket)):
+            if not isinstance(value, str):
+                raise TypeError(f"{field} must be a text, not {value!r:.64}")
         timeout_seconds = math.inf if timeout is None else seconds_to_wait("timeout", timeout)
-        return Lock(Bucket(self, BUCKET), name, _ttl_seconds(ttl), timeout_seconds)
+        return Lock(Bucket(self, bucket), name, _ttl_seconds(ttl), timeout_seconds)
 
 
 class Lock:
@@ -215,7 +222,7 @@ class Lock:
         while version:
             if (left := until - uptime_seconds()) <= 0:
                 raise self._timed_out(f"it is held by {holder!r:.128}")
-            check_call(LOCK_WAIT, {"bucket": BUCKET, "key": self.name, "seconds": left})
+            check_call(LOCK_WAIT, {"bucket": self._bucket.name, "key": self.name, "seconds": left})
             for entry in await self._bucket.changes({self.name: version}, wait=left):
                 version, holder = entry.version, entry.value
 

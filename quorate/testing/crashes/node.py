@@ -79,7 +79,7 @@ class Node:
     def _renew_locks(self, duration_ms: int) -> None:
         """Their holders live, and would have done so. Like the clock, this bypasses the log."""
         store = self._replica.machine.state.of(Store)
-        for item in [each for each in store.expiring if each.bucket == locks.BUCKET]:
+        for item in list(store.expiring):
             value = item.payload if isinstance(item.payload, bytes) else None
             if value and locks.is_held_here(decode_stored(value, item.content_type)):
                 store.remove(item)

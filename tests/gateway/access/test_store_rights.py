@@ -40,3 +40,20 @@ async def test_a_wait_ends_when_its_token_loses_the_bucket(guarded, web, tokens)
 
     async with await asyncio.wait_for(waiting, 30) as answer:
         assert answer.status == 403
+
+
+async def test_each_team_has_its_own_locks(guarded):
+    shop, blog = (
+        Client(guarded.url, token=guarded.issue(f"{team}-locks", ["store"], [f"{team}.*"]))
+        for team in ("shop", "blog")
+    )
+
+    async with shop, blog, shop.lock("export", bucket="shop.locks"):
+        async with blog.lock("export", bucket="blog.locks", timeout=0) as lock:
+            assert not lock.is_lost
+        with pytest.raises(RequestRefused, match=r"not for shop\.locks"):
+            await blog.lock("export", bucket="shop.locks").__aenter__()
+        with pytest.raises(TimeoutError):
+            await asyncio.create_task(
+                shop.lock("export", bucket="shop.locks", timeout=0).__aenter__()
+            )
