@@ -6,6 +6,7 @@ request can be repeated: a run that was interrupted is completed by the next one
 
 from __future__ import annotations
 
+import json
 import logging
 import shlex
 from collections.abc import AsyncIterator, Iterable, Mapping
@@ -17,6 +18,7 @@ from quorate.client.declarations import Declaration
 from quorate.client.errors import InvalidRequest, RequestRefused, is_too_new
 from quorate.client.failover import Object
 from quorate.client.schedules import schedule_body, times_of
+from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.roles import Role, queues_with
 from quorate.worker.loading.declared import (
@@ -98,19 +100,61 @@ async def applied(client: Client, modules: Modules, options: ApplyOptions) -> As
         yield Change(*step.key, "unchanged" if is_futile else step.change, step.note)
 
 
-async def apply_type_options(client: Client, modules: Modules, *, dry_run: bool) -> list[Change]:
+async def apply_types(client: Client, modules: Modules, options: ApplyOptions) -> list[Change]:
     """Make the handlers' options the defaults of their types, and return what that changes.
 
     A refusal is only logged, because most workers set these options when they register.
     """
-    options = type_options_in(modules)
+    stated = type_options_in(modules)
     try:
-        answer = await client.call("set_type_options", {"options": options, "dry_run": dry_run})
+        reply = await client.call(
+            "set_type_options", {"options": stated, "dry_run": options.dry_run}
+        )
     except RequestRefused as error:
-        if any(options.values()):
+        if any(stated.values()):
             log.warning("the options of @task were not applied: %s", error)
         return []
-    return [Change("type", name, "updated") for name in answer["changed"]]
+    try:
+        await _declare_types(client, list(stated), options)
+    except RequestRefused as error:
+        if error.code not in ("not_found", "upgrade_pending"):  # The cluster is not just too old.
+            log.warning("the application of the task types was not recorded: %s", error)
+    notes: dict[str, list[str]] = {name: [] for name in reply["changed"]}
+    for change in reply.get("options", ()):  # Older nodes name only the types.
+        old, new = (_format_value(change[side]) for side in ("old", "new"))
+        notes[change["type"]].append(f"{change['option']}: {old} -> {new}")
+    return [Change("type", name, "updated", ", ".join(notes[name]) or None) for name in notes]
+
+
+async def _declare_types(client: Client, types: list[str], options: ApplyOptions) -> None:
+    """Record the application's types, and warn of those that other applications have declared."""
+    former = {_application_of(owner) for owner in options.taken_over} - {options.application, ""}
+    body: Object = {"types": types, "prune": options.prune, "dry_run": options.dry_run}
+    named = {"application": options.application} if options.application else {}
+    for other, shared in (await client.call("declare_types", body | named))["shared"].items():
+        if other in former:
+            await client.call(
+                "declare_types", body | {"application": other, "types": [], "prune": True}
+            )
+            continue
+        log.warning(
+            "the application %s has declared these task types too: %s. A type's name holds for the"
+            " whole cluster, so both applications overwrite each other's options. Rename yours, as"
+            ' in @task("%s.%s"), and then apply with --prune',
+            other,
+            ", ".join(shared),
+            options.application or "myapp",
+            shared[0].rpartition(".")[2],
+        )
+
+
+def _format_value(value: object) -> str:
+    return "unset" if value is None else json.dumps(value, ensure_ascii=False)
+
+
+def _application_of(owner: str) -> str:
+    """The application in the name of an owner. It is empty if there is none."""
+    return owner.rpartition(":")[0]
 
 
 def renamed_schedules(
@@ -134,11 +178,15 @@ class _Plan:
         owners = {owner for key in existing for owner in self._owners(key)}
         self._ours = {owner for owner in owners if any(covers(name, owner) for name in named)}
         self._steps: dict[Key, _Step] = {}
+        self._schedules: dict[Key, Object] = {}  # The request for each that the modules declare.
+        handlers = handlers_of(modules).items()
+        self._new_names = {type_: each.name for type_, each in handlers if type_ != each.name}
 
     def declare(self, key: Key, declared: Declared, *, is_change: bool) -> None:
         """Plan for an item that the modules declare."""
         owners, wanted = self._owners(key), self._options.owners(declared.modules)
-        ours, others = owners & self._ours, ", ".join(sorted(owners - self._ours))
+        ours = self._our_owners(key)
+        others = ", ".join(sorted(owners - ours))
         if is_change and owners and not ours:
             raise ConfigurationError(
                 f"the {key.kind} {key.name} belongs to {others}, and has other settings there:"
@@ -158,21 +206,23 @@ class _Plan:
             # A module that has passed the item on to another still has to allow the change.
             step.body, step.claimed = _body(key, declared.value), wanted | ours
         step.leaving = ours - wanted
+        if key.kind == "schedule":
+            self._schedules[key] = _body(key, declared.value)
 
     def finish(self) -> list[_Step]:
         """Plan for the items that the modules no longer declare, and return all steps in order."""
         stale = [
-            _Step(key, "deleted", leaving=self._owners(key) & self._ours)
+            _Step(key, "deleted", leaving=ours)
             for key in sorted(self.existing.keys() - self._steps.keys())
-            if self._owners(key) & self._ours
+            if (ours := self._our_owners(key))
         ]
         renamed = self._renamed(stale)
         stale = [step for step in stale if step not in renamed]
         for step in stale:
-            others = ", ".join(sorted(self._owners(step.key) - self._ours))
+            others = ", ".join(sorted(self._owners(step.key) - step.leaving))
             if not self._options.prune:
                 step.change, step.leaving = "kept", set()
-                step.note = "no longer declared; --prune removes it"
+                step.note = self._twin_note(step.key) or "no longer declared; --prune removes it"
             elif others:
                 step.change, step.note = "disowned", f"still declared in {others}"
         # A renamed schedule goes before its successor comes, so that they never both submit a task.
@@ -187,17 +237,12 @@ class _Plan:
 
     def _renamed(self, stale: list[_Step]) -> list[_Step]:
         """Pair schedules that have gone with new ones that are like them, the most alike first."""
-        gone = [each for each in stale if each.key.kind == "schedule"]
-        new = [
-            (each, each.body)
-            for each in self._steps.values()
-            if each.key.kind == "schedule" and each.change == "created" and each.body is not None
-        ]
         pairs = [
-            (likeness, old, step)
-            for old in gone
-            for step, body in new
-            if (likeness := _likeness(self.existing[old.key], body))
+            (likeness, old, self._steps[new])
+            for old in stale
+            if old.key.kind == "schedule"
+            for new in self._schedules
+            if (likeness := self._likeness(old.key, new))
         ]
         renamed: list[_Step] = []
         for _, old, step in sorted(pairs, key=lambda pair: -pair[0]):
@@ -205,11 +250,55 @@ class _Plan:
                 continue
             old.change, old.note = "renamed", f"to {step.key.name}"
             step.note = f"replaces {old.key.name}"
-            if (schedule := self.existing[old.key])["paused"]:
+            if (schedule := self.existing[old.key])["paused"] and step.change == "created":
                 step.pause = {"name": step.key.name, "note": schedule["note"]}
                 step.note += ", and is paused too"
             renamed.append(old)
         return renamed
+
+    def _likeness(self, old_key: Key, new_key: Key) -> int:
+        """How likely a declared schedule is an old one under another name; 0 if it is not.
+
+        A schedule is renamed with its `name`, and then keeps its task's type, or with its function,
+        and then keeps its times, its data and its queue. `former_names` leaves no doubt, so it also
+        counts if an earlier run has created the new schedule.
+        """
+        old, new = self.existing[old_key], self._schedules[new_key]
+        type_, new_type = old["task"]["type"], new["task"]["type"]
+        is_former = self._new_names.get(type_) == new_type
+        has_times = times_of(old) == times_of(new)
+        has_data = old["task"]["data"] == new["task"]["data"]
+        if new_key in self.existing:
+            return int(is_former and has_times and has_data)
+        if is_former or type_ == new_type:
+            return int(3 + has_times + has_data)
+        if type_ in self._new_names:  # Its successor is known, and is another task.
+            return 0
+        return 2 * (has_times and has_data and _queue_of(old) == _queue_of(new))
+
+    def _twin_note(self, key: Key) -> str | None:
+        """What to say of a schedule that stays, if a new one in another queue may replace it."""
+        old = self.existing[key]
+        for new_key, new in self._schedules.items() if key.kind == "schedule" else ():
+            is_alike = times_of(old) == times_of(new) and old["task"]["data"] == new["task"]["data"]
+            if is_alike and new_key not in self.existing and _queue_of(old) != _queue_of(new):
+                return (
+                    f"both this and {new_key.name} run, at the same times but in different queues."
+                    f" If you have renamed it: quorate schedules delete {shlex.quote(key.name)}"
+                )
+        return None
+
+    def _our_owners(self, key: Key) -> set[str]:
+        """The owners of an item that count as the modules' own.
+
+        The schedule of a former task type may belong to a former module of the application.
+        """
+        owners = self._owners(key)
+        type_ = self.existing.get(key, {}).get("task", {}).get("type")
+        application = (self._options.application or "") if type_ in self._new_names else None
+        return {
+            each for each in owners if each in self._ours or _application_of(each) == application
+        }
 
     def _owners(self, key: Key) -> set[str]:
         return set(self.existing.get(key, {}).get("owners", ()))  # Old nodes name no owners.
@@ -295,15 +384,5 @@ def _body(key: Key, value: Declaration | Stated) -> Object:
     return schedule_body(key.name, value.task, value.options)
 
 
-def _likeness(old: Object, new: Object) -> int:
-    """How likely the request *new* is for the schedule *old* under another name; 0 if it is not.
-
-    A schedule is renamed with its `name`, and then keeps its task's type, or with its function,
-    and then keeps its times and its data.
-    """
-    has_type = old["task"]["type"] == new["task"]["type"]
-    has_data = old["task"]["data"] == new["task"]["data"]
-    has_times = times_of(old) == times_of(new)
-    if not has_type and not (has_times and has_data):
-        return 0
-    return int(3 * has_type + has_times + has_data)
+def _queue_of(schedule: Object) -> str:
+    return str(schedule["task"].get("queue") or DEFAULT_QUEUE)

@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.memory.notification_room import NOTIFICATION_
 from quorate.cluster.state_machine.messages.hand_over import MESSAGES
 from quorate.cluster.state_machine.operations.part import OPERATIONS
 from quorate.cluster.state_machine.output.part import OUTPUT
+from quorate.cluster.state_machine.owners.declared_types import DECLARED_TYPES
 from quorate.cluster.state_machine.owners.part import OWNERS
 from quorate.cluster.state_machine.parts import Parts
 from quorate.cluster.state_machine.schedules.part import SCHEDULES
@@ -69,4 +70,5 @@ PARTS = Parts(
     REQUIRED_ENCRYPTION,
     MESSAGES,
     LAPSES,
+    DECLARED_TYPES,
 )

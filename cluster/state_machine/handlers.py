@@ -30,6 +30,7 @@ import quorate.cluster.state_machine.operations.queries
 import quorate.cluster.state_machine.operations.text_matches
 import quorate.cluster.state_machine.output.appending
 import quorate.cluster.state_machine.output.queries
+import quorate.cluster.state_machine.owners.declared_types
 import quorate.cluster.state_machine.owners.disowning
 import quorate.cluster.state_machine.problems.queries
 import quorate.cluster.state_machine.problems.remaining

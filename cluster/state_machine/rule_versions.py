@@ -274,6 +274,8 @@ FIRST_STATUS_FROM: Final = 9
 # A type that no longer runs gives up its place among the durations (`records/durations.py`).
 QUIET_TYPES_FROM: Final = 9
 
+# The cluster records which applications declare a task type (`owners/declared_types.py`).
+DECLARED_TYPES_FROM: Final = 10
 # A worker can propose the id of a child. A retry counts each discarded step of a child, so that a
 # child that starts anew gets another id (`workflows/children.py`, `step_retries.py`).
 CHILD_IDS_FROM: Final = 10

@@ -1,13 +1,16 @@
-"""`/types`: the default options of task types, which workers also set, and required encryption."""
+"""`/types`: the default options of task types, their applications, and required encryption."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
 
 from quorate.cluster.constants import CLEAR_PLACES_MAX
-from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.cluster.state_machine.new_task import Batching, TypeOptions
+from quorate.cluster.state_machine.owners.declared_types import DeclareTypes, ListDeclaredTypes
 from quorate.cluster.state_machine.rule_versions import (
     BATCH_HANDLERS_FROM,
+    DECLARED_TYPES_FROM,
     OPTIONS_KEPT_FROM,
     REQUIRED_ENCRYPTION_FROM,
     STEPS_FROM,
@@ -28,8 +31,9 @@ from quorate.gateway.schema.responses import Reply
 from quorate.gateway.submitting.submissions import type_options_of
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import number
 from quorate.protocol.validation.fields import Field, Members, Shape
-from quorate.protocol.validation.task_options import OPTIONS_OF_TYPE, check_type
+from quorate.protocol.validation.task_options import OF_TYPE, OPTIONS_OF_TYPE, check_type
 from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/types", since=Feature("options of task types", OPTIONS_KEPT_FROM))
@@ -43,6 +47,19 @@ OPTIONS = Field(
     is_required=True,
 )
 DRY_RUN = Field("dry_run", field_types.boolean, "Only say what would change.", default=False)
+
+APPLICATION = Field(
+    "application",
+    field_types.text(characters_max=255),
+    "The application's name. Without it, nothing is recorded.",
+)
+TYPES = Field(
+    "types",
+    field_types.list_of(check_type, items_max=1_000),
+    "The task types that the application declares.",
+    is_required=True,
+)
+PRUNE = Field("prune", field_types.boolean, "Forget its other types.", default=False)
 
 TYPE = Field("type", check_type, "The task type.", is_required=True)
 PARAMETER = Field(
@@ -84,11 +101,54 @@ async def set_type_options(call: Call, body: Members) -> Reply[types.TypeChanges
     if any(each.batch for each in command.options):
         await service.check_rules(BATCH_HANDLERS_FROM, "types with batch")
     stored = (await service.replica.read(GetTypeOptions(command.types))).value
-    differing = {each.type for each in set(stored) ^ set(command.options)}
-    changes: types.TypeChanges = {"changed": sorted(differing)}
+    old, new = ({each.type: each for each in side} for side in (stored, command.options))
+    differing = sorted(type_ for type_ in command.types if old.get(type_) != new.get(type_))
+    changes: types.TypeChanges = {"changed": differing, "options": []}
+    for type_ in differing:
+        unset = TypeOptions(type_)
+        changes["options"] += _differences(old.get(type_, unset), new.get(type_, unset))
     if body[DRY_RUN] or not differing:
         return Reply(changes)
     return Reply(changes, headers=write_headers(await service.propose(command)))
+
+
+def _differences(old: TypeOptions, new: TypeOptions) -> Iterator[types.OptionChange]:
+    shows = {option.name: (option.attribute, option.show) for option in OF_TYPE}
+    for name, (attribute, show) in (shows | {"batch": ("batch", _show_batching)}).items():
+        values = getattr(old, attribute), getattr(new, attribute)
+        if values[0] != values[1]:
+            before, after = (None if value is None else show(value) for value in values)
+            yield {"type": new.type, "option": name, "old": before, "new": after}
+
+
+def _show_batching(batch: Batching) -> object:
+    return {"size": batch.size, "wait": number(batch.wait_ms), "per_tenant": batch.is_per_tenant}
+
+
+@resource.route(
+    "POST",
+    "/applications",
+    roles=OPERATE,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    is_audited=True,
+    body=members_of(Shape("DeclaredTypes", APPLICATION, TYPES, PRUNE, DRY_RUN)),
+    problems=["cluster_full"],
+    since=Feature("the applications of task types", DECLARED_TYPES_FROM),
+)
+async def declare_types(call: Call, body: Members) -> Reply[types.SharedTypes]:
+    """Record an application's task types, and list those that other applications have declared."""
+    application, named = body.get(APPLICATION, None), set(body[TYPES])
+    declared = (await call.service.replica.read(ListDeclaredTypes())).value
+    shared = {
+        other: sorted(named.intersection(theirs))
+        for other, theirs in declared.items()
+        if other != application and not named.isdisjoint(theirs)
+    }
+    if application is None or body[DRY_RUN]:
+        return Reply({"shared": shared})
+    committed = await call.service.propose(DeclareTypes(application, body[TYPES], body[PRUNE]))
+    return Reply({"shared": shared}, headers=write_headers(committed))
 
 
 @resource.get("/encryption", roles=READ, scope=ALL_QUEUES, query=READING)

@@ -36,7 +36,7 @@ KEPT_FIELDS = frozenset({
     # Schedules, and the options of their tasks and of types.
     "cron", "every", "timezone", "overlap", "catch_up", "jitter", "starts_at", "ends_at",
     "priority", "max_attempts", "backoff", "timeout", "ttl", "retention", "requires", "limits",
-    "notify",
+    "notify", "application", "prune",
     # The cluster.
     "raft", "to", "reason", "days",
 })  # fmt: skip

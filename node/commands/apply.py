@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from quorate.client.client import Client
-from quorate.node.applying import ApplyOptions, Change, applied, apply_type_options
+from quorate.node.applying import ApplyOptions, Change, applied, apply_types
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options, option
 from quorate.node.commands.output import print_table
@@ -19,7 +19,8 @@ application_option = option(
     "--application",
     variable="QUORATE_APPLICATION",
     metavar="NAME",
-    help="Name of your application; needed if another one has a module of the same name.",
+    help="Name of your application, if several share the cluster. It separates their modules, but"
+    " not their task types, whose names hold for the whole cluster.",
 )
 
 
@@ -63,7 +64,7 @@ async def apply_and_print(
     try:
         async for change in applied(client, modules, options):
             rows.append(change._asdict())  # noqa: PERF401 - A failure must keep the rows so far.
-        of_types = await apply_type_options(client, modules, dry_run=options.dry_run)
+        of_types = await apply_types(client, modules, options)
         rows += [change._asdict() for change in of_types]
     finally:
         if rows:

@@ -26,7 +26,8 @@ _ALWAYS = READS | {
     "disown_limit", "disown_queue", "disown_schedule", "copy_keys",
     "add_chunk", "drop_upload", "set_audit_retention", "set_encryption_rule", "resubmit",
     "begin_maintenance", "end_maintenance", "refuse_type", "accept_type", "cancel_operation",
-    "emit", "keep_logs", "set_type_options", "add_steps", "suspend", "restart", "wake", "run_now",
+    "emit", "keep_logs", "set_type_options", "declare_types",
+    "add_steps", "suspend", "restart", "wake", "run_now",
     "announce_stop",
 }  # fmt: skip
 _IF_NAMED = (

@@ -67,6 +67,7 @@ from quorate.cluster.state_machine.operations.commands import (
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.operations.text_matches import ReportMatches
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
+from quorate.cluster.state_machine.owners.declared_types import DeclareTypes
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
@@ -183,6 +184,7 @@ WRITTEN = {
     SetAuditRetention(7): "924a07",
     RefuseType("t", "r"): "9343a174a172",
     AcceptType("t"): "9244a174",
+    DeclareTypes("a", ("t",), prunes=True): "9453a16191a174c3",
     SetEncryptionRule("t", "p", ("p.a",)): "944ea174a17091a3702e61",
     Send((NewTask("i", b"", TaskSpec("t", "j")),), "n", b"p", "json", ("q",)): (
         "964f9197a169c400c42d97a174a16aa764656661756c7404950494cd1388cd07d0ce0036ee8064c0"

@@ -138,7 +138,7 @@ def test_a_waiting_task_survives_new_names_of_its_field_and_its_type(quorate_clu
 
     fixes = block(DEPLOYING, "AliasChoices"), block(DEPLOYING, "former_names")
     shop = save("shop", first.partition("class Order")[0], *fixes)
-    enter(block(DEPLOYING, "--queue", "sh").splitlines()[-1]).check_returncode()
+    enter(block(DEPLOYING, "--queue ", "sh").splitlines()[-1]).check_returncode()
     quorate_cluster.serve(shop)
 
     assert handle.ended(timeout=30)["status"] == "completed"
@@ -189,5 +189,17 @@ def test_declarations_are_applied_and_pruned(save, enter):
 
     assert_shown(enter, block(DEPLOYING, "quorate apply", "console"))
 
-    for line in block(DEPLOYING, "--prune", "sh").splitlines():
+    for line in block(DEPLOYING, "--dry-run", "sh").splitlines():
         enter(line).check_returncode()
+
+
+def test_several_applications_have_their_own_types(save, enter):
+    save("tasks", block(DEPLOYING, "# tasks.py"))
+    applying = block(DEPLOYING, "--application", "sh").splitlines()[0]
+
+    own, other = enter(applying), enter(applying.replace("blog", "shop"))
+
+    assert 'queue: unset -> "blog.mail"' in own.stdout
+    assert "has declared" not in own.stderr
+    assert "the application blog has declared these task types too: blog.send_email" in other.stderr
+    assert (own.returncode, other.returncode) == (0, 0)

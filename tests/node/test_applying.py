@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 from pathlib import Path
 
@@ -10,7 +11,8 @@ import pytest
 
 from quorate import Client, Limit, Queue, Submission, schedule, task
 from quorate.cluster.errors import ConfigurationError
-from quorate.node.applying import ApplyOptions, applied
+from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.node.applying import ApplyOptions, applied, apply_types
 from tests.fixtures import test_released
 from tests.intervals import DECADE
 
@@ -189,3 +191,130 @@ async def test_a_pattern_takes_over_from_the_modules_of_its_package_only(client)
         "other": ["shopping"],
         "theirs": ["b:shop.main"],
     }
+
+
+def mail(**options):
+    return {"tasks": [task("tasks.send_email", **options)(lambda: None)]}
+
+
+async def apply_mail(client, caplog, modules, **options):
+    """The notes of the changed types, and the applications that the warnings name."""
+    caplog.clear()
+    changes = await apply_types(client, modules, ApplyOptions(**options))
+    return [each.note for each in changes], re.findall(r"application (\S+) has", caplog.text)
+
+
+async def test_each_changed_option_is_printed(client, caplog):
+    await apply_mail(client, caplog, mail(queue="shop", ttl=60, limits=[crm()], priority=7))
+
+    (note,), _ = await apply_mail(client, caplog, mail(queue="blog", priority=7, timeout=0.5))
+
+    assert note == (
+        'queue: "shop" -> "blog", timeout: unset -> 0.5, ttl: 60 -> unset,'
+        ' limits: {"crm": 1} -> unset'
+    )
+
+
+async def test_every_option_of_a_type_can_be_printed(client, caplog):
+    options = {"queue": "q", "priority": 7, "max_attempts": 2, "backoff": {"initial": 3}}
+    options |= {"timeout": 1, "ttl": 2, "retention": 0, "requires": ["gpu"], "meta": {"a": "b"}}
+    options |= {"limits": {"crm": 2}, "notify": {"type": "done"}, "batch": {"size": 5}}
+    await client.call("set_type_options", {"options": {"tasks.send_email": options}})
+
+    (note,), _ = await apply_mail(client, caplog, mail())
+
+    assert note.count("-> unset") == len(options) == len(TypeOptions._fields) - 1
+    assert 'batch: {"size": 5, "wait": 0, "per_tenant": false} -> unset' in note
+
+
+@pytest.mark.parametrize("options", [{}, {"ttl": 60}], ids=["without options", "with options"])
+async def test_a_type_of_another_application_gives_a_warning(client, caplog, options):
+    async def others(**given):
+        return (await apply_mail(client, caplog, mail(**options), **given))[1]
+
+    assert await others(application="trial", dry_run=True) == []
+    assert await others(application="shop") == await others(application="shop") == []
+    assert await others(application="blog", dry_run=True) == ["shop"]
+    assert 'Rename yours, as in @task("blog.send_email")' in caplog.text
+    assert await others(application="blog") == await others(application="blog") == ["shop"]
+    assert await others(application="shop") == ["blog"]
+    assert await others() == ["blog", "shop"]
+
+
+async def test_the_warning_ends_when_the_type_is_renamed_and_pruned(client, caplog):
+    renamed = {"tasks": [task("blog.send_email")(lambda: None)]}
+    await apply_mail(client, caplog, mail(), application="blog")
+
+    await apply_mail(client, caplog, renamed, application="blog", prune=True)
+
+    assert await apply_mail(client, caplog, mail(), application="shop") == ([], [])
+
+
+async def test_a_renamed_application_takes_its_types_over(client, caplog):
+    await apply_mail(client, caplog, mail(), application="old")
+    taking = {"application": "new", "taken_over": ("old:tasks",)}
+
+    assert await apply_mail(client, caplog, mail(), **taking, dry_run=True) == ([], [])
+    assert await apply_mail(client, caplog, mail(), dry_run=True) == ([], ["old"])
+    assert await apply_mail(client, caplog, mail(), **taking) == ([], [])
+    assert await apply_mail(client, caplog, mail()) == ([], ["new"])
+
+
+async def test_earlier_rules_get_the_options_without_the_application(tmp_path, caplog):
+    release = Path(test_released.__file__).with_name("released-0.8.0")
+    shutil.copytree(release / "data", tmp_path / "data")
+    written = json.loads((release / "contents.json").read_text("utf-8"))
+
+    async with test_released.serving(tmp_path / "data", written) as client:
+        notes, _ = await apply_mail(client, caplog, mail(ttl=60), application="shop")
+
+    assert notes == ["ttl: unset -> 60"]
+    assert not [each for each in caplog.records if each.name == "quorate.node.applying"]
+
+
+async def test_the_same_times_in_another_queue_are_no_rename(client):
+    await apply(client, {"tasks": [scheduled("tasks.bill", "@daily", queue="shop")]})
+    blog = {"tasks": [scheduled("tasks.digest", "@daily", queue="blog")]}
+
+    created, kept = [each async for each in applied(client, blog, ApplyOptions())]
+
+    assert (created.change, kept.change) == ("created", "kept")
+    assert kept.note.startswith("both this and tasks.digest run")
+    assert kept.note.endswith("quorate schedules delete tasks.bill")
+    assert [*await owners(client)] == ["tasks.bill", "tasks.digest"]
+
+
+@pytest.mark.parametrize("application", [None, "shop"])
+@pytest.mark.parametrize("name", [None, "nightly"])
+async def test_former_names_replace_the_schedule_of_a_renamed_module(client, application, name):
+    await apply(client, {"old": [scheduled("old.report", name=name)]}, application=application)
+    await client.pause_schedule(name or "old.report")
+    moved = scheduled("new.report", "@hourly", name, former_names=["old.report"], queue="other")
+
+    await apply(client, {"new": [moved]}, application=application)
+
+    (left,) = await client.schedules()
+    assert (left["task"]["type"], left["paused"]) == ("new.report", True)
+    assert left["owners"] == ["shop:new" if application else "new"]
+
+
+async def test_former_names_replace_a_schedule_whose_successor_runs_already(client):
+    await apply(client, {"old": [scheduled("old.report")]})
+    await apply(client, {"new": [scheduled("new.report")]})
+    await client.pause_schedule("old.report")
+
+    changes = await apply(client, {"new": [scheduled("new.report", former_names=["old.report"])]})
+
+    assert changes == ["schedule old.report renamed", "schedule new.report unchanged"]
+    assert [each["paused"] for each in await client.schedules()] == [False]
+
+
+@pytest.mark.parametrize(("theirs", "ours"), [("shop", "blog"), ("shop", None), (None, "blog")])
+async def test_former_names_replace_no_schedule_of_others(client, theirs, ours):
+    await apply(client, {"tasks": [scheduled()]}, application=theirs)
+    await client.put_schedule("customer-7", Submission("report"), every=DECADE)
+    renamed = {"tasks": [scheduled("blog.report", former_names=["report"])]}
+
+    await apply(client, renamed, application=ours, prune=True)
+
+    assert [*await owners(client)] == ["blog.report", "customer-7", "report"]

@@ -180,8 +180,22 @@ class Completions(TypedDict):
     refused: Sequence[object]
 
 
+class OptionChange(TypedDict):
+    type: str
+    option: str
+    old: Annotated[Any, "Null if the type did not have the option."]
+    new: Annotated[Any, "Null if the type no longer has the option."]
+
+
 class TypeChanges(TypedDict):
     changed: Annotated[list[str], "The types that had other options."]
+    options: Annotated[list[OptionChange], "The options that differ."]
+
+
+class SharedTypes(TypedDict):
+    shared: Annotated[
+        dict[str, list[str]], "For each other application, which of the types it has declared."
+    ]
 
 
 class EncryptionRule(TypedDict):

@@ -71,6 +71,7 @@ from quorate.cluster.state_machine.operations.queries import ListOperations
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.operations.text_matches import FindMatches, ReportMatches
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
+from quorate.cluster.state_machine.owners.declared_types import DeclareTypes
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
@@ -400,6 +401,8 @@ def archive_commands(machine: StateMachine) -> Iterator[Command[Any]]:
     if machine.version >= 6:
         yield machine.answer(PlanOrphans()) or DeleteOrphans((), ())
         yield SetEncryptionRule("rare", "customer", ("customer.name",))
+    if machine.version >= 10:
+        yield DeclareTypes("shop", ("rare",))
 
 
 def maintenance_draws(index: int, machine: StateMachine) -> tuple[tuple[int, Command[Any]], ...]:

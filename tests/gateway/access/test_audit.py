@@ -60,6 +60,7 @@ SETTINGS = (
     ("erase_tenant", {"tenant": "acme"}),
     ("begin_maintenance", {"reason": "a bug"}),
     ("end_maintenance", None),
+    ("declare_types", {"application": "shop", "types": ["x"]}),
     ("set_encryption_rule", {"type": "other", "clear": []}),
     ("refuse_type", {"type": "x"}),
     ("accept_type", {"type": "x"}),

@@ -116,6 +116,8 @@ async def use_a_worker(client):
 async def use_maintenance(client):
     await client.call("set_encryption_rule", {"type": "secret", "clear": ["name"]})
     await client.call("encryption_rules")
+    await client.call("declare_types", {"application": "shop", "types": ["secret"]})
+    await client.call("declare_types", {"types": ["secret"]})
     await client.refuse_type("bad", "a reason")
     await client.begin_maintenance()
     operation = await client.purge_queue("purged")

@@ -34,7 +34,8 @@ class Command(BaseCommand):
             "--application",
             metavar="NAME",
             default=os.environ.get("QUORATE_APPLICATION") or None,
-            help="Name of your project; needed if another one has a module of the same name.",
+            help="Name of your project, if several share the cluster. It separates their modules,"
+            " but not their task types, whose names hold for the whole cluster.",
         )
         add(
             "--take-over",
