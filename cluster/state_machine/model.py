@@ -164,3 +164,4 @@ class Lease(NamedTuple):
     holds_units: bool = False  # Whether a named limit or one of its queue counts the run.
     # Unless an earlier run has left a trace: the worker, and the times created, due and started.
     first_attempt: tuple[str, int, int | None, int] | None = None
+    created_at_ms: int | None = None  # Set if the id is no UUIDv7, which would have that time.

@@ -29,7 +29,7 @@ def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
 # Copying this is much quicker than building so large a dict for each task.
 _EMPTY = cast("types.LeasedTask", dict.fromkeys(types.LeasedTask.__annotations__))
 del _EMPTY["data_bytes"], _EMPTY["batch"], _EMPTY["other_code_was_cut_off"], _EMPTY["origin_tenant"]
-del _EMPTY["holds_units"], _EMPTY["first_attempt"], _EMPTY["baggage"]
+del _EMPTY["holds_units"], _EMPTY["first_attempt"], _EMPTY["baggage"], _EMPTY["created_at"]
 
 
 def shown_lease(given: Lease) -> types.LeasedTask:
@@ -54,6 +54,8 @@ def shown_lease(given: Lease) -> types.LeasedTask:
     shown["replay"] = given.replay
     if given.first_attempt is not None:
         shown["first_attempt"] = _shown_first_attempt(*given.first_attempt)
+    if given.created_at_ms is not None:
+        shown["created_at"] = timestamps.written(given.created_at_ms)
     if given.payload_bytes:
         shown["data"], shown["data_bytes"] = None, given.payload_bytes
     if given.batch is not None:

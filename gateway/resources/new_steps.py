@@ -110,6 +110,11 @@ ERROR = Field("error", check_error, "The error of a function; it is shortened to
 SLEEP = Field("sleep", check_seconds, "Seconds until the step completes.")
 UNTIL = Field("until", field_types.instant, "The time at which the step completes.")
 TASK = Field("task", Check(_child, CHILD_TASK.schema), "A child task, whose end ends the step.")
+TASK_ID = Field(
+    "task_id",
+    field_types.uuid,
+    "With `task`: the id that a new child gets. If that is taken, the child gets a random id.",
+)
 CANCELS = Field(
     "cancel", Check(_true, {"const": True}), "Cancels the step if it is open, and its child."
 )
@@ -156,6 +161,7 @@ _STEP = Shape(
     "NewStep",
     *(NAME, RESULT, ERROR, SLEEP, UNTIL, TASK, CANCELS, ATTEMPT, INPUTS, COMPENSATES, UNCERTAIN),
     Field(EXCEPTION.name, EXCEPTION.check, "With `error`; it is shortened to 32 KiB."),
+    TASK_ID,
     UPLOAD,
     what="a step",
     rule={
@@ -163,7 +169,11 @@ _STEP = Shape(
             *({"required": [name]} for name in _OUTCOMES),
             {"required": [ATTEMPT.name], "not": {"required": [ERROR.name]}},
         ],
-        "dependentRequired": {EXCEPTION.name: [ERROR.name], UPLOAD.name: [RESULT.name]},
+        "dependentRequired": {
+            EXCEPTION.name: [ERROR.name],
+            TASK_ID.name: [TASK.name],
+            UPLOAD.name: [RESULT.name],
+        },
         **replacing(RESULT.name),
     },
 )
@@ -177,8 +187,9 @@ def _step(value: object) -> Members:
     if len(given.keys() & _OUTCOMES) + begins != 1:
         names = ", ".join(_OUTCOMES)
         raise field_types.refused(f"must have exactly one of {names}, or only {ATTEMPT.name}")
-    if EXCEPTION.name in given and ERROR.name not in given:
-        raise Invalid((f".{EXCEPTION.name}", f"can only be given together with {ERROR.name}"))
+    for name, needed in ((EXCEPTION.name, ERROR.name), (TASK_ID.name, TASK.name)):
+        if name in given and needed not in given:
+            raise Invalid((f".{name}", f"can only be given together with {needed}"))
     if UPLOAD.name in given and given.get(RESULT.name, True) is not None:
         raise Invalid((f".{RESULT.name}", f"must be null if {UPLOAD.name} is given"))
     return step
@@ -258,6 +269,7 @@ def _adding_of(body: Body) -> Adding:
     members = problems.parse(_NEW_STEPS, body.value)
     steps: list[NewStep] = []
     children: list[tuple[int, _Child]] = []
+    proposed: list[str] = []
     for place, step in enumerate(members[STEPS]):
         if step[COMPENSATES] == CLEANUP and members[REPLAY] < THIRD_REPLAY:
             message = f"{CLEANUP!r} needs replay {THIRD_REPLAY}, not {members[REPLAY]}"
@@ -269,6 +281,7 @@ def _adding_of(body: Body) -> Adding:
         if step.has(TASK):
             steps.append(new(task=len(children)))
             children.append((place, step[TASK]))
+            proposed.append(step.get(TASK_ID, ""))
         else:
             steps.append(new(**_outcome(step, place, body), is_uncertain=step[UNCERTAIN]))
     return partial(
@@ -283,6 +296,7 @@ def _adding_of(body: Body) -> Adding:
         warnings=tuple(members[WARNINGS]),
         untimed_ms=members.get(UNTIMED, 0),
         has_more=members[MORE],
+        proposed_ids=tuple(proposed) if any(proposed) else (),
     )
 
 

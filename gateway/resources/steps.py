@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from typing import cast
 
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.model import FINAL
 from quorate.cluster.state_machine.rule_versions import (
+    CHILD_IDS_FROM,
     LARGE_STEPS_FROM,
     RESUME_FROM,
     STEP_LIMITS_FROM,
@@ -126,6 +128,10 @@ async def add_steps(call: Call, task_id: str, adding: Adding) -> Reply[types.Ste
         if step.attempt is not None and step.attempt.limits:
             await call.service.check_rules(STEP_LIMITS_FROM, "the limits of a step")
     await call.service.check_rules(rules_for(command), _NEWER_FIELDS)
+    if command.proposed_ids and call.service.rules < CHILD_IDS_FROM:
+        await call.service.learn_rules()
+        if call.service.rules < CHILD_IDS_FROM:
+            command = replace(command, proposed_ids=())
     committed = await call.service.propose(command)
     return await page_after_adding(command, committed.index, call)
 

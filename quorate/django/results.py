@@ -106,7 +106,7 @@ def from_lease(context: Context, data: Mapping[str, Any]) -> Stored:
     """Describe a running task with what its worker knows, which is nothing of earlier attempts."""
     known = context._first_attempt or {
         "run_at": None,
-        "created_at": _time_of(context.task_id),
+        "created_at": context._created_at or _time_of(context.task_id),
         "started_at": datetime.now(UTC).isoformat(),
     }
     return {

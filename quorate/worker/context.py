@@ -246,6 +246,7 @@ class Context:
     _is_origin: bool = field(default=True, repr=False, compare=False)
     _origin_tenant: str | None = field(default=None, repr=False, compare=False)
     _first_attempt: Mapping[str, Any] | None = field(default=None, repr=False, compare=False)
+    _created_at: str | None = field(default=None, repr=False, compare=False)
     _timeout_seconds: float | None = field(default=None, repr=False, compare=False)
     _source: WorkflowSource | None = field(default=None, repr=False, compare=False)
     _workflow: Workflow | None = field(default=None, repr=False, compare=False)

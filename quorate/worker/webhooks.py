@@ -114,9 +114,8 @@ class _Receiver:
         if not pace.may_send(time.monotonic(), context.task_id):
             raise self._deferral(context, pace)
         task_id = context.task_id or new_id()  # A test's context has no id.
-        body = encode(
-            {"type": self._name, "timestamp": _time_of(task_id), "data": data}, Format.JSON
-        )
+        created_at = context._created_at or _time_of(task_id)
+        body = encode({"type": self._name, "timestamp": created_at, "data": data}, Format.JSON)
         message_id = task_id if is_own_task else _id_of_call(context, task_id, body)
         timeout = context._timeout_seconds if is_own_task else self._options.get("timeout")
         seconds = cast("float", timestamps.in_seconds(timeout or ANSWER_SECONDS))

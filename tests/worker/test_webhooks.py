@@ -59,6 +59,23 @@ def test_each_secret_verifies_a_delivery(deliver, receiver):
         Webhook(b"another secret").verify(body, headers)
 
 
+@pytest.mark.slow
+def test_a_child_has_the_time_of_its_submission_in_each_attempt(quorate_cluster, receiver):
+    hook, receiver.answers = webhook("hooks.child", url=receiver.url, secrets=[OLD]), [500]
+
+    @task("parent")
+    async def parent(context: Context) -> None:
+        await context.step("tell", hook, 1)
+
+    quorate_cluster.serve(parent, hook)
+    parent.submit()
+    quorate_cluster.run_until_idle()
+
+    (child,) = quorate_cluster.submitted(hook)
+    times = [json.loads(body)["timestamp"] for body, _headers in receiver.requests]
+    assert (child["id"][14], times) == ("8", [child["created_at"]] * 2)
+
+
 # Python 3.15 warns when it formats a traceback of code that `runpy` has run.
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:Module globals is missing a __spec__.loader")

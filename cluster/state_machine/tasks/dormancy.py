@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.tasks import (
     cancellation,
     dependencies,
     family,
+    step_retries,
     steps,
     transitions,
 )
@@ -79,7 +80,7 @@ def _reopen_steps(state: State, task: Task, own: Steps) -> dict[str, str]:
     """Returns the dependencies to wait for: see `dependencies.begin`."""
     anew = dict.fromkeys(steps.of(state, family.lineage(state, task)[-1]).anew)
     awaited = [step for step in own.interrupted_steps() if step.is_dependency]
-    steps.discard(state, task, awaited + replaced_steps(own, anew))
+    step_retries.discard_replaced(state, task, own, awaited + replaced_steps(own, anew))
     for step in own.interrupted_steps():
         step.stake = NO_STAKE if step.stake < ERASURE_AT_STAKE else step.stake
         steps.revive(state, task, step)

@@ -351,6 +351,8 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
         else None,
         spec.has_limiters,
         _first_attempt(state, task, run, worker),
+        # This is `terms.is_dated`, without a call for each task.
+        None if task.id[14:15] == "7" else task.created.wall_ms + state.calendar_offset_ms,
     )
     return _new(Lease, values)
 

@@ -20,6 +20,7 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Run, Task, steps_of
 from quorate.cluster.state_machine.rule_versions import (
+    CHILD_IDS_FROM,
     CHILD_RETRIES_FROM,
     KEPT_KEYS_FROM,
     KEPT_TRACES_FROM,
@@ -302,14 +303,31 @@ def _discard(state: State, task: Task, own: Steps, lost: list[Step], start: Step
         steps.discard(state, task, lost)
         step_output.retried(transitions.run_of(state, task), lost)
     names = [step.name for step in lost if _is_counted(state, task, own, step)]
-    # By these, a worker finds the former name of a step that was renamed.
-    names += [step.name for step in lost if step.name in (own.resumable or ())]
+    names += _counted_children(state, task, own, lost)
     if start is not None and task.spec.plain.replay != FIRST_REPLAY:
         names.append(RETRIES_FROM)  # Also a function that was never saved may have been undone.
     _remember(state, task, own, names)
     on_path = _on_a_path(state, task, own, earlier)
     for step in [each for each in earlier if each.name in on_path or _undoes(each)]:
         _keep_beginning(state, task, own, step)
+
+
+def discard_replaced(state: State, task: Task, own: Steps, replaced: list[Step]) -> None:
+    """Discard the steps of a dormant task whose children start anew, or that are dependencies."""
+    steps.discard(state, task, replaced)
+    if state.machine_version >= CHILD_IDS_FROM:
+        _remember(state, task, own, _counted_children(state, task, own, replaced))
+
+
+def _counted_children(state: State, task: Task, own: Steps, lost: list[Step]) -> list[str]:
+    """The *lost* steps of children whose counts in `Steps.discarded` rise.
+
+    The count is a part of the id that a worker proposes. By it, a worker also finds the former name
+    of a step that was renamed.
+    """
+    if state.machine_version >= CHILD_IDS_FROM and task.spec.plain.replay >= THIRD_REPLAY:
+        return [step.name for step in lost if step.kind is StepKind.TASK and not step.is_dependency]
+    return [step.name for step in lost if step.name in (own.resumable or ())]
 
 
 def _is_counted(state: State, task: Task, own: Steps, step: Step) -> bool:

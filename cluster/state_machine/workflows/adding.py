@@ -6,6 +6,7 @@ adds all of them or none. In this file, *news* are those others, and *own* are t
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any, Final
 
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
@@ -28,7 +29,7 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import CHILD_IDS_FROM, STEPS_FROM
 from quorate.cluster.state_machine.scope import Scope, new_tasks, of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
@@ -74,6 +75,7 @@ def _described(command: AddSteps) -> dict[str, Any]:
         "lease_token": command.lease_token,
         "steps": [new.name for new in command.steps],
         "tasks": [task_fields(task) for task in command.tasks],
+        **({"proposed_ids": list(command.proposed_ids)} if command.proposed_ids else {}),
         "namespace": command.namespace,
     }
 
@@ -157,6 +159,9 @@ def _save(
     added = [new for new in given if new.spec.type not in state.of(Maintenance).refused_types]
     if refused := _refusal(state, task, command, news, added):
         return refused
+    if given and command.proposed_ids and state.machine_version >= CHILD_IDS_FROM:
+        named = children.with_proposed_ids(state, command.tasks, command.proposed_ids)
+        command = replace(command, tasks=named)
     ancestors = family.lineage(state, task) if given else []
     own = steps_of(task)
     if error := _excess(state, own, news, len(ancestors)):

@@ -55,6 +55,24 @@ def check(state: State, given: list[NewTask], visible: Patterns) -> Refused | No
     )
 
 
+def with_proposed_ids(
+    state: State, given: tuple[NewTask, ...], proposed: tuple[str, ...]
+) -> tuple[NewTask, ...]:
+    """Give each child its *proposed* id. If another task has that id, the child keeps its own.
+
+    Raises:
+        NotLookedUp: the archive may have some of the ids.
+    """
+    lookups.require(state, filter(None, proposed))
+    taken = dict.fromkeys(["", *[new.id for new in given]])
+    named = []
+    for new, task_id in zip(given, proposed, strict=True):
+        is_free = task_id not in taken and lookups.known_task(state, task_id) is None
+        named.append(NewTask(task_id, *new[1:]) if is_free else new)
+        taken[task_id] = None
+    return tuple(named)
+
+
 def add(
     state: State,
     ancestors: list[Task],

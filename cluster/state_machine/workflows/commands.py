@@ -99,6 +99,8 @@ class AddSteps(Command[Accepted | Refused]):
     # Whether further children follow. Those that would stop a retry are then left out, and the
     # worker sends them again at the end.
     has_more: bool = field(default=False, metadata={"since": 7})
+    # For each of `tasks`, the id that it gets unless that is taken. An empty text proposes none.
+    proposed_ids: tuple[str, ...] = field(default=(), metadata={"since": 10})
 
 
 @dataclass(frozen=True, slots=True)

@@ -108,6 +108,7 @@ class LeasedTask(TypedDict):
     argument: str | None
     failed_starts: Count
     scheduled_for: Time | None
+    created_at: NotRequired[Annotated[Time, "Present if the id is no UUIDv7, which has that time."]]
     waited: Seconds | None
     deliveries: Annotated[Count, "How often the task was leased, including this lease."]
     max_attempts: Count

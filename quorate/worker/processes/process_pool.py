@@ -480,6 +480,7 @@ def _fields_of(context: Context) -> dict[str, Any]:
         "_is_origin": context._is_origin,
         "_origin_tenant": context._origin_tenant,
         "_first_attempt": context._first_attempt,
+        "_created_at": context._created_at,
     }
 
 

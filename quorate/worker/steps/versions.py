@@ -29,6 +29,7 @@ class Rules:
         self.keeps_cancel = third  # No timeout turns a cancel into `TimeoutError`.
         self.ends_group_cancel = third  # A `TaskGroup` that has failed breaks no later timeout.
         self.resumes_children = third  # Otherwise a retry makes them anew.
+        self.proposes_ids = third  # Of children. Only then does a retry count their steps.
         self.saves_past_timeouts = third  # Also one that is over when its block begins.
         self.passes_alerts = third  # A step in `compensating(False)` makes no retry keep a failure.
         self.keeps_one_path = third  # Of a patch, whichever code gets the workflow.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import threading
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -24,7 +23,6 @@ from quorate.cluster.state_machine.step_values import (
     CLEANUP,
     DEPENDENCY_PREFIX,
     PATCH_PREFIX,
-    RETRIES_FROM,
 )
 from quorate.conversion import results
 from quorate.conversion.annotations import shown
@@ -222,13 +220,7 @@ class Workflow:
         """The key of the step whose function is calling."""
         if (step := calling_step(self.replay)) is None:
             raise RuntimeError("context.step_key exists only inside the function of a step")
-        journal = self.replay.journal
-        discarded = journal.discarded.get(step.name, 0)
-        name = self.replay.matching.name_for_key(step.name)
-        text = f"{self.context.task_id}\n{journal.restarts}\n{name}\n{discarded}"
-        if retries := journal.discarded.get(RETRIES_FROM):
-            text += f"\n{retries}"
-        key = hashlib.sha256(text.encode()).hexdigest()[:32]
+        key = self.replay.matching.key_of_step(self.context.task_id, step.name)
         for watch in on_step_key.get():
             watch(key)
         return key

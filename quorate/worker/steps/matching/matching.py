@@ -6,6 +6,7 @@ only keeps new steps from starting, and ends the run if nothing else can.
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections import defaultdict
 from collections.abc import Callable, Mapping
@@ -13,7 +14,12 @@ from copy import copy
 from functools import cached_property
 from itertools import chain
 
-from quorate.cluster.state_machine.step_values import AFTER_EXCEPTION, BEGUN_PREFIX, CLEANUP
+from quorate.cluster.state_machine.step_values import (
+    AFTER_EXCEPTION,
+    BEGUN_PREFIX,
+    CLEANUP,
+    RETRIES_FROM,
+)
 from quorate.conversion.encryption.keys import Key, key_of
 from quorate.worker.context import GiveUp
 from quorate.worker.handler import Handler
@@ -188,9 +194,19 @@ class Matching:
                 ' it. With match_steps="inputs", a step runs again whenever its inputs change'
             )
 
-    def name_for_key(self, name: str) -> str:
-        """The name from which a step's key is made. Earlier code must get the same key."""
-        return next(iter(self._former_names(name)), name)
+    def key_of_step(self, task_id: str, name: str) -> str:
+        """The `step_key` of a function. Earlier code, which knows a former name, gets the same."""
+        journal = self._journal
+        first_name = next(iter(self._former_names(name)), name)
+        text = f"{task_id}\n{journal.restarts}\n{first_name}\n{journal.discarded.get(name, 0)}"
+        if retries := journal.discarded.get(RETRIES_FROM):
+            text += f"\n{retries}"
+        return hashlib.sha256(text.encode()).hexdigest()[:32]
+
+    def id_of_child(self, task_id: str, name: str) -> str:
+        """The step's key as a UUIDv8 (RFC 9562, §5.8), so a restored cluster gets the same id."""
+        key = self.key_of_step(task_id, name)
+        return f"{key[:8]}-{key[8:12]}-8{key[13:16]}-9{key[17:20]}-{key[20:]}"
 
     def release(self) -> None:
         """Forget the steps of the run, which has ended."""

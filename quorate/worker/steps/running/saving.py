@@ -30,6 +30,7 @@ POLL_SECONDS = 20
 AGAIN_SECONDS = 0.5  # The pause after the cluster had no room for a request.
 GIVE_BACK_SECONDS = 2.0  # The same if the task gives up its slot meanwhile.
 _FULL = 429
+_PROPOSED_ID = "task_id"
 
 Answer = tuple[int, Object]
 # What a run tells its worker. `use`: the handler starts steps, so a cancellation must not stop it.
@@ -137,11 +138,22 @@ class _Exchange:
                 self._send()
             else:
                 self._on_end(self._pages)
+        elif self._drop_refused_ids(value):
+            self._send()
         # Parents that waited for memory in their slots would keep children from freeing it.
         elif status != _FULL or (self._has_children and value.get("code") == "cluster_full"):
             self._on_end(_failure(status, value))
         else:
             self._pending = asyncio.get_running_loop().call_later(AGAIN_SECONDS, self._send)
+
+    def _drop_refused_ids(self, problem: Object) -> bool:
+        """Nodes up to Quorate 0.8 refuse a proposed id. Return whether that has happened."""
+        fields = [error["field"] for error in problem.get("errors", ())]
+        if not any(field.endswith(f"].{_PROPOSED_ID}") for field in fields):
+            return False
+        for step in self._call[1]["steps"]:
+            step.pop(_PROPOSED_ID, None)
+        return True
 
 
 def _failure(status: int, problem: Object) -> Exception:
@@ -224,7 +236,11 @@ class Saver:
             if step.compensates is not None:
                 # A worker of 0.5.0 restarts at once, and would stop at a compensation after that.
                 sent["compensates"] = CLEANUP if self._replay.restart else step.compensates
-            has_children |= "task" in fields
+            if "task" in fields:
+                has_children = True
+                if self._replay.rules.proposes_ids:
+                    matching = self._replay.matching
+                    sent[_PROPOSED_ID] = matching.id_of_child(self._context.task_id, step.name)
         if has_children and self._replay.rules.is_versioned:
             self._stay.begin()
         body = {"steps": steps, "continues": continues, "cursor": cursor, **self._newer_fields()}
