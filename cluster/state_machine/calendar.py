@@ -15,7 +15,7 @@ from typing import NamedTuple, overload
 
 from quorate.cluster.state_machine.commands import Noted, SetCalendar
 from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.parts import Correction
+from quorate.cluster.state_machine.model import Correction
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import DATES_FROM, SET_BACKS_FROM

@@ -119,6 +119,14 @@ def due_ms(key: int) -> int:
     return key >> _NUMBER_BITS
 
 
+class Correction(NamedTuple):
+    """A jump forward over dates that the calendar had passed before the clocks were set back."""
+
+    since_ms: int  # The moment of the jump back, as a date of the uncorrected calendar.
+    reached_ms: int  # The last of these dates.
+    size_ms: int  # How much of the jump back is undone.
+
+
 class HeldLease(NamedTuple):
     """A lease without its task's bodies."""
 

@@ -10,8 +10,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
+from quorate.cluster.state_machine.model import Correction
 from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.packing import Packer
 from quorate.cluster.state_machine.records.tables import Tables
@@ -29,14 +30,6 @@ R = TypeVar("R")
 
 Row = tuple[Any, ...]  # A record as values that msgpack supports.
 Contents = Iterable[Sequence[Any]]  # The values of each section of one name; there may be none.
-
-
-class Correction(NamedTuple):
-    """A jump forward over dates that the calendar had passed before the clocks were set back."""
-
-    since_ms: int  # The moment of the jump back, as a date of the uncorrected calendar.
-    reached_ms: int  # The last of these dates.
-    size_ms: int  # How much of the jump back is undone.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

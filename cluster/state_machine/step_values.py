@@ -162,7 +162,7 @@ def advised(rules: int, selection: str) -> str:
 def advice_for_failed(parent: str | None, rules: int = RESUME_FROM) -> str:
     """What to tell somebody who wants to cancel a failed task, which has this *parent*."""
     if parent is None:
-        return "A retry would still run it. To prevent that, delete it"
+        return "A retry or a resume would still run it. To prevent that, delete it"
     if rules >= RESUME_FROM:
         return (
             "Resuming its parent would still run it. To cancel it, pause its queue, resume it by "

@@ -34,7 +34,10 @@ const AT_ONCE = 4; // A browser has six connections.
 /** The data of a task, exactly as the node writes it. */
 export const dataText = async ({ id }) => (await readWhole(`tasks/${part(id)}/data`)).text();
 
-const optionsOf = (one) => given(Object.fromEntries(COPIED.map((name) => [name, one[name]])));
+const optionsOf = (one) => ({
+	...given(Object.fromEntries(COPIED.map((name) => [name, one[name]]))),
+	...(one.schedule && { meta: { ...one.meta, quorate_scheduled_for: one.run_at } }),
+});
 
 /** Submit a task with the options of `one`. `data` is JSON. */
 export const submitLike = (one, id, data) =>

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import cast
 
+from quorate.client.copies import SCHEDULED_FOR_META
 from quorate.cluster.state_machine.model import Lease
 from quorate.gateway.responses.steps import page_bytes_max, shown_page
 from quorate.gateway.schema.response_sizes import (
@@ -67,18 +68,25 @@ def shown_lease(given: Lease) -> types.LeasedTask:
     if given.origin_tenant is not None:
         shown["origin_tenant"] = given.origin_tenant
     if given.traceparent:
-        shown["traceparent"], shown["tracestate"] = trace_context.parts(given.traceparent)
-        if baggage := trace_context.baggage_of(given.traceparent):
-            shown["baggage"] = baggage
-        shown["waited"] = number(given.waited_ms)
+        _add_trace(shown, given.traceparent, given.waited_ms)
     if given.progress is not None:
         shown["progress"] = stored(given.progress, given.progress_content_type)
-    if given.scheduled_for_ms is not None:
-        shown["scheduled_for"] = timestamps.written(given.scheduled_for_ms)
+    if given.scheduled_for_ms is not None or SCHEDULED_FOR_META in shown["meta"]:
+        # A copy has the time of its original. An invalid one is left out.
+        due_ms = given.scheduled_for_ms
+        due_ms = timestamps.parse(shown["meta"][SCHEDULED_FOR_META]) if due_ms is None else due_ms
+        shown["scheduled_for"] = timestamps.written(due_ms)
     if given.steps is not None:
         shown["steps"] = shown_page(given.steps)
         shown["depends_on"] = list(given.depends_on) or None
     return shown
+
+
+def _add_trace(shown: types.LeasedTask, traceparent: str, waited_ms: int | None) -> None:
+    shown["traceparent"], shown["tracestate"] = trace_context.parts(traceparent)
+    if baggage := trace_context.baggage_of(traceparent):
+        shown["baggage"] = baggage
+    shown["waited"] = number(waited_ms)
 
 
 @lru_cache(maxsize=64)  # The tasks of one log entry have the same times.

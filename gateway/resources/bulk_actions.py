@@ -14,6 +14,7 @@ from quorate.cluster.state_machine.rule_versions import (
     CHILD_RETRIES_FROM,
     DAMAGED_FROM,
     FILTERS_FROM,
+    FORWARD_RESUME_FROM,
     INCIDENTS_FROM,
     RESUME_FROM,
     STEPS_FROM,
@@ -236,6 +237,8 @@ async def _act(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
     if command.filter.is_of_incidents:
         what = "an action with the filter arguments, error_group, error_variant or children"
         await call.service.check_rules(INCIDENTS_FROM, what)
+    if command.needs_forward_resume:
+        await call.service.check_rules(FORWARD_RESUME_FROM, "an action with the variant of a step")
     if command.action is OperationKind.DELETE:
         command = replace(command, descendants_in=await call.service.deletable_queues())
     if command.over_ms:

@@ -15,6 +15,7 @@ from typing import NamedTuple
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.error_groups import Cause
+from quorate.cluster.state_machine.rule_versions import FORWARD_RESUME_FROM
 from quorate.cluster.state_machine.searches.causes import ListCauses, Share
 from quorate.gateway import time_slices
 from quorate.gateway.access.permits import current_caller
@@ -22,7 +23,7 @@ from quorate.gateway.access.redaction import readable_queues
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.resources.searches import FAILED_CHILDREN
-from quorate.gateway.resources.task_filters import WITHOUT_STATUS, filter_of, nested
+from quorate.gateway.resources.task_filters import WITHOUT_STATUS, filter_of, format_variant, nested
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource
 from quorate.gateway.schema import problems, queries
@@ -70,7 +71,7 @@ class _Variant:
         self.tenants: list[str | None] = []
 
     def add(self, share: Share) -> None:
-        queue, _, last, times, type_names, tenants = share
+        queue, _, last, times, type_names, tenants, _ = share
         if last > self.last:
             self.last = last
         self.queues.add(queue)
@@ -108,8 +109,9 @@ class _Group:
 class _Sums:
     """All shares. A monitor's readable queues share no group with its other queues."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, names_steps: bool) -> None:
         self.total = 0
+        self._names_steps = names_steps
         self._readable = readable_queues()
         self._variants: dict[tuple[Cause, bool], _Variant] = {}
 
@@ -117,7 +119,8 @@ class _Sums:
         variants, readable = self._variants, self._readable
         self.total += sum([len(share.times) for share in shares])
         for share in shares:
-            key = share.cause, bool(readable) and matches(readable, share.queue)
+            name = format_variant(share.step if self._names_steps else None, share.cause.variant)
+            key = Cause(share.cause.group, name), bool(readable) and matches(readable, share.queue)
             if (variant := variants.get(key)) is None:
                 if len(variants) >= CAUSES_MAX:
                     continue
@@ -158,7 +161,7 @@ class _Period(NamedTuple):
 
 @resource.get("/errors", roles=MONITOR, scope=OWN_QUEUES, query=_LISTING)
 async def list_error_groups(call: Call, members: Members) -> Reply[types.ErrorGroups]:
-    """Group failed tasks of all types by error, and each group by status code or name."""
+    """Group failed tasks of all types by error, and each group by step, status code or name."""
     service, reading, caller = call.service, queries.reading_of(members), current_caller()
     query = ListCauses(filter_of(members), of_children=members.get(FAILED_CHILDREN, False))
     request = query, members.get(SORT, "count"), queries.limit_of(members)
@@ -172,7 +175,8 @@ async def list_error_groups(call: Call, members: Members) -> Reply[types.ErrorGr
 async def _grouped(
     service: Service, until: float, query: ListCauses, sort: str, limit: int
 ) -> types.ErrorGroups:
-    answered, sums = await next_step(service, query, 0, until), _Sums()
+    answered = await next_step(service, query, 0, until)
+    sums = _Sums(names_steps=service.rules >= FORWARD_RESUME_FROM)  # Actions must find each row.
     sums.add(answered.value.shares)
     while answered.value.next is not None:
         query = replace(query, cursor=answered.value.next)

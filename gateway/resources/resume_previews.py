@@ -9,13 +9,14 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import replace
 
+from quorate.cluster.state_machine.operations import resumes
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.searches.resume_preview import (
     NAMES_MAX,
     Candidate,
     ListResumable,
+    ListStranded,
     PreviewResume,
-    StepLists,
 )
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.gateway.access.permits import renewed_caller
@@ -29,16 +30,22 @@ from quorate.gateway.server.service import Service
 from quorate.protocol import types
 
 GROUPS_MAX = 20
-_SIGNALLED_MAX = 100
+_IDS_MAX = 100
 
 _WARNING = (
     "The steps that run again get new step keys, so an effect that was not undone happens twice."
     " A step that stays does not run again, even if it was undone. Quorate cannot know what each"
     " compensation has undone."
 )
+_FORWARD = (
+    "The unfinished compensations are given up, but A FAILED COMPENSATION MAY HAVE HAD ITS EFFECT,"
+    " for example if only its response was lost. Check that nothing was undone."
+)
+_FINISHES = "A workflow that has begun to compensate finishes its compensations, and fails again."
 _REFUSED_SIGNALS = (
-    "A failed workflow refuses signals. If any were sent since the failure, send them again right"
-    " after the resume, before the workflow's wait times out."
+    "A failed workflow refuses signals and cancellations. If a customer has cancelled since the"
+    " failure, do not resume that workflow. If signals were sent, send them again right after the"
+    " resume, before the workflow's wait times out."
 )
 _OVERDUE = (
     "A workflow from a backup keeps its deadlines, so AN OVERDUE TIMEOUT FIRES AT ONCE. If it has"
@@ -50,95 +57,97 @@ _CANCELLED = (
     " as by hand or before a restore, resume it from that step instead."
 )
 _DISCARDED_SIGNALS = (
-    "The workflow WAITS AGAIN for each discarded signal, and times out if none comes. If such a"
-    " signal still holds, send it again right after the resume, with a new id or none. For"
-    " many, resume a few ids at a time, so that no wait ends first. "
+    "The workflow WAITS AGAIN for each discarded signal, and times out if none comes. If these"
+    " signals still hold, keep them (--signals keep). "
 )
 
 
 class _Group:
-    """Candidates that a resume treats alike. Each list has the steps of all of them."""
+    """Candidates that a resume treats alike. The first stands for all of them."""
 
     def __init__(self, first: Candidate) -> None:
         self.first, self.count = first, 0
         self._signalled: list[str] = []
-        self._lists: list[dict[str, None]] = [{} for _ in first.steps]
 
     def add(self, task: Candidate) -> None:
         self.count += 1
-        if task.steps.signals and len(self._signalled) < _SIGNALLED_MAX:
+        if task.steps.signals and len(self._signalled) < _IDS_MAX:
             self._signalled.append(task.id)
-        for names, further in zip(self._lists, task.steps, strict=True):
-            names.update(dict.fromkeys(further if len(names) <= NAMES_MAX else ()))
 
-    def shown(self) -> types.ResumeGroup:
-        first, steps = self.first, StepLists(*map(tuple, self._lists))
+    def shown(self, *, discards_signals: bool) -> types.ResumeGroup:
+        first, steps = self.first, self.first.steps
         return {
             "type": first.type,
             "count": self.count,
             "example": first.id,
             "resumed": first.left_out is None,
             "group": first.group,
+            "causes": _cut(first.causes),
+            "forward_from": first.forward_from,
             "again": _cut(steps.again),
             "stay": _cut(steps.stay),
             "compensations": _cut(steps.compensations),
             "unfinished_compensations": _cut(steps.unfinished),
-            "discarded_signals": _cut(steps.signals),
-            "signalled": self._signalled,
+            "discarded_signals": _cut(steps.signals) if discards_signals else [],
+            "reused_signals": [] if discards_signals else _cut(steps.signals),
+            "signalled": self._signalled if discards_signals else [],
         }
 
 
 class Survey:
-    """Collects the candidates of one resume. Ancestors must come first."""
+    """Collects the candidates of one resume, whose options *retry* has. Ancestors come first."""
 
-    def __init__(self, from_step: str | None) -> None:
+    def __init__(self, retry: Retry) -> None:
         self.parents: dict[str, None] = {}  # Those that are resumed, and have children.
         self.arrival = 0  # For `ActOnTasks.ended_by`.
-        self._from_step = from_step
+        self._retry = retry
         self._counts = Counter[str | None]()
-        self._groups: dict[tuple[str, str | None], _Group] = {}
+        self._groups: dict[tuple[object, ...], _Group] = {}
         self._reason: str | None = None
-        self._warning = None if from_step is None else _WARNING
+        self._warning = _WARNING if retry.from_step and not retry.goes_forward else None
+        self._oldest_runs: dict[str, str] = {}  # This and the next: by schedule.
+        self._waiting_runs: dict[str, dict[str, None]] = {}
+        self._revived: set[str] = set()  # The tasks that become unfinished.
+        self._oldest_number: int | None = None  # Of those.
+        self._dependants: list[str] = []
 
     def add(self, task: Candidate) -> None:
         """Count *task*, unless the resume of one of its ancestors takes care of it."""
         if task.left_out != "compensated" and not self.parents.keys().isdisjoint(task.ancestors):
+            self._revived.add(task.id)
+            return
+        if task.run is not None and self._must_wait(task.run):
+            self._waiting_runs.setdefault(task.run.schedule, {})[task.run.task_id] = None
             return
         self._counts[task.left_out] += 1
-        if task.left_out is None and task.is_from_backup:
-            self._warning = _OVERDUE
-        elif task.left_out is None and task.is_cancelled and task.steps.stay:
-            self._warning = self._warning or _CANCELLED
-        if task.left_out is None and task.has_children:
-            self.parents[task.id] = None
+        if task.left_out is None:
+            self._add_resumed(task)
         if task.left_out in (None, "compensated"):
-            if (key := (task.type, task.group)) not in self._groups:
-                self._groups[key] = _Group(task)
-            self._groups[key].add(task)
+            key = task.type, task.left_out, task.group or frozenset(task.causes)
+            self._groups.setdefault(key, _Group(task)).add(task)
         elif task.left_out == "skipped" and task.refused is not None:
             self._reason = self._reason or task.refused.detail
+
+    async def find_dependants(self, service: Service) -> None:
+        """Find the tasks that were cancelled because a resumed one had failed, at any distance."""
+        cursor, index, until = self._oldest_number, 0, end_of_search()
+        while cursor is not None:
+            answered = await next_step(service, ListStranded(cursor), index, until)
+            for task_id, dependency in answered.value.tasks:
+                if dependency in self._revived and task_id not in self._revived:
+                    self._revived.add(task_id)
+                    self._dependants.append(task_id)
+            cursor, index = answered.value.next, answered.index
 
     def shown(self, remarks: Iterable[str] = ()) -> types.ResumePreview:
         """The response. Its summary ends with *remarks*."""
         groups, counts = sorted(self._groups.values(), key=lambda e: -e.count), self._counts
-        start = "" if self._from_step is None else f" from {self._from_step!r}"
-        left_out = (
-            (counts["compensated"], "has compensated, and is", "have compensated, and are"),
-            (counts["skipped"], "cannot go on, and is", "cannot go on, and are"),
-            (
-                counts["unselected"],
-                "has not compensated in that way, and is",
-                "have not compensated in that way, and are",
-            ),
-        )
-        parts = [f"{counted(counts[None], 'task', 'tasks')} would be resumed{start}"]
-        parts += [f"{counted(*each)} left out" for each in left_out if each[0]]
-        shown = [each.shown() for each in groups]
+        shown = [group.shown(discards_signals=self._retry.discards_signals) for group in groups]
         resumed = [each for each in shown if each["resumed"] and (each["again"] or each["stay"])]
-        discards = any(each["discarded_signals"] for each in resumed)
+        discards = any(each["discarded_signals"] or each["signalled"] for each in resumed)
         advice = _DISCARDED_SIGNALS * discards + _REFUSED_SIGNALS
         return {
-            "summary": "; ".join([*parts, *remarks]),
+            "summary": "; ".join([*self._summary(), *remarks]),
             "matching": counts[None],
             "compensated": counts["compensated"],
             "skipped": counts["skipped"],
@@ -147,7 +156,50 @@ class Survey:
             "signals_advice": advice if resumed and self._warning != _OVERDUE else None,
             "groups": shown[:GROUPS_MAX],
             "other_groups": len(groups[GROUPS_MAX:]),
+            "waiting_runs": [
+                {"schedule": schedule, "count": len(ids), "tasks": list(ids)[:_IDS_MAX]}
+                for schedule, ids in self._waiting_runs.items()
+            ],
+            "dependants": self._dependants,
         }
+
+    def _must_wait(self, run: resumes.ExclusiveRun) -> bool:
+        oldest = self._oldest_runs.setdefault(run.schedule, run.task_id)
+        return run.is_busy or oldest != run.task_id
+
+    def _add_resumed(self, task: Candidate) -> None:
+        self._revived.update((task.id, *task.ancestors))
+        self._oldest_number = min(task.root_number, self._oldest_number or task.root_number)
+        if task.has_children:
+            self.parents[task.id] = None
+        if task.is_from_backup:
+            self._warning = _OVERDUE
+        elif task.steps.unfinished and self._retry.goes_forward:
+            self._warning = _FORWARD
+        elif task.group is not None:
+            self._warning = self._warning or _FINISHES
+        elif task.is_cancelled and task.steps.stay:
+            self._warning = self._warning or _CANCELLED
+
+    def _summary(self) -> list[str]:
+        counts, step = self._counts, self._retry.from_step
+        left_out = (
+            (counts["compensated"], "has compensated, and is", "have compensated, and are"),
+            (counts["skipped"], "cannot go on, and is", "cannot go on, and are"),
+            (
+                counts["unselected"],
+                "has not compensated in that way, and is",
+                "have not compensated in that way, and are",
+            ),
+            (
+                sum(map(len, self._waiting_runs.values())),
+                "would overlap with another run of its schedule, and is",
+                "would overlap with other runs of their schedules, and are",
+            ),
+        )
+        start = "" if step is None else f" from {step!r}"
+        resumed = f"{counted(counts[None], 'task', 'tasks')} would be resumed{start}"
+        return [resumed, *[f"{counted(*each)} left out" for each in left_out if each[0]]]
 
 
 async def of_task(service: Service, retry: Retry) -> types.ResumePreview:
@@ -156,12 +208,13 @@ async def of_task(service: Service, retry: Retry) -> types.ResumePreview:
     task = known(answered.value, "task", retry.task_id, {})
     if task.left_out == "skipped" and task.refused is not None:
         raise of_refusal(task.refused, {})
-    survey, remarks = Survey(retry.from_step), []
-    survey.add(task)
+    survey, remarks = Survey(retry), []
+    survey.add(task._replace(run=None))  # Whoever names a run may let it overlap.
     if task.left_out is None and (found := await retry_previews.read(service, retry)):
         retry_previews.check(retry, found)
         remarks = retry_previews.fates(list(found.children))
         remarks += [retry_previews.OF_BACKUP] * found.is_from_backup
+    await survey.find_dependants(service)
     return survey.shown(remarks)
 
 
@@ -171,8 +224,8 @@ async def of_filter(service: Service, command: ActOnTasks) -> Survey:
     Raises:
         Problem: 403 if it would reach a child in a queue that the caller's token may not use.
     """
-    query = ListResumable(command.filter, command.from_step, command.group, command.visible)
-    survey, until = Survey(command.from_step), end_of_search()
+    query = ListResumable(command)
+    survey, until = Survey(resumes.retry_of(command, "")), end_of_search()
     answered = await service.read(query, queries.FRESH)
     survey.arrival = answered.value.arrival
     while True:
@@ -184,7 +237,7 @@ async def of_filter(service: Service, command: ActOnTasks) -> Survey:
         answered = await next_step(service, query, answered.index, until)
     caller = renewed_caller()
     for task_id in survey.parents if caller is not None and caller.is_limited else ():
-        retry = Retry.resuming(task_id, command.from_step)
+        retry = resumes.retry_of(command, task_id)
         if found := await retry_previews.read(service, retry, queries.STALE):
             retry_previews.check(retry, found)
     return survey

@@ -8,19 +8,19 @@ from typing import cast
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.rule_versions import RESUME_FROM
+from quorate.cluster.state_machine.rule_versions import FORWARD_RESUME_FROM, RESUME_FROM
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.tasks.compensations import GROUP_CHARACTERS
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import bulk_actions, resume_previews, retries
 from quorate.gateway.resources.bulk_actions import DRY_RUN, OPERATION_ID
 from quorate.gateway.resources.operations import OVER, started
-from quorate.gateway.resources.tasks import TASK_ID
+from quorate.gateway.resources.tasks import FORCE, TASK_ID
 from quorate.gateway.responses.steps import check_step_name
 from quorate.gateway.routing.calls import BodyParser, Call
 from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Feature, Resource, members_of
 from quorate.gateway.schema import queries
-from quorate.gateway.schema.problems import Problem
+from quorate.gateway.schema.problems import FieldError, Problem, invalid
 from quorate.gateway.schema.responses import Reply
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
@@ -36,13 +36,27 @@ FROM_STEP = Field(
     "The first step that was undone. It and all later ones run again with new step keys, and the "
     "signals that arrived after it are discarded.",
 )
+KEEP_KEYS = Field(
+    "keep_keys",
+    field_types.boolean,
+    "With `from`, if no compensation has completed. `true`: go forward instead of compensating. "
+    "Failed steps run again with their old step keys. Completed steps and signals stay.",
+)
+SIGNALS = Field(
+    "signals",
+    retries.SIGNALS.check,
+    "With `from`: what to do with the signals that arrived after that step. The default is "
+    "`discard`, except with `keep_keys`.",
+)
+_QUERIED_KEEP_KEYS = Field(KEEP_KEYS.name, FORCE.check, KEEP_KEYS.description)
+_OPTIONS = (FROM_STEP, KEEP_KEYS, SIGNALS)
 GROUP = Field(
     "group",
     field_types.text(characters_min=GROUP_CHARACTERS, characters_max=GROUP_CHARACTERS),
     "With `from`: only the workflows of this `group` of a dry run.",
 )
 _MANY = bulk_actions.action_shape(
-    "TaskResume", FAILED, options=(FROM_STEP, GROUP, OVER), only_with={"group": "from"}
+    "TaskResume", FAILED, options=(*_OPTIONS, GROUP, OVER), only_with={"group": "from"}
 )
 
 
@@ -53,7 +67,7 @@ _MANY = bulk_actions.action_shape(
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
     is_audited=True,
-    body=members_of(Shape("Resume", FROM_STEP)),
+    body=members_of(Shape("Resume", *_OPTIONS)),
     statuses=[202],
     problems=["task_unknown", "not_retryable"],
 )
@@ -63,7 +77,7 @@ async def resume(call: Call, task_id: str, body: Members) -> Reply[types.Retried
     A workflow that has compensated needs `from`. A child that somebody has cancelled stays
     cancelled, unless it is the one that you name.
     """
-    command = Retry.resuming(task_id, body.get(FROM_STEP, None))
+    command = await _retry_of(call, task_id, body)
     return await retries.committed(call, await retries.checked(call, command))
 
 
@@ -71,7 +85,7 @@ async def resume(call: Call, task_id: str, body: Members) -> Reply[types.Retried
     "/{id}/resume-preview",
     roles=READ + OPERATE,
     scope=OWN_QUEUES,
-    query=queries.query_of(lambda members: members, FROM_STEP),
+    query=queries.query_of(lambda members: members, FROM_STEP, _QUERIED_KEEP_KEYS, SIGNALS),
     problems=["task_unknown", "not_retryable"],
 )
 async def get_resume_preview(
@@ -79,13 +93,30 @@ async def get_resume_preview(
 ) -> Reply[types.ResumePreview]:
     """List the steps that a resume runs again, those that stay, and the compensations."""
     with await retries.as_operator(call, task_id):
-        visible = await call.service.retryable_queues()
-        retry = Retry.resuming(task_id, query.get(FROM_STEP, None), visible)
+        retry = await _retry_of(call, task_id, query)
+        retry = replace(retry, visible=await call.service.retryable_queues())
         return Reply(await resume_previews.of_task(call.service, retry))
+
+
+def _choices_of(members: Members) -> dict[str, bool]:
+    """The keywords of `Retry.resuming`. Without a step, a resume keeps keys and signals anyway."""
+    keeps_keys, signals = members.values.get(KEEP_KEYS.name, False), members.get(SIGNALS, None)
+    has_step = members.has(FROM_STEP)
+    if signals == "discard" and (keeps_keys or not has_step):
+        raise invalid([FieldError(SIGNALS.name, "discard needs from, and no keep_keys")])
+    return {"keeps_keys": has_step and keeps_keys, "keeps_signals": has_step and signals == "keep"}
+
+
+async def _retry_of(call: Call, task_id: str, members: Members) -> Retry:
+    retry = Retry.resuming(task_id, members.get(FROM_STEP, None), None, **_choices_of(members))
+    if retry.goes_forward:
+        await call.service.check_rules(FORWARD_RESUME_FROM, "a resume with keep_keys")
+    return retry
 
 
 def _request_of(members: Members) -> tuple[ActOnTasks, bool]:
     wanted = bulk_actions.selection_of(members)._replace(status=FAILED)
+    choices = _choices_of(members)
     command = ActOnTasks(
         members.get(OPERATION_ID, "") or new_id(),
         OperationKind.RESUME,
@@ -93,6 +124,8 @@ def _request_of(members: Members) -> tuple[ActOnTasks, bool]:
         over_ms=members.get(OVER, 0),
         from_step=members.get(FROM_STEP, None),
         group=members.get(GROUP, None),
+        keeps_keys=choices["keeps_keys"],
+        keeps_signals=choices["keeps_signals"],
     )
     return command, members[DRY_RUN]
 
@@ -112,14 +145,20 @@ def _request_of(members: Members) -> tuple[ActOnTasks, bool]:
 async def resume_tasks(call: Call, request: tuple[ActOnTasks, bool]) -> Reply[types.ResumeStarted]:
     """Resume the failed workflows and children that match, except those that have compensated.
 
-    With `from`, it takes only those that have compensated. They must all be of one `group`.
+    With `from`, it takes only those that have compensated, or with `keep_keys` those that have
+    begun to. They must all be of one `group`. Of a schedule that allows no overlap, it takes only
+    the oldest run, and only while no other is unfinished.
     """
     command, is_dry_run = request
+    if command.needs_forward_resume:
+        what = "a resume with keep_keys, signals or the variant of a step"
+        await call.service.check_rules(FORWARD_RESUME_FROM, what)
     command = replace(command, visible=await call.service.retryable_queues())
     survey = await resume_previews.of_filter(call.service, command)
-    found = survey.shown()
     if is_dry_run:
-        return Reply(found)
+        await survey.find_dependants(call.service)
+        return Reply(survey.shown())
+    found = survey.shown()
     if command.from_step is not None:
         command = replace(command, group=_only_group(found))
     command = replace(command, total=found["matching"], ended_by=survey.arrival)
@@ -133,8 +172,8 @@ def _only_group(found: types.ResumePreview) -> str:
         told = "; ".join(map(_told, groups))
         raise Problem(
             "compensations_differ",
-            f"the workflows are in {count} groups with different compensations, which may need "
-            f"different steps. Resume one `group` at a time: {told}",
+            f"the workflows are in {count} groups with different causes or compensations, which "
+            f"may need different steps. Resume one `group` at a time: {told}",
         )
     return next((each["group"] or "" for each in groups), "")
 
@@ -142,4 +181,6 @@ def _only_group(found: types.ResumePreview) -> str:
 def _told(group: types.ResumeGroup) -> str:
     begun = [f"{name} (unfinished)" for name in group["unfinished_compensations"]]
     names = ", ".join([*group["compensations"], *begun])
-    return f"{group['group']} has {group['count']:,} of the type {group['type']}, with {names}"
+    causes = f" ({', '.join(group['causes'])})" if group["causes"] else ""
+    what = f"{group['count']:,} of the type {group['type']}{causes}"
+    return f"{group['group']} has {what}, with {names}"

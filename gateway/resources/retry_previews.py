@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.cluster.state_machine.searches.retry_preview import Child, PreviewRetry, RetryPreview
 from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.tasks.step_retries import format_names
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.resources.previews import COUNT_SECONDS, counted
 from quorate.gateway.resources.search_steps import end_of_search, next_step
@@ -173,8 +174,8 @@ def _summary(retry: Retry, found: RetryPreview, children: list[Child]) -> str:
     if found.kept_before_compensation is not None:
         kept, undoing = found.kept_before_compensation
         parts.append(
-            f"the steps up to {kept!r} do not run again: if {undoing!r} has undone one of them,"
-            " start from that step instead"
+            f"the steps up to {kept!r} do not run again: if one of them was undone by"
+            f" {format_names(undoing)}, start from that step instead"
         )
     if found.alone is not None:
         parts.append("its parent does not learn the outcome")

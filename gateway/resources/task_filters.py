@@ -147,8 +147,9 @@ ERROR_GROUP = Field(
 ERROR_VARIANT = Field(
     "error_variant",
     TEXT.check,
-    "Only tasks whose error has this status code or name, as `/tasks/errors` shows it.",
+    "Only tasks whose error has this step, status code or name, as `/tasks/errors` shows it.",
 )
+_STEP = "step "
 _TEXTS = (TEXT, ERROR, ERROR_GROUP, ERROR_VARIANT)
 _DATES = (CREATED_AFTER, CREATED_BEFORE, FINISHED_AFTER, FINISHED_BEFORE)
 SCHEDULE = Field("schedule", check_name, "Only tasks that this schedule submitted.")
@@ -194,10 +195,26 @@ def nested(query: Mapping[str, object]) -> dict[str, object]:
     return {**others, **objects}
 
 
+def format_variant(step: str | None, variant: str) -> str:
+    """A variant as users see it, such as `step charge: 503`."""
+    if step is None:
+        return variant
+    return _STEP + step if variant == NO_VARIANT else f"{_STEP}{step}: {variant}"
+
+
+def _parse_variant(text: str | None) -> tuple[str | None, str | None]:
+    """The inverse of `format_variant`."""
+    if text is None or not text.startswith(_STEP):
+        return None, text
+    step, _, variant = text.removeprefix(_STEP).partition(": ")
+    return step, variant or NO_VARIANT
+
+
 def filter_of(members: Members) -> TaskFilter:
     """The filter that a query or body describes."""
     error, message = members.get(ERROR, None), members.get(ERROR_GROUP, None)
     group, variant = (None, NO_VARIANT) if message is None else cause_of(message)
+    step, named = _parse_variant(members.get(ERROR_VARIANT, None))
     return TaskFilter(
         status=members.get(STATUS, None),
         queue=members.get(QUEUE, None),
@@ -221,5 +238,6 @@ def filter_of(members: Members) -> TaskFilter:
         is_damaged=members.get(DAMAGED, False),
         arguments=members.get(ARGUMENTS, ()),
         error_group=group,
-        error_variant=members.get(ERROR_VARIANT, None if variant == NO_VARIANT else variant),
+        error_variant=named or (None if variant == NO_VARIANT else variant),
+        error_step=step,
     )

@@ -172,6 +172,8 @@ def restore(
     is_in_mode = None if data is None else state.of(Maintenance).mode is not None
     for line in restored_workflows.lines_about(state, date_ms=host.wall_ms(), is_held=is_in_mode):
         echo(line)
+    for line in restored_workflows.lines_about_schedules(state, date_ms=host.wall_ms()):
+        echo(line)
     copies.check_bodies(content.missing_bodies)
     return 0
 

@@ -11,6 +11,7 @@ from quorate.client.client import Client
 from quorate.node.commands.calls import (
     ListGroup,
     hand_down,
+    is_terminal,
     operated,
     over_option,
     paced,
@@ -22,7 +23,7 @@ from quorate.node.commands.listings import limit_options, print_pages
 from quorate.node.commands.options import client_options
 from quorate.node.commands.repeats import Filter
 from quorate.node.commands.retry_notices import Previewer, tell_of_retry, warn_of_workflows
-from quorate.node.commands.step_keys import key_options, warn_of_new_keys
+from quorate.node.commands.step_keys import choose_keys, key_options
 from quorate.node.commands.task_actions import confirm_children, each, removed
 from quorate.protocol import types
 
@@ -103,7 +104,10 @@ def retry(
     patience: float,
     wants_json: bool,
 ) -> int:
-    """Retry dead letters: those with the given IDs, or all of them with --all."""
+    """Retry dead letters: those with the given IDs, or all of them with --all.
+
+    To repair failed work, use `quorate resume`, whose defaults cannot repeat a payment.
+    """
     if bool(task_ids) == wants_all:
         raise click.UsageError("give either IDs or --all")
     filters = _filters(queue=queue, type=type_)
@@ -113,11 +117,12 @@ def retry(
 
     async def work(client: Client) -> int:
         if task_ids:
-            one = partial(_retry_one, client, keep_keys=bool(keep_keys))
+            one = partial(_retry_one, client, keep_keys=keep_keys)
             return await each(task_ids, one, wants_json=wants_json)
+        keeps_keys = bool(keep_keys)
         if await warn_of_workflows(client, filters) and keep_keys is None:
-            warn_of_new_keys()
-        operation_id = await client.retry_dead_letters(keep_keys=bool(keep_keys), **filters, **pace)
+            keeps_keys = choose_keys(asks=is_terminal())
+        operation_id = await client.retry_dead_letters(keep_keys=keeps_keys, **filters, **pace)
         return await operated(client, operation_id, "retried", waits=waits, wants_json=wants_json)
 
     return with_client(url, patience, work)
@@ -144,8 +149,9 @@ def delete(
     return with_client(url, patience, work)
 
 
-async def _retry_one(client: Client, task_id: str, *, keep_keys: bool) -> types.RetriedTask:
-    await Previewer().announce(client, task_id, asks=False)
-    task = await client.retry_dead_letter(task_id, keep_keys=keep_keys)
+async def _retry_one(client: Client, task_id: str, *, keep_keys: bool | None) -> types.RetriedTask:
+    asks = keep_keys is None and is_terminal()
+    keeps_keys = await Previewer(keeps_keys=keep_keys).announce(client, task_id, asks=asks)
+    task = await client.retry_dead_letter(task_id, keep_keys=keeps_keys)
     tell_of_retry(task, has_chosen=True)
     return task

@@ -61,10 +61,10 @@ _DEAD = "failed in the source, and unknown here; --failed submits these dead let
 _DONE = "completed or cancelled in the source, and unknown here; do not submit again"
 _EXPIRED = "expired in the source, and unknown here; submit anew what you still need"
 _REMOVED = "ended and removed in the source, but STILL TO RUN here; look for their effects"
-_CHILD = "completed in the source as children; a parent that runs here repeats them under new ids"
+_CHILD = "completed in the source as children; a parent that runs here runs them again"
 _AHEAD = (
     "with steps or signals that only the source has; send any such signals again, in maintenance"
-    " mode with --in-maintenance. Any such children RUN AGAIN here under new ids and keys, unless"
+    " mode with --in-maintenance. Any such steps and children RUN AGAIN here, unless"
     " you cancel or delete the task"
 )
 _STALE = (

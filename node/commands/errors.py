@@ -1,4 +1,4 @@
-"""`quorate errors`: failed tasks of all types, by their error and its status code or name."""
+"""`quorate errors`: failed tasks of all types, by their error and its step, code or name."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ COLUMNS = ("count", "variant", "types", "tenants", "first_at", "last_at", "group
 def list_errors(
     *, filters: Any, url: str, patience: float, wants_json: bool, **options: Any
 ) -> int:
-    """Group dead letters by their error, with a row for each status code or name in it."""
+    """Group dead letters by their error, with a row for each step, status code or name in it."""
 
     async def work(client: Client) -> int:
         answer = await client.error_groups(**options, **filters)

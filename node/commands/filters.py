@@ -11,7 +11,10 @@ import click
 
 from quorate.node.commands.repeats import Filter
 
-IF_COMPENSATED = "It leaves out workflows that have compensated, and prints the command for those."
+IF_COMPENSATED = (
+    "It takes the failed children that match too. It leaves out workflows that have compensated,"
+    " and prints the command for those."
+)
 
 _DATE = "TIME"  # An RFC 3339 timestamp such as 2030-01-31T12:00:00Z, or just a date.
 _STATUS = click.option(
@@ -77,7 +80,9 @@ _OPTIONS = (
         " a whole error message, its status code or name must match too.",
     ),
     click.option(
-        "--error-variant", cls=Filter, help="Only tasks whose error has this status code or name."
+        "--error-variant",
+        cls=Filter,
+        help="Only tasks whose error has this step, code or name.",
     ),
     click.option(
         "--created-after",

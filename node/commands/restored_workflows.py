@@ -1,4 +1,4 @@
-"""What `quorate restore` says about the workflows that are unfinished in a backup."""
+"""What `quorate restore` says about the unfinished workflows and overdue schedules of a backup."""
 
 from __future__ import annotations
 
@@ -10,9 +10,11 @@ from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.model import due_ms
 from quorate.cluster.state_machine.records.steps import Step, Steps
 from quorate.cluster.state_machine.records.tasks import steps_of
+from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import SIGNAL_PREFIX, StepKind, signal_of
 from quorate.node.commands.output import table_lines
+from quorate.protocol.wire.timestamps import written
 
 _Row = tuple[str, str, str]  # A type, a status, and what its workflows wait for.
 _GROUPS_MAX = 20
@@ -38,6 +40,11 @@ _OTHERS = (
     "Give it its old id: with an idempotency key alone it gets new step keys, and charges again.",
     "But if it was ever undone, its step keys are used up: undo the rest, and give it a new id.",
 )
+_OVERDUE_SCHEDULES = (
+    "Their runs may have happened already. Unless catch_up is none, the cluster submits them again,"
+    " with the same ids and step keys. Check those that have effects without an idempotency key, or"
+    " whose provider has forgotten its keys by now."
+)
 _IF_NOT_HELD = (
     "They go on as soon as the cluster starts. To check them first, empty the directory, and"
     " restore again with --maintenance."
@@ -61,6 +68,27 @@ def lines_about(state: State, *, date_ms: int, is_held: bool | None) -> Iterator
         yield from _table(counts, overdue, is_held=is_held)
     if types and is_held is not None:
         yield from _OTHERS
+
+
+def lines_about_schedules(state: State, *, date_ms: int) -> Iterator[str]:
+    """Name the schedules that have become due between the backup and *date_ms*."""
+    overdue = sorted(
+        (due, schedule.name, schedule.definition.catch_up.value)
+        for schedule in state.of(Schedules)
+        if (due := schedule.postponed_ms or next(iter(schedule.occurrences), None)) is not None
+        if due <= date_ms and not schedule.is_paused
+    )
+    if not overdue:
+        return
+    yield f"overdue schedules: {len(overdue):,}"
+    rows = [
+        {"schedule": name, "due_since": written(due), "catch_up": catch_up}
+        for due, name, catch_up in overdue[:_GROUPS_MAX]
+    ]
+    yield from table_lines(rows, tuple(rows[0]), least_first=(), width=None)
+    if more := len(overdue[_GROUPS_MAX:]):
+        yield f"and {more:,} more"
+    yield _OVERDUE_SCHEDULES
 
 
 def _table(counts: Counter[_Row], overdue: Counter[_Row], *, is_held: bool | None) -> Iterator[str]:

@@ -312,8 +312,8 @@ def _report(
         )
     if counts["repeated"] or counts["replaced"]:
         lines.append(
-            f"completed steps that run again: {counts['repeated']:,}; children that get new ids "
-            f"and step keys: {counts['replaced']:,}. With --workflows instead, none does"
+            f"completed steps that run again: {counts['repeated']:,}; children that start "
+            f"anew: {counts['replaced']:,}. With --workflows instead, none does"
         )
     for why in filter(counts.get, _REASONS):
         lines += [f"left out: {number_of_tasks(counts[why])} {why}", *listed[why]]

@@ -16,6 +16,7 @@ from quorate.node.commands.calls import (
     cluster_name,
     confirm,
     is_terminal,
+    number_of_tasks,
     operated,
     over_option,
     paced,
@@ -30,6 +31,9 @@ from quorate.node.commands.task_actions import all_option, dry_run_option, each,
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
+_OPTIONS = ("from_step", "keep_keys", "signals", "group")
+_IDS_A_COMMAND = 100
+
 
 @click.command(short_help="Continue failed workflows and their children.")
 @ids_argument
@@ -41,8 +45,21 @@ from quorate.runtime.terminal import echo
     "steps run again with new step keys, and the signals that arrived after it are discarded.",
 )
 @click.option(
+    "--keep-keys",
+    is_flag=True,
+    help="With --from, if no compensation has completed: go forward instead of compensating. The "
+    "failed steps run again with their old step keys. Completed steps and signals stay.",
+)
+@click.option(
+    "--signals",
+    type=click.Choice(["keep", "discard"]),
+    help="With --from: reuse the signals that arrived after that step, or wait for new ones. By "
+    "default, they are discarded.",
+)
+@click.option(
     "--group",
-    help="With --from and filters: only this group of workflows, whose compensations are the same.",
+    help="With --from and filters: only this group of workflows, which have failed and compensated "
+    "in the same way.",
 )
 @over_option
 @filter_options(has_status=False)
@@ -57,12 +74,15 @@ def resume(*, task_ids: tuple[str, ...], url: str, patience: float, **given: Any
     Failed steps and children run again with their old step keys. No completed step runs again. A
     child that somebody has cancelled stays cancelled, unless you give its ID.
 
-    A workflow that has compensated is left out: it must start over, with --from.
+    A workflow that has compensated is left out: it must start over, with --from. Of a schedule that
+    allows no overlap, filters take only the oldest failed run.
     """
     if bool(task_ids) == bool(given["filters"] or given["all"]):
         raise click.UsageError("give either IDs, or filters or --all")
     if given["group"] is not None and (task_ids or given["from_step"] is None):
         raise click.UsageError("--group requires --from, and filters or --all")
+    if given["signals"] == "discard" and (given["keep_keys"] or given["from_step"] is None):
+        raise click.UsageError("--signals discard requires --from, without --keep-keys")
     request = _Resume(paced(given.pop("over"), task_ids), **given)
     return with_client(
         url, patience, partial(request.by_ids, task_ids) if task_ids else request.many
@@ -75,13 +95,15 @@ class _Resume:
     def __init__(self, pace: dict[str, Any], *, filters: Any, **given: Any) -> None:
         self._filters: Any = filters | ({"all": True} if given["all"] else {})
         self._selection = as_arguments(filters) + ["--all"] * given["all"]
-        self._options: Any = {e: given[e] for e in ("from_step", "group") if given[e] is not None}
+        self._options: Any = {e: given[e] for e in _OPTIONS if given[e] not in (None, False)}
+        self._named: tuple[str, ...] = ()
         self._pace = pace
         self._is_dry, self._wants_json = given["dry_run"], given["wants_json"]
         self._asks, self._waits = not given["yes"] and is_terminal(), given["waits"]
 
     async def by_ids(self, task_ids: tuple[str, ...], client: Client) -> int:
         """Resume each task by itself, so that a refusal stops no other."""
+        self._named = task_ids
         one = partial(self._one, client)
         return await each(task_ids, one, wants_json=self._wants_json, is_quiet=self._is_dry)
 
@@ -90,7 +112,7 @@ class _Resume:
         found = await client.resume_preview(**self._filters, **self._options)
         is_mixed = "from_step" in self._options and len(found["groups"]) > 1
         if is_mixed and not self._is_dry:
-            found["summary"] = "nothing was resumed, because the compensations differ"
+            found["summary"] = "nothing was resumed, because the causes or the compensations differ"
         self._show(found, self._selection, needs_commands=is_mixed)
         if self._is_dry or is_mixed:
             return 0 if self._is_dry else 1  # Mixed groups are an error.
@@ -130,11 +152,10 @@ class _Resume:
         lines = [found["summary"]]
         for group in found["groups"]:
             lines += ["", *_lists(group)]
-            if needs_commands or not group["resumed"]:
-                lines.append(f"  To start over: {self._command(selection, group)}")
+            lines += self._commands(selection, group, is_refused=needs_commands)
         if found["other_groups"]:
             lines += ["", f"{found['other_groups']:,} more groups are not shown: add a filter."]
-        if needs_commands or found["compensated"]:
+        if found["compensated"] or (needs_commands and "keep_keys" not in self._options):
             lines += [
                 "",
                 "For STEP, name the first step that the compensations have undone.",
@@ -142,13 +163,42 @@ class _Resume:
         lines += ["", f"Left out, for example: {found['reason']}"] if found["reason"] else []
         for text in filter(None, (found["warning"], found["signals_advice"])):
             lines += ["", text]
+        # Nodes of 0.8 send neither of these.
+        for runs in found.get("waiting_runs", ()):
+            lines += ["", *_of_waiting_runs(runs)]
+        if dependants := [e for e in found.get("dependants", ()) if e not in self._named]:
+            lines += ["", *_of_dependants(dependants)]
         echo(*lines, err=not self._is_dry)
 
-    def _command(self, selection: list[str], group: types.ResumeGroup) -> str:
-        """The step is left to the user, because each group may need another."""
-        chosen = ["--group", group["group"] or ""] if self._selection else []
-        pace = [f"--over={self._pace['over']:g}s"] if self._pace else []
-        return advised_resume(*selection, *chosen, *pace, "--from", "STEP")
+    def _commands(
+        self, selection: list[str], group: types.ResumeGroup, *, is_refused: bool
+    ) -> Iterator[str]:
+        """Other ways to repair *group*. Only the user knows which step was undone."""
+        words = [*selection, *(["--group", group["group"] or ""] if self._selection else [])]
+        words += [f"--over={self._pace['over']:g}s"] if self._pace else []
+        is_forward = "keep_keys" in self._options and "from_step" in self._options
+        step = self._options["from_step"] if is_forward else group.get("forward_from")
+        if step and (is_refused or not is_forward):
+            command = advised_resume(*words, "--from", step, "--keep-keys")
+            yield f"  To go forward instead, if nothing was undone: {command}"
+        if (is_refused and not is_forward) or not group["resumed"]:
+            words += ["--signals", "keep"] * (self._options.get("signals") == "keep")
+            command = advised_resume(*words, "--from", "STEP")
+            yield f"  To start over, if the work is still wanted: {command}"
+
+
+def _of_waiting_runs(runs: types.WaitingRuns) -> Iterator[str]:
+    more = ", …" * (runs["count"] > len(runs["tasks"]))
+    yield f"The schedule {runs['schedule']} allows no overlap, so these failed runs are left out:"
+    yield f"  {', '.join(runs['tasks'])}{more}"
+    yield "Repeat this command each time that its run has ended. A resume by id starts one at once."
+
+
+def _of_dependants(ids: list[str]) -> Iterator[str]:
+    yield f"These failures have cancelled {number_of_tasks(len(ids))} with `depends_on`."
+    yield "After this resume has finished, bring them back:"
+    for start in range(0, len(ids), _IDS_A_COMMAND):
+        yield f"  {advised_resume(*ids[start : start + _IDS_A_COMMAND])}"
 
 
 def _lists(group: types.ResumeGroup) -> Iterator[str]:
@@ -157,10 +207,12 @@ def _lists(group: types.ResumeGroup) -> Iterator[str]:
     yield f"{group['type']}: {which}" + ("" if group["resumed"] else " (left out)")
     begun = [f"{name} (unfinished)" for name in group["unfinished_compensations"]]
     rows = {
+        **({"cause": group["causes"]} if group.get("causes") else {}),
         **({"run again": group["again"]} if group["resumed"] else {}),
         "stay" if group["resumed"] else "steps": group["stay"],
         "compensations": [*group["compensations"], *begun],
         **({"discarded signals": group["discarded_signals"]} if group["discarded_signals"] else {}),
+        **({"reused signals": group["reused_signals"]} if group.get("reused_signals") else {}),
         **({"of the tasks": group["signalled"]} if group["signalled"] and count > 1 else {}),
     }
     width = max(map(len, rows)) + 1

@@ -75,8 +75,10 @@ class Previewer(NamedTuple):
             return keeps_keys
         is_refused = found["needs_alone"] and not self.is_alone
         is_weighty = found["children"] or found["discarded_steps"] or found["undone"]
-        if is_refused or not (is_weighty or self.from_step):
+        if is_refused:
             return keeps_keys
+        if not (is_weighty or self.from_step):
+            return ask_to_keep_keys() if asks and self._has_choice(found) else keeps_keys
         if not asks:
             echo(f"quorate: {task_id}: {found['summary']}", err=True)
             return keeps_keys

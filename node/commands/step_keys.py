@@ -24,7 +24,7 @@ _NEW = click.option(
     "--new-keys",
     is_flag=True,
     help="Give new step keys to the local steps that have raised, unless their outcome is unknown. "
-    "This is the default, except where the command asks.",
+    "This is the default in a script. A terminal asks.",
 )
 
 
@@ -51,10 +51,13 @@ def ask_to_keep_keys() -> bool:
     return bool(click.prompt("Step keys", type=choices, default="keep", err=True) == "keep")
 
 
-def warn_of_new_keys() -> None:
-    """Tell a user who has not chosen what a retry of many tasks does."""
+def choose_keys(*, asks: bool) -> bool:
+    """Whether a retry of many tasks keeps the keys, if no option has chosen. No script does."""
+    if asks:
+        return ask_to_keep_keys()
     echo(
         "quorate: in workflows, a step that has raised gets a new step key, which can repeat its"
         " side effect. `quorate resume` keeps the keys",
         err=True,
     )
+    return False

@@ -32,7 +32,7 @@ from quorate.node.commands.filters import filter_options
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, as_json
 from quorate.node.commands.retry_notices import Previewer, tell_of_retry, warn_of_workflows
-from quorate.node.commands.step_keys import ask_to_keep_keys, key_options, warn_of_new_keys
+from quorate.node.commands.step_keys import ask_to_keep_keys, choose_keys, key_options
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
@@ -146,14 +146,14 @@ def retry(
 ) -> int:
     """Run the tasks with the given IDs again, or all failed tasks that match the filters.
 
-    For workflows, use `quorate resume`, whose defaults cannot repeat a payment.
+    To repair failed work, use `quorate resume`, whose defaults cannot repeat a payment. A retry
+    gives failed steps new step keys. A terminal asks first, unless an option has chosen.
 
     With IDs or --status, cancelled and expired tasks can be retried too. A task keeps its completed
     steps, and so do its children. The retry of a child leaves its siblings as they are.
 
-    A retry does not bring back the dependants that the task's failure has cancelled. Retry them
-    afterwards, in the order of their graph, with
-    `quorate retry --status cancelled --text 'its dependency' --keep-keys`.
+    A retry does not bring back the dependants that the task's failure has cancelled.
+    `quorate resume` names them.
     """
     if from_step is not None and not given["task_ids"]:
         raise click.UsageError("--from requires IDs")
@@ -314,7 +314,7 @@ async def _prepare(client: Client, action: _Action, filters: Any, *, asks: bool)
     has_keys = action.name == "retry" and filters and await warn_of_workflows(client, filters)
     skips = await _ask(client, action, filters) if asks else None
     if skips is None and has_keys and "keep_keys" not in filters:
-        warn_of_new_keys()
+        filters["keep_keys"] = choose_keys(asks=asks)
     return skips
 
 

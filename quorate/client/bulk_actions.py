@@ -28,7 +28,8 @@ class BulkActions(Calls):
         """Start resuming the failed workflows and children that match. Returns the operation's id.
 
         The operation leaves out the workflows that have compensated, and counts them in
-        `compensated`. With *from_step*, it takes only those.
+        `compensated`. With *from_step*, it takes only those. Of a schedule that allows no overlap,
+        it takes only the oldest run, and counts the others in `skipped`.
 
         Args:
             **filters: the `ResumeFilters` that a task must match, or `all=True`.
@@ -53,7 +54,7 @@ class BulkActions(Calls):
 
         Args:
             task_id: the id of one workflow.
-            **filters: those of `resume_tasks`. With an id, only `from_step`.
+            **filters: those of `resume_tasks`. With an id, only the options of `resume`.
 
         Raises:
             RequestRefused: a resume of this task would be refused, and not for its compensations.

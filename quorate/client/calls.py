@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncGenerator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack, cast, overload
 
 from quorate.client.callers import Callers, DefaultCallers
 from quorate.client.errors import InvalidRequest, RequestRefused
@@ -142,7 +142,7 @@ class FailureFilters(TypedDict, total=False):
     text: str  # Text that the data, the result or the error must contain.
     error: str  # An error to match. Quoted text and words with digits are ignored.
     error_group: str  # As `error_groups` returns it, or a whole error message.
-    error_variant: str  # A status code or a name, as `error_groups` returns it.
+    error_variant: str  # A step, a status code or a name, as `error_groups` returns it.
     arguments: Mapping[str, object]  # Fields that the data must have, such as {"order_id": 4711}.
 
 
@@ -185,6 +185,8 @@ class ResumeFilters(PacedFilters, total=False):
 
     from_step: str  # Take those that have compensated, and run them again from this step.
     group: str  # With `from_step`: only those of this `group` of the preview.
+    keep_keys: bool  # With `from_step`: go forward, as in `Client.resume`.
+    signals: SignalChoice  # With `from_step`: as in `Client.resume`.
 
 
 class RetryFilters(PacedFilters, total=False):
@@ -222,6 +224,14 @@ def as_members(filters: Mapping[str, Any]) -> dict[str, object]:
     if arguments := filters.get("arguments"):
         members["arguments"] = {name: _as_text(name, each) for name, each in arguments.items()}
     return members
+
+
+def resume_options(
+    from_step: str | None, *, keep_keys: bool, signals: SignalChoice | None
+) -> ResumeFilters:
+    """The options that are set. Older nodes do not know them all."""
+    options = {"from_step": from_step, "keep_keys": keep_keys or None, "signals": signals}
+    return cast("ResumeFilters", {name: e for name, e in options.items() if e is not None})
 
 
 def _as_text(name: str, argument: object) -> str:
@@ -396,7 +406,14 @@ class Pages(Calls):
         """
         return await self.call("cancel", {"id": task_id, **({"force": True} if force else {})})
 
-    async def resume(self, task_id: str, *, from_step: str | None = None) -> types.RetriedTask:
+    async def resume(
+        self,
+        task_id: str,
+        *,
+        from_step: str | None = None,
+        keep_keys: bool = False,
+        signals: SignalChoice | None = None,
+    ) -> types.RetriedTask:
         """Continue a failed workflow or child, with its old step keys. Returns the task.
 
         No completed step runs again, and a child that somebody has cancelled stays cancelled.
@@ -405,14 +422,17 @@ class Pages(Calls):
             task_id: the task's id.
             from_step: for a workflow that has compensated, the first step that was undone. It and
                 all later steps run again with new keys, and later signals are discarded.
+            keep_keys: with *from_step*, go forward instead of compensating, if no compensation has
+                completed. Failed steps run again with their old keys, and all else stays.
+            signals: with *from_step*, "keep" reuses the later signals.
 
         Raises:
             RequestRefused: the task has not failed, or has compensated (`not_retryable`).
             OutcomeUnknown: the response was lost. The client does not repeat the call.
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
-        body = {"id": task_id} if from_step is None else {"id": task_id, "from": from_step}
-        return await self.call("resume", body)
+        options = resume_options(from_step, keep_keys=keep_keys, signals=signals)
+        return await self.call("resume", {"id": task_id, **as_members(options)})
 
     async def retry(
         self,

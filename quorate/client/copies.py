@@ -17,6 +17,8 @@ from quorate.client.errors import TaskUnknown
 from quorate.protocol import types
 
 ROUND_MAX = 9_999
+# The entry of `meta` in which a copy has the time at which a schedule submitted its original.
+SCHEDULED_FOR_META = "quorate_scheduled_for"
 _PRIME = (1 << 80) - 65
 _MARK = "-8c0b-a7e5-"  # The version and the variant of a UUIDv8, and 26 bits of our own.
 _AT_ONCE = 100
@@ -116,6 +118,8 @@ class Copies(Pages):
 
         data = await self.data(task["id"]) if task.get("data_bytes") else task["data"]
         options = {name: task[name] for name in COPIED if task.get(name) is not None}
+        if task.get("schedule") is not None:
+            options["meta"] = {**task["meta"], SCHEDULED_FOR_META: task["run_at"]}
         await self.call("submit", {**options, "id": id_, "data": data})
         return "copied"
 

@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, aclosing, nullcontext
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, cast, overload
 
-from quorate.client.calls import SignalChoice
+from quorate.client.calls import SignalChoice, resume_options
 from quorate.client.errors import NO_RESULTS
 from quorate.client.following import (
     FINAL,
@@ -363,24 +363,41 @@ class Handle(Generic[R]):
         """
         return await self._client.cancel(self.id, force=force)
 
-    async def resume(self, *, from_step: str | None = None) -> types.RetriedTask:
+    async def resume(
+        self,
+        *,
+        from_step: str | None = None,
+        keep_keys: bool = False,
+        signals: SignalChoice | None = None,
+    ) -> types.RetriedTask:
         """Continue the failed workflow, as `Client.resume` does. Returns the task.
 
         Args:
             from_step: if it has compensated, the first step that was undone, such as "reserve".
+            keep_keys: go forward from that step with the old keys, if nothing was undone.
+            signals: "keep" reuses the signals that arrived after that step.
         """
         self._known_index = None
-        return await self._client.resume(self.id, from_step=from_step)
+        return await self._client.resume(
+            self.id, from_step=from_step, keep_keys=keep_keys, signals=signals
+        )
 
-    async def resume_preview(self, *, from_step: str | None = None) -> types.ResumePreview:
+    async def resume_preview(
+        self,
+        *,
+        from_step: str | None = None,
+        keep_keys: bool = False,
+        signals: SignalChoice | None = None,
+    ) -> types.ResumePreview:
         """Return which steps `resume` would run again, which stay, and the compensations.
 
         Args:
             from_step: as in `resume`.
+            keep_keys: as in `resume`.
+            signals: as in `resume`.
         """
-        if from_step is None:
-            return await self._client.resume_preview(self.id)
-        return await self._client.resume_preview(self.id, from_step=from_step)
+        options = resume_options(from_step, keep_keys=keep_keys, signals=signals)
+        return await self._client.resume_preview(self.id, **options)
 
     async def retry(
         self,

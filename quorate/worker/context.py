@@ -192,7 +192,8 @@ class Context:
         tenant: its tenant, or None.
         key: its ordering key, or None.
         parent: the id of the workflow whose child this task is, or None.
-        scheduled_for: when the task was due, in UTC, if a schedule submitted it.
+        scheduled_for: when the task was due, in UTC, if a schedule submitted it. A copy of such a
+            task has the time of its original.
         attempt: counts from 1, and starts again after each new step. In a step's function, that of
             the step.
         max_attempts: how many attempts the task has. In a step's function, those of the step.

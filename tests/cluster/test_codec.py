@@ -345,6 +345,13 @@ WRITTEN = {
         "9a2ca16101919da3732331c4067469636b6574c0c0c0c0c2c0c0c0c0c2a26d6590a46a736f6ec0c2c0a76465"
         "6661756c74"
     ),
+    AddSteps("a", 1, (), (), "json", proposed_ids=("b", "")): (
+        "9f2ca161019090a46a736f6ec0c2c0a764656661756c74019000c292a162a0"
+    ),
+    ActOnTasks("o", OperationKind.RESUME, TaskFilter(error_step="s"), keeps_signals=True): (
+        "9f19a16fa6726573756d65dc0019c0c0c0c0c0c0c0c090c0c0c0c0c0c0c0c0c0c0c290c0c0c2a173a7646566"
+        "61756c74c0c2c0c0c20000c0c0c3"
+    ),
     Suspend("a", 1, ((),), replay=2, seen=0): ("982da161019190c0a764656661756c740200"),
     Fail("a", 1, "e", step="s#1", cursor=(2, 3)): (
         "9e07a16101a165c3a764656661756c74c3c0c0c3c0c2a3732331920203"

@@ -40,6 +40,10 @@ export interface CancelOptions extends Abortable {
 export interface ResumeOptions extends Abortable {
 	/** The first step that was undone. It and all later ones run again, with new step keys. */
 	from?: string;
+	/** With `from`: go forward with the old step keys, if no compensation has completed. */
+	keep_keys?: boolean;
+	/** With `from`: `keep` reuses the signals that arrived after that step. */
+	signals?: "keep" | "discard";
 }
 
 export interface RetryOptions extends Abortable {

@@ -157,12 +157,18 @@ def _retry_child(state: State, operation: Operation, relatives: Relatives, child
 
 
 def _resume(state: State, operation: Operation, relatives: Relatives, task: Task) -> bool:
-    retry = Retry.resuming(task.id, operation.from_step, operation.visible)
+    retry = resumes.retry_of(operation, task.id)
     path = resumes.plan(state, relatives, task, retry, operation.group)
     if isinstance(path, str):
         operation.compensated += path == "compensated"
         operation.skipped += path == "skipped"
         return True
+    if run := resumes.exclusive_run(state, task, path):
+        is_oldest = run.schedule not in operation.schedules
+        operation.schedules[run.schedule] = None
+        if run.is_busy or not is_oldest:
+            operation.skipped += 1
+            return True
     if retries.carry_out(state, relatives, task, path, retry):
         return False
     operation.count(task)

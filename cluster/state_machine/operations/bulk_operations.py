@@ -47,6 +47,7 @@ from quorate.cluster.state_machine.rule_versions import (
     DEBOUNCE_FROM,
     ERASING_FROM,
     FILTERS_FROM,
+    FORWARD_RESUME_FROM,
     INCIDENTS_FROM,
     MAINTENANCE_FROM,
     RESUME_FROM,
@@ -151,6 +152,8 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
     what, since = LATER_ACTIONS.get(command.action, ("", 0))
     if command.filter.is_of_incidents and since < INCIDENTS_FROM:
         what, since = "this filter", INCIDENTS_FROM
+    if command.needs_forward_resume:
+        what, since = "this option or filter", FORWARD_RESUME_FROM
     if state.machine_version < since:
         return too_early(state.machine_version, what, since)
     wanted = command.filter
@@ -176,6 +179,7 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
             over_ms=command.over_ms,
             from_step=command.from_step,
             group=command.group,
+            keeps_signals=command.keeps_signals,
         ),
     )
 
@@ -246,7 +250,7 @@ def start(state: State, operation: Operation) -> Started | Refused:
 
 
 def _meaning(operation: Operation) -> tuple[object, ...]:
-    options = operation.keeps_keys, operation.over_ms, operation.from_step
+    options = operation.keeps_keys, operation.keeps_signals, operation.over_ms, operation.from_step
     return operation.kind, operation.queue, operation.type, _digest(operation), options
 
 

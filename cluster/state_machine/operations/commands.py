@@ -86,11 +86,18 @@ class ActOnTasks(Command[Started | Refused]):
     # For a resume: as in `Retry`, and the only `compensations.group_of` that it takes then.
     from_step: str | None = field(default=None, metadata={"since": 9})
     group: str | None = field(default=None, metadata={"since": 9})
+    keeps_signals: bool = field(default=False, metadata={"since": 10})  # As in `Retry.resuming`.
+
+    @property
+    def needs_forward_resume(self) -> bool:
+        """Whether it needs the rules of `FORWARD_RESUME_FROM`."""
+        goes_forward = self.action is OperationKind.RESUME and self.keeps_keys
+        return goes_forward or self.keeps_signals or self.filter.error_step is not None
 
     def described(self) -> dict[str, Any]:
         """The fields for `/cluster/log`, without the text that is searched for."""
         wanted = summarized(self.filter._asdict())
-        for name in ("text", "error_variant"):
+        for name in ("text", "error_variant", "error_step"):
             if (text := getattr(self.filter, name)) is not None:
                 wanted[name] = f"{len(text)} characters"
         wanted["arguments"] = [name for name, _ in self.filter.arguments]

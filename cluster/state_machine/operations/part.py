@@ -32,13 +32,14 @@ _OPERATIONS = Layout(
         6: "hidden",
         7: "visible",
         8: "keeps_keys",
+        9: "compensated",
     },
     namespace_at=1,
 )
 
 
 def _dump(state: State) -> Contents:
-    return batches(_OPERATIONS.rows(state, state.of(Operations), filter=_stored))
+    return batches(_OPERATIONS.rows(state, state.of(Operations), filter=_stored, schedules=tuple))
 
 
 def _stored(wanted: TaskFilter | None) -> Row | None:
@@ -48,6 +49,7 @@ def _stored(wanted: TaskFilter | None) -> Row | None:
 def _load(loading: Loading, *rows: Row) -> None:
     for id_, _, kind, *rest in rows:
         operation = Operation(id_, OperationKind(kind), *rest)
+        operation.schedules = dict.fromkeys(operation.schedules)
         if operation.filter is not None:
             operation.filter = TaskFilter.of_plain(operation.filter)
         loading.state.of(Operations).add(operation)

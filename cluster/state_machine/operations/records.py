@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
@@ -85,6 +85,9 @@ class Operation:
     group: str | None = None
     due_ms: int = 0  # With `over_ms`, the cluster time of its next turn: see `pacing.py`.
     compensated: int = 0  # How many workflows a resume has left out, besides those in `skipped`.
+    keeps_signals: bool = False  # As in `ActOnTasks`.
+    # The schedules without overlap to whose oldest failed run a resume has come.
+    schedules: dict[str, None] = field(default_factory=dict)
 
     def count(self, task: Task) -> None:
         """Count a task that the operation has changed."""
@@ -144,6 +147,7 @@ class Operations:
         del self.open[operation.id]
         operation.finished_ms = now_ms
         operation.with_text = operation.without_text = ()
+        operation.schedules = {}
         operation.awaits_matches = operation.is_held = False
         if operation.digest is not None:
             operation.filter = None

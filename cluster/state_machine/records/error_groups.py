@@ -5,7 +5,9 @@ The *variant* is what the pattern hides although it tells causes apart: a status
 quoted name of a key, an attribute or a constraint. So `the bank answered HTTP 503` has the group
 `the bank answered HTTP …`, and the variant `503`.
 
-Bulk actions select tasks by both, so the expressions use ASCII mode, and any change needs a new
+The error of a workflow also names a *step*, which the pattern hides too.
+
+Bulk actions select tasks by these, so the expressions use ASCII mode, and any change needs a new
 version of the rules. None may take more than linear time.
 """
 
@@ -46,6 +48,8 @@ _NAME: Final = re.compile(
     r"""(['"`])([^'"`]{1,128}+)\1""",
     re.ASCII,
 )
+# As `StepFailed` writes it.
+_STEP: Final = re.compile(r"""\bstep (['"])(.{1,255}?)\1 (?:failed|was cancelled)""", re.ASCII)
 
 
 class Cause(NamedTuple):
@@ -73,6 +77,18 @@ def has_cause(task: Task, group: str | None, variant: str | None) -> bool:
         return False
     cause = cause_of(run.error)
     return group in (None, cause.group) and variant in (None, cause.variant)
+
+
+def step_label(name: str) -> str:
+    """The name of a step without its number, and with `…` for an item such as an order's id."""
+    base = name.rpartition("#")[0] or name
+    label = masked(base)
+    return label if label.strip("…") else base
+
+
+def step_in(error: str | None) -> str | None:
+    """The label of the step that *error* names. One in a child has a path, as `order/charge`."""
+    return "/".join([step_label(name) for _, name in _STEP.findall(first_line(error))]) or None
 
 
 def _code_in(line: str) -> str | None:

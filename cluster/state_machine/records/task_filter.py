@@ -51,6 +51,7 @@ class TaskFilter(NamedTuple):
     error_group: str | None = None  # For this and the next, see `error_groups.py`.
     error_variant: str | None = None
     skips_children: bool = False
+    error_step: str | None = None  # Since version 10: see `error_groups.step_in`.
 
     @classmethod
     def of_plain(cls, values: Sequence[Any]) -> TaskFilter:
@@ -85,7 +86,7 @@ class TaskFilter(NamedTuple):
     @property
     def reads_error(self) -> bool:
         """Whether the task's error must be compared: see `task_index.with_error`."""
-        return (self.error, self.error_group, self.error_variant) != (None, None, None)
+        return (self.error, self.error_group, self.error_variant, self.error_step) != (None,) * 4
 
     @property
     def is_of_incidents(self) -> bool:

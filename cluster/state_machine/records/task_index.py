@@ -17,7 +17,12 @@ from typing import Final, NamedTuple, TypeVar
 
 from quorate.cluster.state_machine.model import FAILED, RETRYING, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
-from quorate.cluster.state_machine.records.error_groups import CAUSE_FACTOR, Cause, has_cause
+from quorate.cluster.state_machine.records.error_groups import (
+    CAUSE_FACTOR,
+    Cause,
+    has_cause,
+    step_in,
+)
 from quorate.cluster.state_machine.records.error_patterns import (
     PATTERN_WORK,
     has_pattern,
@@ -253,6 +258,8 @@ def with_error(tasks: Iterable[Task], wanted: TaskFilter) -> Iterator[Look]:
             work += CAUSE_FACTOR * PATTERN_WORK
             surcharge += CAUSE_FACTOR * surcharge_of_pattern(task)
             found = task if has_cause(task, group, variant) else None
+        if found is not None and wanted.error_step is not None:
+            found = task if task.run and step_in(task.run.error) == wanted.error_step else None
         yield Look(task.number, work, found, surcharge)
 
 

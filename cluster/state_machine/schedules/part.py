@@ -6,11 +6,11 @@ from operator import attrgetter
 
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.layouts import Layout
+from quorate.cluster.state_machine.model import Correction
 from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
-    Correction,
     Loading,
     Part,
     Row,

@@ -19,7 +19,12 @@ from quorate.cluster.state_machine.archive.records import DEAD, Archive, Block
 from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
-from quorate.cluster.state_machine.records.error_groups import CAUSE_FACTOR, Cause, cause_of
+from quorate.cluster.state_machine.records.error_groups import (
+    CAUSE_FACTOR,
+    Cause,
+    cause_of,
+    step_in,
+)
 from quorate.cluster.state_machine.records.error_patterns import (
     PATTERN_WORK,
     first_line,
@@ -51,6 +56,7 @@ class Share(NamedTuple):
     times: Sequence[int]  # This and the next two have a value for each task.
     types: Sequence[str]
     tenants: Sequence[str | None]
+    step: str | None = None  # That which their errors name.
 
 
 class Place(NamedTuple):
@@ -215,6 +221,8 @@ class _Step:
         if wanted.error is not None:
             self._work += sum([PATTERN_WORK + surcharge_of_pattern(task) for task in tasks])
             tasks = [task for task in tasks if has_pattern(task, wanted.error)]
+        if wanted.error_step is not None:
+            tasks = [task for task in tasks if step_in(_error_of(task)) == wanted.error_step]
         for task in tasks:
             cause = known.get(task.number) or self._cause_of(task)
             if group in (None, cause[0]) and variant in (None, cause[1]):
@@ -234,10 +242,12 @@ def _shares(found: dict[Cause, list[Task]]) -> list[Share]:
     shares, names = [], dict[str | None, str | None]()
     type_names: dict[str, str] = {}
     for cause, failed in found.items():
-        by_queue: dict[str, list[Task]] = {}
+        parts: dict[tuple[str, str | None], list[Task]] = {}
+        has_step = "step …" in cause.group
         for task in failed:
-            by_queue.setdefault(task.spec.queue, []).append(task)
-        for queue, tasks in by_queue.items():
+            step = step_in(_error_of(task)) if has_step else None
+            parts.setdefault((task.spec.queue, step), []).append(task)
+        for (queue, step), tasks in parts.items():
             times = array("q", map(blocks.finished_ms, tasks))
             last = tasks[times.index(max(times))]
             types, tenants = [task.spec.type for task in tasks], list(map(tenant_of, tasks))
@@ -249,6 +259,7 @@ def _shares(found: dict[Cause, list[Task]]) -> list[Share]:
                     times,
                     tuple(map(type_names.setdefault, types, types)),
                     tuple(map(names.setdefault, tenants, tenants)),
+                    step,
                 )
             )
     return shares

@@ -15,18 +15,24 @@ from quorate.cluster.state_machine.archive.search import BLOCK_WORK, Search
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations import ancestors, resumes
+from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.filtered_actions import ACTIONS
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
-from quorate.cluster.state_machine.queue_patterns import Patterns
+from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
 from quorate.cluster.state_machine.records.steps import Step, Steps
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.scope import Hides, UsesQueue, no_queue
+from quorate.cluster.state_machine.rule_versions import FORWARD_RESUME_FROM
+from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue, no_queue
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import TIMER_PREFIX, StepKind
+from quorate.cluster.state_machine.step_values import (
+    BY_DEPENDENCY,
+    TIMER_PREFIX,
+    StepKind,
+    StepStatus,
+)
 from quorate.cluster.state_machine.tasks import compensations, later_signals, retries, step_retries
 from quorate.cluster.state_machine.tasks.child_retries import Relatives
 from quorate.cluster.state_machine.tasks.commands import Retry
@@ -34,6 +40,7 @@ from quorate.cluster.state_machine.tasks.commands import Retry
 NAMES_MAX: Final = 50  # In each list that a user sees.
 _TASK_WORK: Final = 50
 _STEP_WORK: Final = 2
+_COMPLETED: Final = StepStatus.COMPLETED
 
 
 class StepLists(NamedTuple):
@@ -43,7 +50,7 @@ class StepLists(NamedTuple):
     stay: tuple[str, ...]
     compensations: tuple[str, ...]
     unfinished: tuple[str, ...]  # The compensations that have begun, and have not completed.
-    signals: tuple[str, ...]  # Those that are discarded.
+    signals: tuple[str, ...]  # Those that have arrived after the first step that runs again.
 
 
 class Candidate(NamedTuple):
@@ -54,12 +61,16 @@ class Candidate(NamedTuple):
     type: str
     left_out: resumes.LeftOut | None
     refused: Refused | None  # Why it is `skipped`.
-    group: str | None  # Set if it has compensated.
+    group: str | None  # Set if it has begun to compensate.
     ancestors: tuple[str, ...]
     has_children: bool
     is_from_backup: bool
     is_cancelled: bool
     steps: StepLists
+    causes: tuple[str, ...]
+    forward_from: str | None  # See `compensations.forward_step`.
+    run: resumes.ExclusiveRun | None
+    root_number: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,35 +103,70 @@ class Candidates(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ListResumable(Query[Candidates]):
-    """What a resume by filters would do. The fields are those of `ActOnTasks`."""
+    """What a resume by filters would do."""
 
     skips_lost_bodies: ClassVar[bool] = True
-    filter: TaskFilter
-    from_step: str | None = None
-    group: str | None = None
-    visible: Patterns = None
+    resume: ActOnTasks
     cursor: int = 0
 
 
-@answers(ListResumable, scope=lambda query: (UsesQueue(query.filter.queue),), hides=Hides.NOTHING)
+def _scope(query: ListResumable) -> Scope:
+    return (UsesQueue(query.resume.filter.queue),)
+
+
+@answers(ListResumable, scope=_scope, hides=Hides.NOTHING)
 def list_resumable(state: State, query: ListResumable) -> Candidates:
     """An ancestor comes before its descendants."""
     action, wanted = (
         ACTIONS[OperationKind.RESUME],
-        query.filter.in_wall_time(state.calendar_offset_ms),
+        query.resume.filter.in_wall_time(state.calendar_offset_ms),
     )
     search = Search(state, wanted, among=action.applies_to_archived)
     relatives, found, examined = Relatives(state, lookups.read_task), [], 0
     for look in with_content(search.oldest_first(query.cursor), wanted, state.read):
         examined += look.examined + look.surcharge
         if (task := look.task) is not None and action.applies(state, task):
-            retry = Retry.resuming(task.id, query.from_step, query.visible)
-            found.append(_candidate(state, relatives, task, retry, query.group))
+            retry = resumes.retry_of(query.resume, task.id)
+            found.append(_candidate(state, relatives, task, retry, query.resume.group))
             examined += _TASK_WORK + _STEP_WORK * len((steps_of(task) or Steps(0)).by_name)
             examined += ancestors.LOOKS_AN_ANCESTOR * len(found[-1].ancestors)
         if examined + BLOCK_WORK * len(relatives.archived) >= EXAMINED_MAX:
             return Candidates(tuple(found), look.cursor, state.newest_arrival)
     return Candidates(tuple(found), None, state.newest_arrival)
+
+
+class Stranded(NamedTuple):
+    """Tasks that their dependencies have cancelled, oldest first. Children are left out."""
+
+    tasks: tuple[tuple[str, str], ...]  # The id of each, and that of the dependency.
+    next: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class ListStranded(Query[Stranded]):
+    """The tasks that are younger than the one whose number is *cursor*."""
+
+    skips_lost_bodies: ClassVar[bool] = True
+    cursor: int
+    sees: Sees | None = None
+
+
+@answers(ListStranded, scope=no_queue, hides=Hides.RECORDS)
+def list_stranded(state: State, query: ListStranded) -> Stranded:
+    """A dependency comes before its dependants."""
+    search = Search(state, TaskFilter(TaskStatus.CANCELLED, skips_children=True), sees=query.sees)
+    found: list[tuple[str, str]] = []
+    examined = 0
+    for look in search.oldest_first(query.cursor):
+        examined += look.examined + look.surcharge
+        if (task := look.task) and task.run and (task.run.error or "").startswith(BY_DEPENDENCY):
+            steps = (steps_of(task) or Steps(0)).by_name.values()
+            ended = [step for step in steps if step.is_dependency and step.outcome is not None]
+            found += [(task.id, e.task_id or "") for e in ended if e.status is not _COMPLETED]
+            examined += len(steps)
+        if examined >= EXAMINED_MAX:
+            return Stranded(tuple(found), look.cursor)
+    return Stranded(tuple(found), None)
 
 
 def _candidate(
@@ -129,23 +175,32 @@ def _candidate(
     own = steps_of(task) or Steps(0)
     path = resumes.plan(state, relatives, task, retry, group)
     checked = retries.check(state, relatives, task, retry) if isinstance(path, str) else path
+    lineage, forward = list(relatives.lineage(task)), compensations.forward_step(task)
+    has_group = compensations.has_begun(task)
     return Candidate(
         task.id,
         task.spec.queue,
         task.spec.type,
         path if isinstance(path, str) else None,
         checked if isinstance(checked, Refused) else None,
-        compensations.group_of(task) if compensations.has_compensated(task) else None,
-        tuple([each.id for each in relatives.lineage(task)][1:]),
+        compensations.group_of(task, state.machine_version) if has_group else None,
+        tuple([ancestor.id for ancestor in lineage[1:]]),
         bool(own.children or own.resumable),
         own.dormant_at is not None,
         task.status is TaskStatus.CANCELLED,
-        _lists(own, retries.start_of(task, retry), goes_on=path != "compensated"),
+        _lists(own, retries.start_of(task, retry), retry, goes_on=path != "compensated"),
+        tuple(compensations.causes_of(task)[: NAMES_MAX + 1]),
+        forward.name if forward and state.machine_version >= FORWARD_RESUME_FROM else None,
+        None if isinstance(path, str) else resumes.exclusive_run(state, task, path),
+        lineage[-1].number,
     )
 
 
-def _lists(own: Steps, start: Step | None, *, goes_on: bool) -> StepLists:
-    lost = dict.fromkeys(step_retries.lost_steps(own, start, is_resume=True) if goes_on else ())
+def _lists(own: Steps, start: Step | None, retry: Retry, *, goes_on: bool) -> StepLists:
+    if start is not None and retry.goes_forward:
+        lost = dict.fromkeys(step_retries.unfinished_steps(own, start))
+    else:
+        lost = dict.fromkeys(step_retries.lost_steps(own, start, is_resume=True) if goes_on else ())
     begun = dict(compensations.listed(own))
     # A workflow that starts over does not come to its compensations again.
     repeats_them = start is None or start.compensates is not None

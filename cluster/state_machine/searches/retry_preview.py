@@ -87,7 +87,7 @@ class RetryPreview(NamedTuple):
     is_from_backup: bool = False
     undone: str | None = None  # The task's last step, if it compensates and the retry keeps it.
     was_cancelled: bool = False
-    kept_before_compensation: tuple[str, str] | None = None
+    kept_before_compensation: tuple[str, list[str]] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,6 +172,8 @@ def _children(
     """The children that have not completed, and those that a retry from *start* discards."""
     lost = dict.fromkeys(step_retries.lost_steps(own, start, is_resume=retry.is_resume))
     is_revived = start is None and own.dormant_at is not None
+    if start is not None and retry.goes_forward and task.id == retry.task_id:
+        lost, start = dict.fromkeys(step_retries.unfinished_steps(own, start)), None
     if is_revived:
         lost = dict.fromkeys(own.interrupted_steps() + dormancy.replaced_steps(own, anew))
     for step in own.by_name.values():

@@ -223,17 +223,28 @@ class Retry(Command[Accepted | Refused]):
 
     @classmethod
     def resuming(
-        cls, task_id: str, from_step: str | None = None, visible: tuple[str, ...] | None = None
+        cls,
+        task_id: str,
+        from_step: str | None = None,
+        visible: tuple[str, ...] | None = None,
+        *,
+        keeps_keys: bool = False,
+        keeps_signals: bool = False,
     ) -> Retry:
-        """A *resume*: the retry with the safe choice for each option."""
+        """A *resume*: the retry with the safe choice for each option. Only a step has choices."""
         return cls(
             task_id,
             from_step=from_step,
-            discards_signals=from_step is not None,
-            keeps_keys=from_step is None,
+            discards_signals=from_step is not None and not (keeps_keys or keeps_signals),
+            keeps_keys=from_step is None or keeps_keys,
             visible=visible,
             is_resume=True,
         )
+
+    @property
+    def goes_forward(self) -> bool:
+        """Whether it resumes from a step with the old keys, and so keeps all completed steps."""
+        return self.is_resume and self.keeps_keys and self.from_step is not None
 
 
 class Removed(NamedTuple):

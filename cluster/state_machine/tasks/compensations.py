@@ -5,30 +5,85 @@ Only the user knows which step a compensation has undone, so nothing here relate
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Final
 
 from quorate.cluster.state_machine.payloads import digest_of
+from quorate.cluster.state_machine.records.error_groups import step_label
 from quorate.cluster.state_machine.records.steps import Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.rule_versions import FORWARD_RESUME_FROM
 from quorate.cluster.state_machine.step_values import (
     AFTER_FAILURE,
     BEGUN_PREFIX,
+    CANCEL,
     CLEANUP,
+    OPEN,
+    THIRD_REPLAY,
+    TIMER_PREFIX,
     StepKind,
     StepStatus,
 )
 from quorate.cluster.state_machine.tasks import step_retries
 
 GROUP_CHARACTERS: Final = 8
+_TIMEOUTS: Final = (TIMER_PREFIX, "timeout:")
+# The name of a class, with which an error begins.
+_EXCEPTION: Final = re.compile(r"(?:[\w.]{1,200}\.)?[A-Z]\w{0,99}(?=:|\n|$)", re.ASCII)
+_OF_TRIGGERS: Final = ("StepFailed", "SignalTimeout")  # A step says more than these do.
+
+
+def has_begun(task: Task) -> bool:
+    """Whether *task* has ended with compensations, finished or not."""
+    own = steps_of(task)
+    return own is not None and own.dormant_at is None and ends_with_one(own)
 
 
 def has_compensated(task: Task) -> bool:
     """Whether *task* has ended with compensations, and a retry has none of them left to finish."""
     own = steps_of(task)
-    if own is None or own.dormant_at is not None or not ends_with_one(own):
+    if own is None or not has_begun(task):
         return False
     return not any(map(is_compensation, step_retries.lost_steps(own, None)))
+
+
+def against_forward(task: Task, start: Step) -> str | None:
+    """Why a resume of *task* cannot go forward from *start*; None if it can."""
+    own = steps_of(task) or Steps(0)
+    if task.spec.plain.replay < THIRD_REPLAY:
+        return "it was begun by Quorate 0.4 or earlier"
+    for name, is_completed in listed(own):
+        if is_completed or _has_child_run(own, name):
+            what = "has completed" if is_completed else "is a child that has run"
+            return f"its compensation {name!r} {what}. Resume it without keeping the keys"
+    lost = dict.fromkeys(step_retries.unfinished_steps(own, start))
+    if CANCEL in own.by_name and own.by_name[CANCEL] not in lost:
+        return f"it was cancelled before {start.name!r}"
+    has_failure = any(step.kind is not StepKind.SLEEP and not step.compensates for step in lost)
+    if not has_failure and any(step.compensates == AFTER_FAILURE for step in lost):
+        return f"no step from {start.name!r} on has failed, so it would compensate again"
+    return None
+
+
+def forward_step(task: Task) -> Step | None:
+    """The failed step from which a resume can go forward, in place of the compensations."""
+    own = steps_of(task)
+    if own is None or not has_begun(task) or CANCEL in own.by_name:
+        return None
+    failed = [step for step in _triggers(own) if step.status is StepStatus.FAILED]
+    return failed[0] if failed and against_forward(task, failed[0]) is None else None
+
+
+def causes_of(task: Task) -> list[str]:
+    """In words: the failures, timeouts and cancellations that the handler of *task* has met."""
+    triggers = _triggers(steps_of(task) or Steps(0))
+    ends = {(step.name.rpartition("#")[0] or step.name, _verb(step)): None for step in triggers}
+    causes = {f"{step_label(name)} {verb}": None for name, verb in ends}
+    raised = _EXCEPTION.match(task.run.error or "") if task.run else None
+    if raised and task.spec.has_steps and not raised[0].endswith(_OF_TRIGGERS):
+        causes[f"{raised[0]} was raised"] = None
+    return list(causes)
 
 
 def is_compensation(step: Step) -> bool:
@@ -46,14 +101,16 @@ def listed(own: Steps) -> Iterator[tuple[str, bool]]:
             yield name, False
 
 
-def group_of(task: Task) -> str:
-    """A name that workflows share if they have the same type and the same compensations.
+def group_of(task: Task, rules: int) -> str:
+    """A name that workflows share if they have the same type, causes and compensations.
 
     The numbers of the steps do not count, because the length of a loop may differ.
     """
     found = listed(steps_of(task) or Steps(0))
     names = {f"{name.rpartition('#')[0]} {is_completed}": None for name, is_completed in found}
-    return digest_of("\n".join([task.spec.type, *sorted(names)]).encode()).hex()[:GROUP_CHARACTERS]
+    causes = sorted(causes_of(task)) if rules >= FORWARD_RESUME_FROM else []
+    text = "\n".join([task.spec.type, *sorted(names), *causes])
+    return digest_of(text.encode()).hex()[:GROUP_CHARACTERS]
 
 
 def ends_with_one(own: Steps) -> bool:
@@ -70,3 +127,32 @@ def ends_with_one(own: Steps) -> bool:
                 return False
             is_last = False
     return False
+
+
+def _has_child_run(own: Steps, name: str) -> bool:
+    """If a retry has left a trace of the step, an earlier child may have run."""
+    step = own.by_name.get(name)
+    if step is None or step.kind is not StepKind.TASK:
+        return name in (own.resumable or ())
+    return bool(step.stake) or step.status is OPEN or BEGUN_PREFIX + name in own.by_name
+
+
+def _triggers(own: Steps) -> list[Step]:
+    """The steps whose ends make a wait raise, in the order of those ends."""
+    is_cancelled = CANCEL in own.by_name  # The steps that this has interrupted say nothing more.
+    found = [
+        step
+        for step in own.by_name.values()
+        if not step.compensates
+        if step.status is StepStatus.FAILED
+        or step.kind is StepKind.CANCEL
+        or (step.status is StepStatus.COMPLETED and step.name.startswith(_TIMEOUTS))
+        or (step.status is StepStatus.CANCELLED and step_retries.is_work(step) and not is_cancelled)
+    ]
+    return sorted(found, key=lambda step: step.position)
+
+
+def _verb(trigger: Step) -> str:
+    if trigger.status is StepStatus.COMPLETED:
+        return "was requested" if trigger.kind is StepKind.CANCEL else "has passed"
+    return "has failed" if trigger.status is StepStatus.FAILED else "was cancelled"

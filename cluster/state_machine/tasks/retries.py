@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
     CHILD_RETRIES_FROM,
     DISCARDED_SIGNALS_FROM,
+    FORWARD_RESUME_FROM,
     RESUME_FROM,
     THIRD_REPLAY_FROM,
 )
@@ -69,6 +70,8 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
         return too_early(state.machine_version, "this option of a retry", CHILD_RETRIES_FROM)
     if command.is_resume and state.machine_version < RESUME_FROM:
         return too_early(state.machine_version, "resuming", RESUME_FROM)
+    if command.goes_forward and state.machine_version < FORWARD_RESUME_FROM:
+        return too_early(state.machine_version, "this option of a resume", FORWARD_RESUME_FROM)
     task = lookups.named_task(state, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
@@ -107,8 +110,12 @@ def check(state: State, relatives: Relatives, task: Task, command: Retry) -> Pat
             f"task {task.id} is debounced, and its key has newer data or is no longer remembered: "
             "submit the current data instead",
         )
-    if command.from_step is not None and start_of(task, command) is None:
+    start = start_of(task, command)
+    if command.from_step is not None and start is None:
         return unknown_step(task, command.from_step)
+    if start and command.goes_forward and (reason := compensations.against_forward(task, start)):
+        detail = f"task {task.id} cannot go forward with its old step keys, because {reason}"
+        return Refused(Refusal.NOT_RETRYABLE, detail)
     if command.is_resume and command.from_step is None and compensations.has_compensated(task):
         return Refused(
             Refusal.NOT_RETRYABLE,

@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.records.tasks import Run, Task, steps_of
 from quorate.cluster.state_machine.rule_versions import (
     CHILD_IDS_FROM,
     CHILD_RETRIES_FROM,
+    FORWARD_RESUME_FROM,
     KEPT_KEYS_FROM,
     KEPT_TRACES_FROM,
     UNSEEN_ENDS_FROM,
@@ -53,6 +54,7 @@ _DISCARDED_NAMES_MAX: Final = 2 * STEPS_MAX
 # In a workflow without a patch, `_on_a_path` picks at most this many steps for a `begun:` marker.
 # One marker for each child could exceed `STEPS_MAX`.
 _TRACES_MAX: Final = 100
+_NAMED_MAX: Final = 10
 _NOTES: Final = (BEGUN_PREFIX, DEPENDENCY_PREFIX, NOTE_PREFIX, PATCH_PREFIX, "skipped:")
 _WORK: Final = (StepKind.FUNCTION, StepKind.TASK)
 
@@ -62,7 +64,10 @@ def discard(state: State, task: Task, own: Steps, start: Step | None) -> dict[st
 
     Returns the dependencies to wait for again: see `dependencies.begin`.
     """
-    lost = lost_steps(own, start, is_resume=own.is_resume)
+    if start is not None and own.is_resume and own.keeps_keys:
+        lost, start = _give_up_compensations(state, task, own, start), None
+    else:
+        lost = lost_steps(own, start, is_resume=own.is_resume)
     if task.spec.plain.replay >= THIRD_REPLAY:
         if start is not None:
             _warn_of_undone_steps(state, task, own, start)
@@ -83,14 +88,25 @@ def lost_steps(own: Steps, start: Step | None, *, is_resume: bool = False) -> li
     """The steps that a retry from *start*, or a plain one, does not keep."""
     if own.dormant_at is not None:
         return own.interrupted_steps()
-    horizon = own.horizon
-    cancel = own.by_name.get(CANCEL)
-    if start is not None and cancel is not None and cancel.added >= start.added:
-        horizon = min(horizon, cancel.position)  # What the request has cancelled goes with it.
+    horizon = _horizon_of(own, start)
     lost = [step for step in own.by_name.values() if _is_lost(step, horizon, start)]
     if is_resume:
         return [e for e in lost if e.fate != WITHDRAWN or (start and e.added >= start.added)]
     return lost
+
+
+def unfinished_steps(own: Steps, start: Step) -> list[Step]:
+    """The steps that a resume loses if it goes forward from *start*. No compensation has completed.
+
+    These are the compensations, the failures from *start* on, and what a plain resume loses.
+    """
+    horizon = _horizon_of(own, start)
+    return [
+        step
+        for step in own.by_name.values()
+        if step.compensates not in (None, CLEANUP)
+        or (step.fate != WITHDRAWN and _is_lost(step, horizon * (step.added < start.added), None))
+    ]
 
 
 def discard_unseen(state: State, task: Task, own: Steps) -> None:
@@ -183,8 +199,8 @@ def is_work(step: Step) -> bool:
     return step.kind in _WORK and not step.name.startswith(_NOTES)
 
 
-def kept_before_compensation(own: Steps, start: Step) -> tuple[str, str] | None:
-    """The last step that a retry from *start* keeps, and the first compensation that it discards.
+def kept_before_compensation(own: Steps, start: Step) -> tuple[str, list[str]] | None:
+    """The last step that a retry from *start* keeps, and the compensations that it discards.
 
     Only the user knows what was undone: a step that the retry keeps, or one that it repeats.
     """
@@ -192,7 +208,13 @@ def kept_before_compensation(own: Steps, start: Step) -> tuple[str, str] | None:
     kept = [step.name for step in work if step.added < start.added and not step.compensates]
     undoing = [step for step in work if step.compensates not in (None, CLEANUP)]
     lost = [step.name for step in undoing if step.added >= start.added]
-    return (kept[-1], lost[0]) if kept and lost else None
+    return (kept[-1], lost) if kept and lost else None
+
+
+def format_names(names: list[str]) -> str:
+    """The first of these names of steps, for a message."""
+    more = f" and {len(names) - _NAMED_MAX:,} more" if names[_NAMED_MAX:] else ""
+    return ", ".join([repr(name) for name in names[:_NAMED_MAX]]) + more
 
 
 def place_of(own: Steps, start: Step | None) -> int:
@@ -234,6 +256,24 @@ def warn_of_kept_key(state: State, task: Task, own: Steps, step: Step) -> None:
             "for another item, check its effect, and give each item a step name of its own"
         )
         warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
+
+
+def _horizon_of(own: Steps, start: Step | None) -> int:
+    cancel = own.by_name.get(CANCEL)
+    if start is not None and cancel is not None and cancel.added >= start.added:
+        return min(own.horizon, cancel.position)  # What the request has cancelled goes with it.
+    return own.horizon
+
+
+def _give_up_compensations(state: State, task: Task, own: Steps, start: Step) -> list[Step]:
+    """Discard the compensations without a trace. Return the other `unfinished_steps`."""
+    lost = unfinished_steps(own, start)
+    if lost and own.seen is not None:  # The handler must not seem to have come past the failure.
+        own.seen = min(own.seen, _last_position(own, before=lost[0].added))
+    compensations = [step for step in lost if step.compensates not in (None, CLEANUP)]
+    discard_replaced(state, task, own, compensations)
+    step_output.retried(transitions.run_of(state, task), compensations)
+    return [step for step in lost if step.name in own.by_name]
 
 
 def _stake_in(child: Task, own: Steps, step: Step) -> int:
@@ -313,7 +353,7 @@ def _discard(state: State, task: Task, own: Steps, lost: list[Step], start: Step
 
 
 def discard_replaced(state: State, task: Task, own: Steps, replaced: list[Step]) -> None:
-    """Discard the steps of a dormant task whose children start anew, or that are dependencies."""
+    """Discard these steps. If a replay adds one of them again, it gets a new child."""
     steps.discard(state, task, replaced)
     if state.machine_version >= CHILD_IDS_FROM:
         _remember(state, task, own, _counted_children(state, task, own, replaced))
@@ -372,8 +412,10 @@ def _undoes(step: Step) -> bool:
 
 def _warn_of_undone_steps(state: State, task: Task, own: Steps, start: Step) -> None:
     if found := kept_before_compensation(own, start):
+        names = found[1] if state.machine_version >= FORWARD_RESUME_FROM else found[1][:1]
+        what = f"compensation{'s' * (len(names) > 1)} {format_names(names)}"
         text = (
-            f"the retry from {start.name!r} has discarded the compensation {found[1]!r}, and kept "
+            f"the retry from {start.name!r} has discarded the {what}, and kept "
             f"the steps up to {found[0]!r}: if one of these was undone, it does not run again"
         )
         warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))

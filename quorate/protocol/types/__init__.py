@@ -81,6 +81,7 @@ from quorate.protocol.types.searches import (
     TaskActionStarted,
     TaskPage,
     WaitGroup,
+    WaitingRuns,
     Waits,
 )
 from quorate.protocol.types.settings import (
@@ -401,6 +402,7 @@ __all__ = [
     "WaitGroup",
     "WaitReason",
     "WaitingFor",
+    "WaitingRuns",
     "WaitingTasks",
     "WaitingTenant",
     "Waits",

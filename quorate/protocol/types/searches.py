@@ -63,7 +63,7 @@ class ErrorFigures(TypedDict):
 
 
 class ErrorVariant(ErrorFigures):
-    error_variant: Annotated[str, "A status code, a name, both, or `-` for errors with neither."]
+    error_variant: Annotated[str, "A step, a status code and a name, or `-` for errors with none."]
 
 
 class ErrorGroup(ErrorFigures):
@@ -201,21 +201,37 @@ TaskActionStarted = Annotated[
 
 
 class ResumeGroup(TypedDict):
-    """Workflows of one type that a resume treats alike. A list of over 50 steps ends with `…`."""
+    """Workflows of one type that a resume treats alike. The lists are those of `example`.
+
+    A list of over 50 steps ends with `…`.
+    """
 
     type: str
     count: Count
     example: Id
     resumed: Annotated[bool, "False if they are left out, because they have compensated."]
     group: Annotated[
-        str | None, "If they have compensated: the value of `group` that selects them."
+        str | None, "If they have begun to compensate: the value of `group` that selects them."
+    ]
+    causes: Annotated[list[str], "In words, the failures, timeouts and cancellations in them."]
+    forward_from: Annotated[
+        str | None, "If nothing is known to be undone: the step for `from` with `keep_keys`."
     ]
     again: Annotated[list[str], "The steps that run again."]
     stay: Annotated[list[str], "The steps that keep their outcomes, without compensations."]
     compensations: Annotated[list[str], "The compensations that have completed."]
     unfinished_compensations: Annotated[list[str], "Those that have only begun."]
     discarded_signals: list[str]
+    reused_signals: list[str]
     signalled: Annotated[list[Id], "The first 100 workflows whose signals are discarded."]
+
+
+class WaitingRuns(TypedDict):
+    """Failed runs that a resume by filters leaves out, because their schedule allows no overlap."""
+
+    schedule: str
+    count: Count
+    tasks: Annotated[list[Id], "The oldest 100."]
 
 
 class ResumePreview(TypedDict):
@@ -224,10 +240,14 @@ class ResumePreview(TypedDict):
     compensated: Annotated[Count, "How many are left out, because they have compensated."]
     skipped: Annotated[Count, "How many others are left out, because a resume by id is refused."]
     reason: Annotated[str | None, "That refusal, for the first of `skipped`."]
-    warning: Annotated[str | None, "With `from`, or from a backup: what to check first."]
+    warning: Annotated[str | None, "What to check first."]
     signals_advice: Annotated[str | None, "For workflows: which signals must be sent again."]
     groups: Annotated[list[ResumeGroup], "The 20 largest groups."]
     other_groups: Annotated[Count, "How many more there are."]
+    waiting_runs: list[WaitingRuns]
+    dependants: Annotated[
+        list[Id], "The tasks that these failures have cancelled. Resume them next, in this order."
+    ]
 
 
 ResumeStarted = Annotated[

@@ -154,6 +154,7 @@ FILTERS = st.builds(
     error_group=st.none(),
     error_variant=st.none(),
     skips_children=st.just(False),
+    error_step=st.none(),
 )
 ACTIONS = st.builds(
     ActOnTasks,

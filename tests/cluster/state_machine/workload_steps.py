@@ -172,9 +172,12 @@ def _resume(rng, machine, tasks):
         return None
     task = rng.choice(ended)
     step = rng.choice([None, None, *list(task.run.steps.by_name)[:2]])
+    names = ("keeps_keys", "keeps_signals") if step and machine.version >= 10 else ()
+    choices = {name: rng.random() < 0.5 for name in names}
     if rng.random() < 0.7:
-        return Retry.resuming(task.id, step)
+        return Retry.resuming(task.id, step, **choices)
     pace = {"over_ms": rng.choice((0, 1_000)), "total": rng.randrange(4), "from_step": step}
+    pace |= choices
     return ActOnTasks(f"resume{machine.applied_index}", OperationKind.RESUME, TaskFilter(), **pace)
 
 

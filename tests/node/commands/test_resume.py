@@ -7,6 +7,7 @@ import re
 import shlex
 import subprocess
 import sys
+from collections import Counter
 
 import pytest
 
@@ -27,7 +28,7 @@ pytestmark = pytest.mark.slow
 
 class Shop:
     def __init__(self, cluster):
-        self.is_broken, self.calls, self.cluster = True, [], cluster
+        self.broken, self.calls, self.cluster = {"ship"}, [], cluster
 
         @task("checkout", max_attempts=1)
         async def checkout(context: Context, undone: list[str]) -> None:
@@ -46,17 +47,17 @@ class Shop:
 
     def call(self, context, name):
         self.calls.append((name, context.step_key))
-        if name == "ship" and self.is_broken:
+        if name in self.broken:
             raise KeyError("street")
 
-    def fail(self, *undone):
+    def fail(self, *undone, is_confirmed=True):
         """A checkout for each list of compensations. Then the bug is fixed."""
         handles = [self.checkout.submit(each) for each in undone]
-        self.cluster.run_until_idle()
-        for each in handles:
+        self.cluster.run_until_idle(raise_failures=False)
+        for each in handles if is_confirmed else ():
             each.signal("confirmed")
         self.cluster.run_until_idle(raise_failures=False)
-        self.is_broken = False
+        self.broken = set()
         return handles
 
     def statuses(self, handles):
@@ -100,10 +101,11 @@ def test_the_preview_has_all_steps_compensations_and_signals(shop, run):
 
     shown = run(f"quorate resume {handle.id} --from pay --dry-run").stdout
 
-    assert shown.splitlines()[:8] == [
+    assert shown.splitlines()[:9] == [
         "1 task would be resumed from 'pay'",
         "",
         f"checkout: {handle.id}",
+        "  cause:              ship has failed",
         "  run again:          pay#1, ship#1",
         "  stay:               reserve#1",
         "  compensations:      refund#1, release#1",
@@ -180,6 +182,7 @@ def test_a_pace_begins_with_one_task(shop, run, verb):
         ("run-now --all --over 1,000", "'1,000' is not a time from 1 to 604,800 seconds"),
         ("retry --all --over 8d", "'8d' is not a time from 1 to 604,800 seconds"),
         ("resume --all --group 12345678", "--group requires --from"),
+        ("resume ID --from a --keep-keys --signals discard", "without --keep-keys"),
     ],
 )
 def test_a_wrong_command_line_is_named(run, line, error):
@@ -195,6 +198,8 @@ def test_a_wrong_field_is_named(quorate_cluster):
         client.resume_tasks(all=True, over=0)
     with pytest.raises(InvalidRequest, match="group"):
         client.resume_tasks(all=True, group="12345678")
+    with pytest.raises(InvalidRequest, match="signals: discard needs from"):
+        client.resume_tasks(all=True, signals="discard")
 
 
 def test_earlier_rules_ask_for_the_upgrade(tmp_path):
@@ -211,6 +216,18 @@ def test_earlier_rules_ask_for_the_upgrade(tmp_path):
                 call()
 
 
+def test_the_rules_of_0_8_ask_for_the_upgrade_for_the_newer_options(tmp_path):
+    with node(tmp_path, newest_version=9) as (_url, client):
+        task_id = client.submit("job").id
+        for call in (
+            lambda: client.resume(task_id, from_step="pay", keep_keys=True),
+            lambda: client.resume_tasks(all=True, from_step="pay", signals="keep"),
+            lambda: client.delete_tasks(error_variant="step pay"),
+        ):
+            with pytest.raises(RequestRefused, match="quorate cluster upgrade"):
+                call()
+
+
 def test_the_user_learns_which_signals_to_send_again(shop, run):
     stuck, undone = shop.fail([], ["refund", "release"])
     with pytest.raises(TaskEnded, match="again when the task has been resumed"):
@@ -221,3 +238,98 @@ def test_the_user_learns_which_signals_to_send_again(shop, run):
 
     assert ("refuses signals" in plain, "WAITS AGAIN" in plain) == (True, False)
     assert "WAITS AGAIN for each discarded signal" in anew
+    assert "If a customer has cancelled since the failure" in anew
+
+
+def test_the_printed_command_goes_forward_after_a_failed_compensation(shop, run):
+    shop.broken = {"ship", "refund"}
+    handles = shop.fail(["refund"], ["refund"])
+
+    (go_forward,) = commands_in(run("quorate resume --type checkout --dry-run").stdout)
+    done = run(go_forward)
+
+    assert go_forward.endswith("--from 'ship#1' --keep-keys")
+    assert "A FAILED COMPENSATION MAY HAVE HAD ITS EFFECT" in done.stderr
+    assert shop.statuses(handles) == ["completed"] * 2
+    assert Counter(name for name, _key in shop.calls)["refund"] == 2  # Only those that failed.
+    assert len(set(shop.calls)) == 2 * len(("reserve", "pay", "ship", "refund"))
+
+
+def test_going_forward_by_id_is_refused_once_something_was_undone(shop, run):
+    shop.broken = {"ship", "release"}
+    undone, intact = handles = shop.fail(["refund", "release"], ["release"])
+
+    done = run(f"quorate resume {undone.id} {intact.id} --from ship --keep-keys")
+
+    assert "its compensation 'refund#1' has completed" in done.stderr
+    assert shop.statuses(handles) == ["failed", "completed"]
+
+
+@pytest.mark.parametrize("selection", ["{}", "--all"])
+def test_the_signals_can_be_kept(shop, run, selection):
+    (handle,) = shop.fail(["refund"])
+
+    done = run(f"quorate resume {selection.format(handle.id)} --from pay --signals keep")
+
+    assert re.search("reused signals: +signal:confirmed#1", done.stderr)
+    assert shop.statuses([handle]) == ["completed"]
+
+
+def test_each_failed_step_has_its_own_row_group_and_command(shop, run):
+    shop.broken = {"pay"}
+    (unpaid,) = shop.fail(["refund"], is_confirmed=False)
+    shop.broken = {"ship"}
+    (unshipped,) = shop.fail(["refund"])
+
+    rows = run("quorate errors").stdout
+    (group,) = BlockingClient().error_groups()["groups"]
+    preview = run("quorate resume --all --dry-run").stdout
+    wanted = {"error_group": group["error_group"], "error_variant": "step pay: street"}
+
+    assert ("step pay: street" in rows, "step ship: street" in rows) == (True, True)
+    assert [task["id"] for task in BlockingClient().tasks(**wanted)] == [unpaid.id]
+    assert re.findall("cause: +(.*)", preview) == ["pay has failed", "ship has failed"]
+    run(commands_in(preview)[1].replace("STEP", "pay"))
+    assert shop.statuses([unpaid, unshipped]) == ["failed", "blocked"]
+
+
+@pytest.mark.parametrize("selection", ["{}", "--meta order=1"])
+def test_the_printed_command_brings_back_the_cancelled_dependants(quorate_cluster, run, selection):
+    is_broken = True
+    confirm = task("confirm", max_attempts=1)(lambda: 1 / (not is_broken))
+    label = task("label")(lambda: None)
+    first, other = (confirm.using(meta={"order": order}).submit() for order in "12")
+    printed = label.using(depends_on=[first]).submit()
+    posted = label.using(depends_on=[printed]).submit()
+    unrelated = label.using(depends_on=[other]).submit()
+    quorate_cluster.serve(confirm, label)
+    quorate_cluster.run_until_idle(raise_failures=False)
+    is_broken = False
+
+    (bring_back,) = commands_in(run(f"quorate resume {selection.format(first.id)}").stderr)
+    done = run(bring_back)
+    quorate_cluster.run_until_idle(raise_failures=False)
+
+    assert (bring_back, commands_in(done.stderr)) == (
+        f"quorate resume {printed.id} {posted.id}",
+        [],
+    )
+    assert (posted.status(), unrelated.status()) == ("completed", "cancelled")
+
+
+def test_the_other_failed_runs_of_a_schedule_are_listed(quorate_cluster, run):
+    client, ids = BlockingClient(), []
+    report = task("report", max_attempts=1)(lambda: 1 / 0)
+    client.set_schedule("yearly", report.submission(), cron="0 0 1 1 *")
+    quorate_cluster.serve(report)
+    for _ in range(3):
+        ids.append(client.run_schedule("yearly")["id"])
+        quorate_cluster.run_until_idle(raise_failures=False)
+    quorate_cluster.stop_workers()
+
+    done = run("quorate resume --all")
+
+    assert done.stdout == "1 task resumed\n"
+    assert f"are left out:\n  {ids[1]}, {ids[2]}\nRepeat this command" in done.stderr
+    assert run("quorate resume --all --dry-run").stdout.startswith("0 tasks would be resumed; 2 ")
+    assert run(f"quorate resume {ids[2]}").stdout == f"{ids[2]}  pending\n"

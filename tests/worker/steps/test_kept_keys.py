@@ -75,6 +75,15 @@ def run(quorate_cluster, command_line):
     return run
 
 
+def run_in_terminal(command, url, typed):
+    screen, terminal = pty.openpty()
+    os.write(screen, typed.encode())
+    program = [sys.executable, "-m", "quorate", *command.split(), "--url", url]
+    subprocess.run(program, stdin=terminal, stderr=terminal, timeout=60, check=True)
+    os.close(screen)
+    os.close(terminal)
+
+
 def first_advice(text):
     return re.search(r"quorate ((?:retry|resume) [-\w =']+)", text)[1].replace("TYPE", "bill")
 
@@ -135,16 +144,20 @@ def test_each_retry_takes_both_options_and_scripts_get_new_keys(shop, run, comma
     ],
 )
 def test_a_confirmation_preselects_the_old_keys(shop, command, typed, times):
-    arguments = ["retry", *command.format(shop.fail()).split(), "--url", shop.cluster.url]
-    screen, terminal = pty.openpty()
-    os.write(screen, typed.encode())
-
-    program = [sys.executable, "-m", "quorate", *arguments]
-    subprocess.run(program, stdin=terminal, stderr=terminal, timeout=60, check=True)
-    os.close(screen)
-    os.close(terminal)
+    run_in_terminal(f"retry {command.format(shop.fail())}", shop.cluster.url, typed)
 
     assert shop.charges() == {times: 2}
+
+
+@pytest.mark.parametrize("command", ["retry {}", "retry --all", "dlq retry {}", "dlq retry --all"])
+def test_a_terminal_asks_before_a_step_without_children_gets_a_new_key(shop, client, command):
+    shop.handle = client.submit("bill", 1, max_attempts=1)
+    assert shop.handle.ended(timeout=60)["status"] == "failed"
+    shop.answer["receipt"] = 1
+
+    run_in_terminal(command.format(shop.handle.id), shop.cluster.url, "\n")
+
+    assert shop.charges() == {1: 1}
 
 
 def test_a_workflow_behind_many_newer_failures_gets_its_warning(shop, run, client):

@@ -263,6 +263,8 @@ def test_all_advice_after_a_refund_leads_to_the_step_that_was_undone(quorate_clu
     assert "the first step that was undone" in failed["error"]
     left_out = run(*advice_in(run("failures").stderr)).stderr
     assert "name the first step that the compensations have undone" in left_out
-    assert "up to 'charge#1' do not run again: if 'refund#1' has undone one" in late.stdout
+    assert (
+        "up to 'charge#1' do not run again: if one of them was undone by 'refund#1'" in late.stdout
+    )
     assert "would be retried" in right.stdout
     assert "undone" not in right.stdout

@@ -183,7 +183,7 @@ def test_in_bulk_a_step_takes_only_the_compensated_workflows_of_its_group(driver
     driver.undo("other type", REFUND, RELEASE, type_="renewal")
     driver.undo("only failed")
     driver.archive(block_rows)
-    found = driver.machine.answer(ListResumable(TaskFilter(FAILED))).tasks
+    found = driver.machine.answer(ListResumable(ALL)).tasks
 
     driver.operate(replace(ALL, from_step="reserve", group=found[0].group))
 
@@ -245,7 +245,7 @@ def test_the_preview_of_many_workflows_comes_in_pages(driver):
     for each in ids:
         driver.give_up(each)
 
-    first = driver.machine.answer(ListResumable(TaskFilter(FAILED)))
-    second = driver.machine.answer(ListResumable(TaskFilter(FAILED), cursor=first.next))
+    first = driver.machine.answer(ListResumable(ALL))
+    second = driver.machine.answer(ListResumable(ALL, cursor=first.next))
 
     assert ([each.id for each in (*first.tasks, *second.tasks)], second.next) == (ids, None)
