@@ -23,7 +23,7 @@ class Bank:
 
     def __init__(self):
         self.charges, self.payouts, self.declines = [], [], 0
-        self.timeouts, self._was_paid = set(), {}
+        self.timeouts, self._was_paid, self.sellers = set(), {}, []
 
     def charge(self, order_id, key, timeout=None):
         self.timeouts.add(timeout)
@@ -41,6 +41,11 @@ class Bank:
         if key is None or key not in self._was_paid:
             self._was_paid[key] = True
             self.payouts.append(order_id)
+
+    def pay_out(self, order_id, key):
+        if key not in self._was_paid:
+            self._was_paid[key] = True
+            self.sellers.append(order_id)
 
     def subscribers(self, _month):
         return [1, 2]

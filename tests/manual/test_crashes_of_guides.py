@@ -38,7 +38,10 @@ class Bank:
             self._keys.add(idempotency_key)
             self.booked.append(value)
 
-    refund = pay_out = charge
+    refund = charge
+
+    def statement(self, day):
+        return f"statement of {day}"
 
 
 class Storage:
@@ -58,7 +61,7 @@ def rows_of(file, query):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["charge", "refund", "pay_out"])
+@pytest.mark.parametrize("name", ["charge", "refund"])
 def test_the_bank_books_each_task_once(quorate_cluster, printed, name):
     bank = Bank()
     page = printed(RETRIES, f"def {name}", bank=bank)
@@ -70,15 +73,15 @@ def test_the_bank_books_each_task_once(quorate_cluster, printed, name):
     assert bank.booked == [500]
 
 
-def test_a_payout_waits_until_the_bank_opens(quorate_cluster, printed):
+def test_a_statement_waits_until_the_bank_opens(quorate_cluster, printed):
     bank = Bank(closed_hours=12)
-    page = printed(RETRIES, "def pay_out", bank=bank)
+    page = printed(RETRIES, "def fetch_statement", bank=bank)
     quorate_cluster.serve(page)
 
-    page.pay_out.submit(500)
+    handle = page.fetch_statement.submit("Friday")
     quorate_cluster.run_until_idle()
 
-    assert bank.booked == [500]
+    assert handle.result() == "statement of Friday"
 
 
 def test_an_album_is_deleted_completely(quorate_cluster, printed):

@@ -82,11 +82,52 @@ def test_the_timeout_of_a_charge_goes_to_the_library_that_can_stop_it(page, serv
 
 @pytest.mark.slow
 @all_faults
-def test_the_saga_does_everything_or_nothing(page, services, finish):
-    handle = finish(page.fulfil, 7)
+def test_the_saga_does_everything_or_nothing(quorate_cluster, page, services, finish):
+    handle, bank, stock = finish(page.fulfil, 7), services.bank, services.stock
+    if stock.shipped and handle.status() != "completed":  # It has ended after the pivot.
+        handle.resume()
+        quorate_cluster.run_until_idle(raise_failures=False)
 
-    done = [7] if handle.status() == "completed" else []
-    assert services.bank.charges == [*services.stock.reserved] == [*services.stock.shipped] == done
+    # If all responses to the payout are lost, the order is a dead letter with balanced books.
+    done = [7] if "payout#1" in {step["name"] for step in handle.steps()} else []
+    assert bank.charges == bank.sellers == [*stock.reserved] == [*stock.shipped] == done
+
+
+@pytest.mark.parametrize("name", ["charge", "refund", "pay_out"])
+def test_the_saga_waits_out_an_outage_of_an_hour(quorate_cluster, page, services, name):
+    bank, working = services.bank, getattr(services.bank, name)
+
+    def lose_the_response(*arguments, **options):
+        working(*arguments, **options)
+        raise ConnectionError
+
+    setattr(bank, name, lose_the_response)
+    quorate_cluster.serve(page.fulfil)
+    handle = page.fulfil.submit(7)
+    quorate_cluster.advance(timedelta(minutes=59))
+    if name == "refund":
+        handle.cancel()
+    quorate_cluster.advance(timedelta(minutes=62))
+    assert not handle.task()["finished_at"]
+    setattr(bank, name, working)
+    quorate_cluster.advance(timedelta(minutes=6))
+
+    expected = ("cancelled", [], []) if name == "refund" else ("completed", [7], [7])
+    assert (handle.status(), bank.charges, bank.sellers) == expected
+
+
+def test_a_bug_after_the_pivot_needs_one_resume_within_a_day(quorate_cluster, page, services):
+    bank, working = services.bank, services.bank.pay_out
+    bank.pay_out = lambda order_id, key: (working(order_id, key), {}["iban"])
+    quorate_cluster.serve(page.fulfil)
+    handle = page.fulfil.submit(7)
+    quorate_cluster.advance(timedelta(hours=4))
+    assert (handle.status(), bank.charges) == ("failed", [7])
+
+    bank.pay_out = working
+    handle.resume()
+
+    assert (handle.result(timeout=60), bank.charges, bank.sellers) == ("shipped", [7], [7])
 
 
 @pytest.mark.quorate_crashes(cancels=True)
@@ -125,13 +166,6 @@ def test_a_trip_is_booked_whole_or_not_at_all(page, services, finish):
     assert not travel.is_logged_in
 
 
-@all_faults
-def test_a_cleanup_logs_out(page, services, finish):
-    finish(page.reserve_flight, 7)
-
-    assert not services.travel.is_logged_in
-
-
 @crashes
 @pytest.mark.parametrize(
     ("name", "arguments", "mails"),
@@ -140,7 +174,6 @@ def test_a_cleanup_logs_out(page, services, finish):
         ("review", [7], [7, 7, 7]),
         ("remind_weekly", ["ann", 2], ["ann", "ann"]),
         ("remind", [], ["ann", "bob"]),
-        ("try_to_remind", ["ann"], ["ann"]),
         ("label", [7, {}], [7]),
     ],
 )

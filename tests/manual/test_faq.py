@@ -60,16 +60,16 @@ def test_a_schedule_without_workers(quorate_cluster, client, overlap, count):
     assert [each.status for each in quorate_cluster.submitted(add)] == ["completed"] * count
 
 
-def test_a_delayed_task_runs_now_after_a_cancel_and_a_retry(quorate_cluster):
+def test_a_delayed_task_runs_now_after_a_cancel_and_a_resume(quorate_cluster):
     quorate_cluster.serve(add)
     handle = add.using(delay=3600).submit(1, 2)
 
     handle.cancel()
-    handle.retry()
+    handle.resume()
 
     assert handle.result(timeout=30) == 3
     with pytest.raises(RequestRefused):
-        handle.retry()
+        handle.resume()
 
 
 def test_without_retention_only_dead_letters_stay(quorate_cluster):

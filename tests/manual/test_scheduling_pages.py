@@ -53,13 +53,25 @@ def test_a_page_prints_what_it_shows(page, capsys):
 @pytest.mark.slow
 def test_the_schedules_run_at_their_times(run, quorate_cluster):
     page = run("schedules", without=["delete_schedule"])
+    billed = set()
+    page.bank = SimpleNamespace(
+        bill_hour_before=lambda *hour, **key: billed.add((*hour, *key.values()))
+    )
 
     quorate_cluster.advance(timedelta(days=1))
+    hours = len(billed)
+    (hourly,) = (each for each in page.client.schedules() if "bill_usage" in each["name"])
+    page.client.handle(page.client.run_schedule(hourly["name"])["id"]).result(timeout=60)
+    last = quorate_cluster.submitted(page.sum_sales)[-1]
+    page.client.copy_tasks(last.id)
+    quorate_cluster.run_until_idle()
 
     submitted = quorate_cluster.submitted
     times = [datetime.fromisoformat(each["run_at"]) for each in submitted(page.refresh_prices)]
     sales = {each.result for each in submitted(page.sum_sales)}
     assert {each.minute for each in times} == {0, 15, 30, 45}
+    assert len(billed) == hours >= 24
+    assert submitted(page.sum_sales)[-1].result == last.result
     assert sales >= {"sales in eu until 01:00", "sales in us until 07:00"}
     assert submitted(page.send_digest)[0].arguments == {"user_id": 42}
 

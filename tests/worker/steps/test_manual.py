@@ -59,6 +59,7 @@ def page(monkeypatch):
     service = SimpleNamespace(charge=charge, stream=stream, **{n: recording(n) for n in names})
     service.ship, service.Declined = ship, ValueError
     service.refund = service.recall = lambda _order_id: None
+    service.pay_out = lambda _order_id, **_key: None
     service.overdue = lambda: ["bob", "ann"]
     travel = SimpleNamespace(
         **{name: recording(name) for name in ("log_in", "log_out", "reserve")},
@@ -91,7 +92,7 @@ def test_an_order_is_shipped_or_released(quorate_cluster, page, order_id, status
 
     if status == "cancelled":
         execute(block(FAILURES, "handle.cancel"), page)
-    quorate_cluster.advance(timedelta(hours=2))
+    quorate_cluster.advance(timedelta(hours=4))
 
     assert (handle.status(), page.calls) == (status, ["reserve", last])
 
@@ -190,8 +191,8 @@ def test_a_failed_count_and_its_total_can_be_retried_days_later(quorate_cluster,
     quorate_cluster.stop_workers()
 
     (failed,) = BlockingClient().tasks(type="pages.count", status="failed")
-    BlockingClient().retry(failed["id"])
-    total.retry()
+    BlockingClient().resume(failed["id"])
+    total.resume()
     quorate_cluster.serve(page)
 
     assert total.result(timeout=30) == 3
@@ -235,7 +236,6 @@ def test_a_charge_has_ten_attempts_and_an_alert_is_no_compensation(quorate_clust
         ("follow_up", ["ann"], [], None, "remind"),
         ("compare", ["a", "b c"], [], 1, ""),
         ("settle", [7], [], None, ""),
-        ("reserve_flight", [7], [], None, "log_in reserve log_out"),
         ("post", [7], [("paid", None), ("packed", None)], "ship", "reserve ship"),
     ],
 )
@@ -254,14 +254,12 @@ def test_the_example_of_a_rule_completes(
 
 
 @pytest.mark.slow
-def test_a_failed_step_is_caught_and_an_own_error_is_compensated(quorate_cluster, page):
+def test_an_own_error_is_compensated(quorate_cluster, page):
     quorate_cluster.serve(page)
-    page.mail.remind = int
-    reminding, delivering = page.try_to_remind.submit("ann"), page.deliver.submit(7, {})
+    delivering = page.deliver.submit(7, {})
 
     settle(quorate_cluster)
 
-    assert reminding.result(timeout=30).startswith("perhaps not sent")
     assert (delivering.status(), page.calls) == ("failed", ["reserve", "release"])
 
 
@@ -297,7 +295,7 @@ def test_a_compensated_order_begins_again_only_from_a_step(quorate_cluster, page
     quorate_cluster.serve(page)
     submitting, _, printing = block(FAILURES, "print(").partition("\n")
     execute(submitting, page)
-    quorate_cluster.advance(timedelta(hours=2))
+    quorate_cluster.advance(timedelta(hours=4))
     execute(printing, page)
     assert [capsys.readouterr().out] == code(FAILURES, "text")
 
@@ -310,12 +308,12 @@ def test_a_compensated_order_begins_again_only_from_a_step(quorate_cluster, page
 
 
 @pytest.mark.slow
-def test_a_resume_keeps_the_key_and_a_retry_changes_it(quorate_cluster, page, command_line):
+def test_only_a_resume_from_the_step_changes_its_key(quorate_cluster, page, command_line):
     quorate_cluster.serve(page)
     page.handle = page.bill.submit(DECLINED)
     settle(quorate_cluster)
 
-    for option, keys in (("--dry-run", 1), ("--new-keys", 2)):
+    for option, keys in (("--dry-run", 1), ("--from charge", 2)):
         for line in block(FAILURES, option, "sh").replace("ID", page.handle.id).splitlines():
             command_line.run(*shlex.split(line, comments=True)[1:], QUORATE_URL=quorate_cluster.url)
         settle(quorate_cluster)
