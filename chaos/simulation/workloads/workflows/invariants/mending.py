@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     OPEN,
+    STOPPED,
     THIRD_REPLAY,
     WARNINGS_MAX,
     StepStatus,
@@ -105,5 +106,6 @@ class MendingPromises:
         for step in old.steps.values():
             is_later = step.status is OPEN or (step.position or 0) > first
             is_lost = step.status is not StepStatus.COMPLETED and step.name not in old.lasting
+            is_lost &= not (step.error or "").startswith(STOPPED)  # The next run stops there again.
             if step.task_id in self._abandoned and is_later and is_lost and old.status.is_final:
                 yield "no ancestor goes on without the children that it has cancelled", new.id

@@ -177,14 +177,14 @@ class TreePromises:
         for given in command.steps:
             step, now = old.steps.get(given.name), new.steps.get(given.name)
             what = f"{given.name} of {old.id}"
+            if step is None and now and (now.error or "").startswith("tenant_erasing"):
+                self._above_erased.update(self._lineage(new))
             if now is None or new.spec.replay < THIRD_REPLAY:
                 continue
             if given.is_uncertain and now != step:
                 self._uncertain.add((old.id, given.name))
             if given.cancel and step and step.task_id and step.status is OPEN is not now.status:
                 yield "the step of a cancelled child is open until the child ends", what
-            if step is None and (now.error or "").startswith("tenant_erasing"):
-                self._above_erased.update(self._lineage(new))
             if given.name in new.lasting or "token may not use" in (now.error or ""):
                 continue  # `mending.py` checks these.
             if step is None and now.task_id and given in change.stored:
