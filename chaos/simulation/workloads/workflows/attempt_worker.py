@@ -23,6 +23,7 @@ from quorate.chaos.simulation.workloads.workflows.step_worker import (
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import Backoff
+from quorate.cluster.state_machine.rule_versions import CHILD_IDS_FROM
 from quorate.cluster.state_machine.step_values import (
     AFTER_FAILURE,
     CLEANUP,
@@ -175,6 +176,12 @@ class _TreeRun(_AttemptRun):
         if self._program.has_patch and label == "do0" and patch not in self._copy.steps:
             await self._add([NewStep(patch, b"true")], continues=True)
         return await super()._wait(label, wait)
+
+    def _proposed_ids(self, news: list[NewStep]) -> tuple[str, ...]:
+        if not self._worker.knows(CHILD_IDS_FROM):
+            return ()
+        keys = [self._key_of(new.name) for new in news if new.task is not None]
+        return tuple(f"child-{dice(0, key).getrandbits(48):x}" for key in keys)
 
     async def _attempt(self, name: str, attempt: NewAttempt) -> NewStep:
         new = await super()._attempt(name, attempt)

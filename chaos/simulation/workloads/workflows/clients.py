@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.rule_versions import (
     BULK_KEYS_FROM,
     CHILD_RETRIES_FROM,
     DISCARDED_SIGNALS_FROM,
+    FORWARD_RESUME_FROM,
     STEPS_FROM,
     THIRD_REPLAY_FROM,
     WAKING_FROM,
@@ -141,6 +142,13 @@ class WorkflowUser(Client):
                 retry = await self._with_choices(retry)
             await self._send(retry)
 
+    async def _go_forward(self) -> None:
+        for task_id in await self._some_root() if self.knows(FORWARD_RESUME_FROM) else ():
+            page = (await self.read(GetSteps(task_id))).value
+            if page is not None and page.steps:
+                start = self.dice.choice(page.steps).name
+                await self._send(Retry.resuming(task_id, start, keeps_keys=True))
+
     async def _with_choices(self, retry: Retry) -> Retry:
         """Follow the advice of a stopped retry, or keep the keys."""
         task = (await self.read(GetTask(retry.task_id), kind=RequestKind.STALE)).value
@@ -157,6 +165,8 @@ class WorkflowUser(Client):
         is_alone = self.dice.random() < 0.2
         if self.dice.random() < 0.2:
             await self._send(self._bulk_retry())
+        if self.dice.random() < 0.3:
+            await self._go_forward()
         for task_id in await self._some_task(_RETRYABLE):
             await self._send(await self._with_choices(Retry(task_id, may_be_alone=is_alone)))
 

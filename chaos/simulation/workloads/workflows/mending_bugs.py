@@ -9,6 +9,7 @@ from quorate.chaos.simulation.workloads.workflows import bugs as workflows
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.tasks import (
     child_retries,
+    compensations,
     erased_children,
     reopening,
     step_retries,
@@ -32,6 +33,13 @@ _overridden(AddSteps, "stops-come-early", "a stop waits for further children", h
 _overridden(Retry, "children-always-alone", "a child runs alone on request", may_be_alone=True)
 _overridden(Retry, "hidden-children-resumed", "a retry keeps to its token's queues", visible=None)
 _overridden(ActOnTasks, "filters-renew-keys", "a retry by filters can keep keys", keeps_keys=False)
+_overridden(AddSteps, "child-ids-random", "a child gets the proposed id", proposed_ids=())
+_skipped(compensations, "against_forward", "undone-goes-forward", "what was undone starts over")
+
+
+@_around(step_retries, "_counted_children", "child-ids-reused", "a new child has a new id")
+def _child_ids_reused(original: Any, state: Any, task: Any, own: Any, lost: Any) -> list[str]:
+    return [name for name in original(state, task, own, lost) if name in (own.resumable or ())]
 
 
 @_around(child_retries, "_reaction", "reactions-ignored", "a handled failure stays")

@@ -220,12 +220,15 @@ class Run:
     async def _call_all(self, names: list[str], *, continues: bool) -> None:
         await self._add([await self._call(name) for name in names], continues=continues)
 
+    def _key_of(self, name: str) -> str:
+        copy = self._copy
+        counts = f"{copy.discarded.get(name, 0)} {copy.discarded.get(RETRIES_FROM, 0)}"
+        return f"{self._lease.task_id} {copy.restarts} {name} {counts}"
+
     async def _have_effect(self, name: str) -> str:
         """Run a function. Each call has another result."""
-        copy, calls = self._copy, self._worker.history.calls
-        key = f"{self._lease.task_id} {copy.restarts} {name} {copy.discarded.get(name, 0)}"
-        key += f" {copy.discarded.get(RETRIES_FROM, 0)}"
-        calls.append(FunctionCall(*self._run, name, key))
+        calls = self._worker.history.calls
+        calls.append(FunctionCall(*self._run, name, self._key_of(name)))
         outcome = f"call {len(calls)}"
         # Another branch of the handler may emit while the function runs.
         await self._emit(*self._dice.choice(((name,), (name, name), (name, None, name))))
@@ -283,10 +286,14 @@ class Run:
                 cursor=cursor,
                 continues=continues,
                 has_more=has_more,
+                proposed_ids=self._proposed_ids(news),
             )
 
         await self._send(command)
         await self._read_on()
+
+    def _proposed_ids(self, _news: list[NewStep]) -> tuple[str, ...]:
+        return ()
 
     def _seed_of(self, _name: str) -> int | None:
         """The seed of a child's program. None: a random one."""

@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.new_task import NO_EXTRAS, Extras, TaskSpec
 from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound
 from quorate.cluster.state_machine.operations.records import Operation, Operations
 from quorate.cluster.state_machine.output.queries import GetOutput, OutputPage
-from quorate.cluster.state_machine.records.steps import DETACHED, ERASED, Steps
+from quorate.cluster.state_machine.records.steps import DETACHED, ERASED, WITHDRAWN, Steps
 from quorate.cluster.state_machine.records.tasks import Run
 from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask
@@ -74,7 +74,9 @@ class TaskCopy(NamedTuple):
     was_cut_off: bool  # Whether a run has ended without a report since its last step.
     doubts_code: bool  # Its `other_code_was_cut_off`.
     is_alone: bool  # Whether it is a child that was retried without its parent.
-    lasting: frozenset[str]  # The steps of erased and of such children. `mending.py` checks them.
+    # The steps of erased and of such children, which `mending.py` checks. After a resume, also
+    # those of the children that somebody else has cancelled.
+    lasting: frozenset[str]
 
     def functions(self) -> dict[str, StepView]:
         """The functions that are open steps."""
@@ -175,6 +177,12 @@ class Change(NamedTuple):
             return []
         names = [name for name in new.awaited_tasks() if not name.startswith(DEPENDENCY_PREFIX)]
         return [name for name in names if old.has_ended(name)]
+
+    @property
+    def goes_forward(self) -> bool:
+        """Whether the command is a resume from a step with the old keys."""
+        retry = self.command
+        return isinstance(retry, Retry) and retry.keeps_keys and retry.from_step is not None
 
     def is_retried(self, task_id: str) -> bool:
         """Whether the task had ended, and was put back. It may have ended again at once.
@@ -306,7 +314,11 @@ class _Replay:
             run.other_code_was_cut_off,
             own.is_alone,
             frozenset(
-                e.name for e in own.by_name.values() if e.stake == ERASED or e.fate == DETACHED
+                e.name
+                for e in own.by_name.values()
+                if e.stake == ERASED
+                or e.fate == DETACHED
+                or (own.is_resume and e.fate == WITHDRAWN)
             ),
         )
 

@@ -89,7 +89,7 @@ class MendingPromises:
         elif isinstance(command, Retry):
             if command.task_id != task.id:
                 yield "a child's retry leaves its siblings alone", task.id
-            if command.from_step is not None:
+            if command.from_step is not None and not change.goes_forward:
                 self._forget(task.id)
             if task.is_alone and not (command.may_be_alone or change.before[task.id].is_alone):
                 yield "a child runs alone only on request", task.id

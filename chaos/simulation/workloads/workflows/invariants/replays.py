@@ -47,6 +47,8 @@ class ReplayPromises:
         yield from self._check_versions(change)
         for task_id, old in change.before.items():
             new = change.after.get(task_id)
+            if new and change.is_retried(task_id) and change.goes_forward:
+                continue  # `steps.py` checks this.
             if new and change.is_retried(task_id):
                 start = command.from_step if isinstance(command, Retry) else None
                 yield from _retried(old, new, old.start_of_retry(start))

@@ -12,9 +12,11 @@ from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     CANCEL,
+    CLEANUP,
     DEPENDENCY_PREFIX,
     FIRST_REPLAY,
     OPEN,
+    RETRIES_FROM,
     SIGNAL_PREFIX,
     THIRD_REPLAY,
     TIMER_PREFIX,
@@ -53,6 +55,9 @@ class StepPromises:
                 yield from _restarted(command, old, new)
             elif names := change.reopened(task_id):
                 yield from self._reopened(old, new, names)
+            elif change.is_retried(task_id) and change.goes_forward:
+                yield from self._retried_signals(change, old, new)
+                yield from _went_forward(old, new)
             elif change.is_retried(task_id):
                 start = command.from_step if isinstance(command, Retry) else None
                 yield from self._retried_signals(change, old, new)
@@ -186,6 +191,22 @@ class StepPromises:
                 yield "a retry waits again for its dependencies", what
         if old.spec.has_steps and new.checkpoint != old.checkpoint:
             yield "a retry keeps the checkpoint", old.id
+
+
+def _went_forward(old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
+    for name, step in old.steps.items():
+        what, is_completed = f"{name} of {old.id}", step.status is StepStatus.COMPLETED
+        is_trace = name.startswith(BEGUN_PREFIX)
+        if step.compensates in (None, CLEANUP):
+            yield from _kept(old, new, [name] if is_completed and name != CANCEL else [])
+        elif is_completed and step.kind is not StepKind.SLEEP and not is_trace:
+            yield "a resume does not go forward after a compensation", what
+        elif name in new.steps:
+            yield "a resume that goes forward gives up the compensations", what
+        if step.kind is StepKind.FUNCTION and new.discarded.get(name) != old.discarded.get(name):
+            yield "a resume that goes forward keeps all keys", what
+    if new.discarded.get(RETRIES_FROM) != old.discarded.get(RETRIES_FROM):
+        yield "a resume that goes forward keeps all keys", old.id
 
 
 def _kept(old: TaskCopy, new: TaskCopy, names: list[str]) -> Iterator[Finding]:

@@ -14,7 +14,7 @@ from quorate.chaos.simulation.workloads.workflows.invariants.changes import Chan
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.model import FAILED, PROCESSING
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
-from quorate.cluster.state_machine.rule_versions import KEPT_TRACES_FROM
+from quorate.cluster.state_machine.rule_versions import CHILD_IDS_FROM, KEPT_TRACES_FROM
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     CANCEL,
@@ -131,6 +131,9 @@ class TreePromises:
     def _retried(self, change: Change, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
         command = change.command if isinstance(change.command, Retry) else Retry(old.id)
         start = old.start_of_retry(command.from_step)
+        if change.goes_forward:  # Without its compensations, it is like a plain retry.
+            kept = {name: e for name, e in old.steps.items() if e.compensates in (None, CLEANUP)}
+            old, start = old._replace(steps=kept), None
         # If several operations have run, any of them may have retried the task.
         asked = {each in self._bulk_keeping for each in change.operations} or {command.keeps_keys}
         keeps_keys = asked.pop() if len(asked) == 1 else new.keeps_keys
@@ -156,6 +159,9 @@ class TreePromises:
                     yield "a retry waits for a child that is stopping", f"{step.name} of {old.id}"
             if step.status is OPEN or step.name not in new.steps:
                 earlier[step.name] = _Earlier(step.task_id or "", step.inputs, is_before, is_before)
+            is_counted = new.discarded.get(step.name) != old.discarded.get(step.name)
+            if not (step.name in new.steps or is_counted) and change.version >= CHILD_IDS_FROM:
+                yield "a child that starts anew gets another id", f"{step.name} of {old.id}"
         yield from _check_traces(old, new, start)
         if keeps_keys and change.version >= KEPT_TRACES_FROM:
             yield from _check_kept(old, new)
@@ -181,6 +187,10 @@ class TreePromises:
                 self._above_erased.update(self._lineage(new))
             if now is None or new.spec.replay < THIRD_REPLAY:
                 continue
+            if step is None and given.task is not None and command.proposed_ids:
+                own, proposed = command.tasks[given.task].id, command.proposed_ids[given.task]
+                if now.task_id == own and proposed not in self._tasks:
+                    yield "a child gets the id that its worker proposes", what
             if given.is_uncertain and now != step:
                 self._uncertain.add((old.id, given.name))
             if given.cancel and step and step.task_id and step.status is OPEN is not now.status:
