@@ -11,7 +11,7 @@ import { actionButton, button, gauge, link, mark, p, rowLink } from "./parts.js"
 
 export const COLOURS = { error: "bad", warning: "warn", notice: "accent" };
 const STATUSES = { retrying: "Retrying tasks", blocked: "Workflows", failed: "Failed tasks" };
-const WITH_FIGURES = new Set(["stalled", "long_runs", "slow_runs"]); // Their texts take two lines.
+const TWO_LINES = new Set(["stalled", "long_runs", "slow_runs", "failing_worker"]); // Their texts are long.
 const repaired = new Map(); // For each filter that this tab has repaired: the incident's count then.
 
 /** If the node does not answer, `failure` says why. */
@@ -48,7 +48,7 @@ export function gapsOf({ omitted, unchecked, failure }, query) {
 export function problemCard(one) {
 	const { kind, level, summary, subject, advice, error, filters, since, task_id: id } = one;
 	const [colour, isIncident] = [COLOURS[level], kind === "failing_tasks"];
-	const isLong = WITH_FIGURES.has(kind);
+	const isLong = TWO_LINES.has(kind);
 	const tail = isLong ? "" : `: ${brief(subject, 200)}`;
 	const title = isIncident ? brief(error || "no reason given", 200) : `${summary}${tail}.`;
 	const [path, query] = targetOf(one);
@@ -80,7 +80,15 @@ export function problemCard(one) {
 							link(["tasks"], STATUSES[status], first),
 							" · ",
 						])
-					: [since && ["It began ", age(since), ". "], code(advice), " "],
+					: [
+							since && [
+								kind === "backlog" ? "The oldest became due " : "It began ",
+								age(since),
+								". ",
+							],
+							code(advice),
+							" ",
+						],
 				id && link(["tasks", id], "An example"),
 			),
 		),

@@ -18,7 +18,7 @@ class Kind(NamedTuple):
     many: str
     advice: str
     status: types.TaskStatus | None = None
-    name: str = ""  # The words for `Subject.name`, with a place for it.
+    name: str = ""  # The words for `Subject.name`, with places for it and for a worker's id.
     name_filter: str | None = None
 
 
@@ -51,9 +51,9 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         "error",
         "attempt has failed on one worker, while others succeed",
         "attempts have failed on one worker, while others succeed",
-        "Drain it with `quorate workers drain`, and compare its host, settings and code with"
+        "Drain it with `quorate workers drain ID`, and compare its host, settings and code with"
         " those of the others.",
-        name=", on the worker {}",
+        name=", on the worker {} (id {})",
     ),
     "failing_tasks": Kind(
         "error",

@@ -148,7 +148,7 @@ def _shown(judged: _Judged, counts: Counts) -> types.WorkProblem:
     else:
         problem["filters"] = [_filter_of(kind, subject)]
     problem["subject"] = _subject_of(
-        problem, KINDS[kind].name.format(subject.name) if subject.name else ""
+        problem, KINDS[kind].name.format(subject.name, subject.worker_id) if subject.name else ""
     )
     match tally:
         case Stall():

@@ -59,7 +59,7 @@ def add_long_runs(problem: types.WorkProblem, runs: LongRuns, now_ms: int) -> No
     """Without a history, only state the fact."""
     ran_ms = now_ms - (runs.since_ms or 0)
     problem["summary"] += f" for {'up to ' * (runs.count > 1)}{_duration(ran_ms)}"
-    if runs.quiet_ms < ran_ms:
+    if _duration(runs.quiet_ms) != _duration(ran_ms):
         problem["summary"] += f", the last {_duration(runs.quiet_ms)} without progress"
     if runs.longest_ms is not None:
         problem["summary"] += f", while the longest run lately took {_duration(runs.longest_ms)}"

@@ -36,7 +36,7 @@ _ByWorker = dict[str, list[Event]]  # Oldest first.
 
 
 def count(view: Viewpoint, found: Found) -> Work:
-    """Add a problem for each such worker, queue and type."""
+    """Add a problem for each such worker and queue."""
     state = view.state
     if not any(worker.attempts_failed >= _TASKS_MIN for worker in state.tables.workers.values()):
         return
@@ -86,9 +86,12 @@ def _judge(
             successes >= max(_SUCCESSES_MIN, failed) and len(failures) >= _SHARE_FACTOR * failed
         )
         if is_alone and all(map(view.sees, worker.queues)):
-            tally = tally_of(found, subject._replace(name=worker.name, worker_id=worker_id), Tally)
-            tally.count, tally.task_id = len(failures), failures[-1].task_id
-            tally.since_ms = view.as_wall_ms(failures[0].time_ms)
+            named = Subject(FAILING_WORKER, subject.queue, "", worker.name, worker_id)
+            tally, since_ms = tally_of(found, named, Tally), view.as_wall_ms(failures[0].time_ms)
+            tally.count += len(failures)
+            tally.types[subject.type] = len(failures)
+            tally.since_ms = min(tally.since_ms or since_ms, since_ms)
+            tally.task_id = failures[-1].task_id
 
 
 def _failures(events: list[Event]) -> list[Event]:

@@ -104,8 +104,9 @@ class Flow:
         return is_rising and self.growth * self.growth > 4 * (2 * self.ended + self.growth)
 
     def drained_in_ms(self) -> int | None:
-        """When no task will be pending, if they go on shrinking as since their peak."""
-        peak, age_ms = max([(count, age) for age, count in self.samples.items()], default=(0, 0))
+        """When no task will be pending, if they go on shrinking as since the end of their peak."""
+        peak = max(self.samples.values(), default=0)
+        age_ms = min([age for age, count in self.samples.items() if count == peak], default=0)
         return self.waiting * age_ms // (peak - self.waiting) if peak > self.waiting else None
 
 

@@ -71,6 +71,8 @@ export const overview = {
 			...work.problems.map(problemCard),
 			...verdicts.filter(({ count }) => count).map(said),
 		];
+		const folded = cards.slice(CARDS).flatMap((each) => each.attributes["data-kind"] ?? []);
+		const kinds = [...new Set(folded)].join(", ").replaceAll("_", " ");
 		return [
 			titled(["Overview", summary(found)], flow && rangeChoice(range, route)),
 			h("p.subtitle", notes(loaded)),
@@ -82,7 +84,7 @@ export const overview = {
 					h(
 						"details.further",
 						{ key: "further", open: Boolean(route.query.all) },
-						h("summary", `Show ${number(cards.length - CARDS)} more`),
+						h("summary", `Show ${number(cards.length - CARDS)} more`, kinds && `: ${kinds}`),
 						h("div", cards.slice(CARDS)),
 					),
 			),

@@ -266,6 +266,19 @@ def test_what_has_grown_during_a_pause_is_no_warning_afterwards(site):
     )
 
 
+def test_the_expected_end_leaves_out_the_time_before_the_workers_came():
+    site = Site()
+    site.submit(1_000)
+    site.run(100, step=10)
+    site.worker()
+    site.run(20)
+
+    assert (
+        "895 tasks wait for a free slot, and at this pace all will start within 2 min"
+        in site.texts()[0]
+    )
+
+
 def test_a_deployment_under_an_old_backlog_has_two_minutes(site):
     site.submit(1_500)
     site.watch(3 * MINUTE)
@@ -463,6 +476,16 @@ def test_a_failing_worker_is_named_although_it_has_pushed_all_successes_out_of_t
     site.run(1)
 
     assert named_workers(site) == ["x"]
+
+
+def test_a_worker_that_fails_several_types_is_one_problem(site):
+    site.worker("x")
+    site.handler = lambda _, worker_id: DOWN if worker_id == "x" else 1
+    for name in ("resize", "upload"):
+        site.run(10, per_minute=150, type_=name)
+
+    (problem,) = [each for each in site.problems() if each["kind"] == "failing_worker"]
+    assert problem["type_count"] == 2
 
 
 def test_a_worker_that_was_mended_is_no_longer_named(site):

@@ -8,7 +8,6 @@ from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.tasks.commands import Fail, Retry
 from tests.cluster.state_machine.problems.sites import Site
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver
-from tests.seeds import SEED
 
 SOON = Backoff(initial_ms=1, max_ms=1, jitter_thousandths=0)
 
@@ -103,5 +102,5 @@ def dead_letters(version, pairs, seed):
 @pytest.mark.slow
 @pytest.mark.parametrize("pairs", [1, 2])
 def test_broken_workers_cause_no_dead_letters_while_the_others_have_room(pairs):
-    assert dead_letters(9, pairs, SEED) > 20
-    assert dead_letters(10, pairs, SEED) == 0
+    assert dead_letters(9, pairs, seed=1) > 20
+    assert dead_letters(10, pairs, seed=1) == 0
