@@ -7,7 +7,7 @@ from functools import partial
 
 from quorate.cluster.agreement.watchdog import Watchdog
 from quorate.cluster.clock import MajorityClock
-from quorate.cluster.errors import NotCaughtUp
+from quorate.cluster.errors import OutOfService
 from quorate.cluster.host import Host
 from quorate.cluster.raft import disk_records
 from quorate.cluster.raft.driver import Driver, DriverHooks
@@ -108,9 +108,9 @@ class Components:
         self.storage.close()
 
     def check_in(self) -> None:
-        """Raise `NotCaughtUp` if this node is out of service."""
+        """Raise `OutOfService` if this node is out of service."""
         if self.engine.is_out:
-            raise NotCaughtUp(OUT_OF_SERVICE)
+            raise OutOfService(OUT_OF_SERVICE)
 
     def _open_driver(self, host: Host, recovered: Recovered, hooks: DriverHooks) -> Driver:
         settings, memory = self.settings, recovered.memory

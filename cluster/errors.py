@@ -9,6 +9,7 @@ QuorateError
 │   └── MemberUnknown       no member has this id
 ├── OutcomeUnknown          the command may have been applied; a repeat must have the same ids
 ├── NotCaughtUp             this node did not apply the requested index in time
+│   └── OutOfService        it has halted or diverged, so it will not by itself
 ├── BodyUnavailable         no node that could be reached has an intact copy of a task's data
 ├── EntriesGone             the requested log entries are no longer kept
 ├── EventsLost              events that the reader has not received are no longer kept
@@ -78,6 +79,10 @@ class OutcomeUnknown(QuorateError):
 
 class NotCaughtUp(QuorateError):
     """This node did not apply the requested index in time."""
+
+
+class OutOfService(NotCaughtUp):
+    """This node has halted or diverged, and answers no reads."""
 
 
 class BodyUnavailable(QuorateError):

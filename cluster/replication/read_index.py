@@ -15,7 +15,7 @@ import heapq
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
-from quorate.cluster.errors import NoQuorum, NotCaughtUp, Overloaded, WireError
+from quorate.cluster.errors import NoQuorum, NotCaughtUp, OutOfService, Overloaded, WireError
 from quorate.cluster.raft.driver import Driver
 
 WAITING_MAX = 20_000
@@ -65,11 +65,11 @@ class AppliedWaiters:
                 self._give_up()
 
     def fail_all(self, reason: str) -> None:
-        """Raise `NotCaughtUp` in all callers that are waiting."""
+        """Raise `OutOfService` in all callers that are waiting."""
         waiting, self._waiting, self._given_up = self._waiting, [], 0
         for _, _, future in waiting:
             if not future.done():
-                future.set_exception(NotCaughtUp(reason))
+                future.set_exception(OutOfService(reason))
 
     def _wake(self) -> None:
         """Wake the callers that wait for an index that this node has now applied."""

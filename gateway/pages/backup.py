@@ -36,7 +36,14 @@ _log = logging.getLogger(__name__)
     roles=ADMIN,
     scope=ALL_QUEUES,
     is_audited=True,
-    problems=["backup_failed", "no_quorum", "not_caught_up", "overloaded", "outcome_unknown"],
+    problems=[
+        "backup_failed",
+        "no_quorum",
+        "not_caught_up",
+        "out_of_service",
+        "overloaded",
+        "outcome_unknown",
+    ],
 )
 async def download_backup(request: web.Request, service: Service) -> web.StreamResponse:
     """Download a consistent copy of all data.

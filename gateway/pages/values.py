@@ -32,6 +32,7 @@ _PROBLEMS = (
     "overloaded",
     "no_quorum",
     "not_caught_up",
+    "out_of_service",
     "body_unavailable",
 )
 _declared = partial(

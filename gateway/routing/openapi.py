@@ -39,7 +39,7 @@ _ALWAYS = ("forbidden_host", "starting")
 _JUDGED = ("unauthorized", "forbidden")  # Errors of routes that need a role.
 _NEGOTIATED = ("not_acceptable",)
 _WRITING = ("forbidden_origin", "overloaded", "no_quorum", "outcome_unknown")
-_READING = ("overloaded", "no_quorum", "not_caught_up", "body_unavailable")
+_READING = ("overloaded", "no_quorum", "not_caught_up", "out_of_service", "body_unavailable")
 _WITH_BODY = ("undecodable", "request_timeout", "too_large", "unsupported_media_type", "invalid")
 _STATIC = (  # The paths that are not in any resource, each with its summary and media type.
     ("/openapi.json", "Get this description as OpenAPI.", Format.JSON.value),

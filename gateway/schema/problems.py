@@ -22,6 +22,7 @@ from quorate.cluster.errors import (
     NotCaughtUp,
     NotCommitted,
     OutcomeUnknown,
+    OutOfService,
     Overloaded,
     QuorateError,
 )
@@ -108,6 +109,7 @@ PROBLEM_TYPES: Mapping[str, ProblemType] = {
     "connections_full": ProblemType(503, "Too many clients; the request was not executed"),
     "no_quorum": ProblemType(503, "The cluster has no quorum; the request was not executed"),
     "not_caught_up": ProblemType(503, "This node has not applied the requested index yet"),
+    "out_of_service": ProblemType(503, "This node has halted or diverged; use another node"),
     "issuer_unavailable": ProblemType(503, "The node cannot use the OpenID Connect provider"),
     "body_unavailable": ProblemType(503, "The data or result of a task cannot be read"),
     "outcome_unknown": ProblemType(
@@ -238,7 +240,8 @@ def of_error(error: QuorateError) -> Problem:
     if isinstance(error, OutcomeUnknown):
         return Problem("outcome_unknown", str(error))
     if isinstance(error, NotCaughtUp):
-        return Problem("not_caught_up", str(error))
+        is_out = isinstance(error, OutOfService)
+        return Problem("out_of_service" if is_out else "not_caught_up", str(error))
     if isinstance(error, BodyUnavailable):
         return Problem("body_unavailable", str(error))
     if isinstance(error, MemberUnknown):

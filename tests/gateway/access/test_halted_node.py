@@ -54,6 +54,7 @@ async def test_a_node_that_halts_ends_all_waits_and_answers_nothing_from_its_sta
     for path in paths:
         assert "payroll" not in await (await web.get(path, headers=bearer(monitor))).text(), path
     assert 500 not in statuses.values()
+    assert (await (await web.get("/tasks", headers=owner)).json())["code"] == "out_of_service"
     assert "payroll" not in await (await web.get("/readyz")).text()
     for path in ("/cluster", "/cluster/nodes"):
         assert "KeyError('payroll')" in await (await web.get(path, headers=owner)).text()
