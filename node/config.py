@@ -18,6 +18,7 @@ from typing import NamedTuple
 from quorate.client.urls import is_host, is_url
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.system.sockets import ignore_closed_connections
+from quorate.cluster.system.volumes import describe_error
 from quorate.cluster.transport.auth import Security, TlsFiles
 
 PORT_MAX = 65_535
@@ -147,7 +148,9 @@ def read_secret(path: Path | None, option: str = "--secret-file") -> bytes | Non
     try:
         secret = path.read_bytes().strip()
     except OSError as error:
-        raise ConfigurationError(f"{option} {path} cannot be read: {error.strerror}") from None
+        raise ConfigurationError(
+            f"{option} {path} cannot be read: {describe_error(error)}"
+        ) from None
     if len(secret) < SECRET_BYTES_MIN:
         raise ConfigurationError(
             f"{option} {path} holds {len(secret)} bytes, but a secret needs at least"

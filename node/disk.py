@@ -16,6 +16,7 @@ from quorate.cluster.errors import ConfigurationError, StorageError
 from quorate.cluster.raft.storage import Directory, body_of, with_checksum
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.records.disk_use import RESERVED_BYTES
+from quorate.cluster.system.volumes import describe_error
 from quorate.node import sizes
 
 VARIABLE = "QUORATE_DISK_BYTES_MAX"
@@ -97,7 +98,8 @@ def _most_free_bytes(data: Path) -> int:
             free = disk.free + sum(map(directory.size, directory.names()))
             remembered = body_of(directory.read(_FILE))
         except OSError as error:
-            raise StorageError(f"cannot use data directory {data}: {error.strerror}") from error
+            reason = describe_error(error, own_directory=data)
+            raise StorageError(f"cannot use data directory {data}: {reason}") from error
         if not disk.total:  # Some network file systems report no sizes.
             return DISK_BYTES_MAX
         if remembered:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from quorate.cluster.errors import ClusterReplaced, StorageError
 from quorate.cluster.raft.storage import Directory, Files, ReadOnlyDirectory, Storage, write_file
+from quorate.cluster.system.volumes import describe_error
 
 logger = logging.getLogger(__name__)
 
@@ -58,7 +59,8 @@ def reinstate(data: Path) -> list[str]:
         finally:
             storage.close()
     except OSError as error:
-        raise StorageError(f"cannot change {data}: {error.strerror}") from error
+        reason = describe_error(error, own_directory=data)
+        raise StorageError(f"cannot change {data}: {reason}") from error
     return successors
 
 

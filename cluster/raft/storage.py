@@ -18,7 +18,7 @@ from typing import Protocol, Self
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import StorageError
 from quorate.cluster.system import files
-from quorate.cluster.system.volumes import current_owner
+from quorate.cluster.system.volumes import describe_error
 
 # Holds disk space for a node whose disk is full (`node/reserve.py`). It is named like a draft,
 # so it is removed at each start, also by released versions.
@@ -179,7 +179,7 @@ class Directory(_RealFiles):
                 files.sync_directory(each.parent)
             self._lock = os.open(path / "lock", os.O_CREAT | os.O_RDWR, 0o600)
         except OSError as error:
-            reason = f"{error.strerror}{_remedy(path, error)}"
+            reason = describe_error(error, own_directory=path)
             raise StorageError(f"cannot use data directory {path}: {reason}") from error
         try:
             files.lock(self._lock)
@@ -214,17 +214,6 @@ class Directory(_RealFiles):
 
     def close(self) -> None:
         os.close(self._lock)
-
-
-def _remedy(path: Path, error: OSError) -> str:
-    """Many platforms mount a new volume for root."""
-    user = current_owner()
-    if user is None or not isinstance(error, PermissionError):
-        return ""
-    return (
-        f". This process runs as the user {user}. As root, run `mkdir -p {path} && chown -R {user}"
-        f" {path}`, or start the node as the owner of the volume"
-    )
 
 
 class _Draft:

@@ -28,6 +28,7 @@ from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.snapshots.restore import Backup
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.system.volumes import describe_error
 
 
 class Until(NamedTuple):
@@ -62,7 +63,7 @@ def read_directory(data: Path, until: Until = THE_END) -> Backup:
         what = str(error).partition(". ")[0]
         raise StorageDamaged(f"{what}. Use the data directory of another node") from None
     except OSError as error:
-        raise StorageError(f"cannot read {data}: {error.strerror}") from error
+        raise StorageError(f"cannot read {data}: {describe_error(error)}") from error
 
 
 def read_files(files: Files, until: Until = THE_END) -> Backup:

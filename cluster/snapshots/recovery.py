@@ -26,6 +26,7 @@ from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.system.volumes import describe_error
 
 _SLICE_SECONDS = 0.005  # While a snapshot is loading, yield to the event loop this often.
 
@@ -70,8 +71,9 @@ async def recover(settings: ReplicaSettings, host: Host) -> Recovered:
         memory = recall(storage, identity, start=host.token())
     except OSError as error:
         storage.close()
+        reason = describe_error(error, own_directory=settings.data)
         raise StorageError(
-            f"cannot read or write data directory {settings.data}: {error.strerror}"
+            f"cannot read or write data directory {settings.data}: {reason}"
         ) from error
     except BaseException:
         storage.close()

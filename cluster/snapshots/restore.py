@@ -31,6 +31,7 @@ from quorate.cluster.state_machine.audit.recording import record_restore
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.cluster.system.volumes import describe_error
 
 # A directory with only these entries counts as empty. These entries can exist on a new disk, or in
 # the directory of a node that never ran.
@@ -65,7 +66,7 @@ def read_backup(source: Path | BinaryIO) -> Backup:
         with source.open("rb") if isinstance(source, Path) else nullcontext(source) as opened:
             return read_parts(iter(partial(opened.read, READ_BYTES), b""), name, bodies)
     except OSError as error:
-        raise StorageError(f"cannot read {name}: {error.strerror}") from error
+        raise StorageError(f"cannot read {name}: {describe_error(error)}") from error
 
 
 def read_parts(parts: Iterable[bytes], name: str, bodies: BackupBodies) -> Backup:
@@ -126,7 +127,8 @@ def restore(backup: Backup, data: Path, *, cluster_id: str, wall_ms: int) -> Non
     except OSError as error:
         for name in storage.names():
             storage.remove(name)
-        raise StorageError(f"cannot write to {data}: {error.strerror}") from error
+        reason = describe_error(error, own_directory=data)
+        raise StorageError(f"cannot write to {data}: {reason}") from error
     finally:
         storage.close()
 
@@ -157,7 +159,8 @@ def _names(data: Path) -> list[str]:
     except FileNotFoundError:
         return []
     except OSError as error:
-        raise StorageError(f"cannot use {data}: {error.strerror}") from error
+        reason = describe_error(error, own_directory=data)
+        raise StorageError(f"cannot use {data}: {reason}") from error
 
 
 def _write(storage: Storage, machine: StateMachine, place: SnapshotPoint) -> None:

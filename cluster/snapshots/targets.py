@@ -18,6 +18,7 @@ from typing import BinaryIO, Protocol
 from quorate.cluster.errors import StorageError
 from quorate.cluster.raft.storage import open_draft
 from quorate.cluster.system.files import open_device
+from quorate.cluster.system.volumes import describe_error
 
 _READER_SECONDS = 0.05  # How often to check whether a named pipe has a reader.
 _DRAFT_NAME_BYTES = 200  # File systems allow 255, and a draft's name has a random end.
@@ -58,14 +59,16 @@ class Target(ABC):
 class File(Target):
     """A regular file. It is replaced only at the commit."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, *, is_in_own_directory: bool = False) -> None:
         self.name = str(path)
         self._path = path
+        self._own_directory = path.parent if is_in_own_directory else None
 
     def begin(self) -> Writing:
         if self._path.is_dir():
             raise StorageError(f"cannot write {self.name}: it is a directory")
-        return _FileWriting(self._path)
+        with write_errors(self.name, own_directory=self._own_directory):
+            return _FileWriting(self._path)
 
     def is_taken(self) -> bool:
         return self._path.exists()
@@ -132,12 +135,13 @@ async def opened(target: Path | BinaryIO | Target) -> AsyncIterator[Target]:
 
 
 @contextmanager
-def write_errors(name: str) -> Iterator[None]:
+def write_errors(name: str, *, own_directory: Path | None = None) -> Iterator[None]:
     """Turn an `OSError` into a `StorageError` that names the target."""
     try:
         yield
     except OSError as error:
-        raise StorageError(f"cannot write {name}: {error.strerror or error}") from error
+        reason = describe_error(error, own_directory=own_directory)
+        raise StorageError(f"cannot write {name}: {reason}") from error
 
 
 def _open(path: Path) -> Path | BinaryIO | None:

@@ -3,16 +3,29 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 from pathlib import Path
 
 
-def current_owner() -> str | None:
-    """The user and the group of this process, as `chown` takes them; None on Windows."""
-    owner: str | None = None
-    if sys.platform != "win32":
-        owner = f"{os.getuid()}:{os.getgid()}"
-    return owner
+def describe_error(error: OSError, *, own_directory: Path | None = None) -> str:
+    """The system's words for *error*. If permission was denied, also the user and the remedy.
+
+    Many platforms mount a new volume for root. Give *own_directory* only if the directory is meant
+    for Quorate alone, because the remedy is then to change its owner.
+    """
+    reason = str(error.strerror or error)
+    if sys.platform != "win32" and isinstance(error, PermissionError):
+        user = f"{os.getuid()}:{os.getgid()}"
+        remedy = "Give that user access to this path, or choose another"
+        if own_directory is not None:
+            path = shlex.quote(str(own_directory))
+            remedy = (
+                f"As root, run `mkdir -p {path} && chown -R {user} {path}`, or run this process as"
+                " the owner of the volume"
+            )
+        reason += f". This process runs as the user {user}. {remedy}"
+    return reason
 
 
 def transient_kind(path: Path, mounts: Path = Path("/proc/self/mounts")) -> str | None:

@@ -16,6 +16,7 @@ from aiohttp import web
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.queue_patterns import matches
+from quorate.cluster.system.volumes import describe_error
 from quorate.gateway.access import tokens
 from quorate.gateway.access.callers import REALM, Caller, caller_of, invalid_token
 from quorate.gateway.access.issuers import Issuer
@@ -210,7 +211,9 @@ def _read(path: Path) -> _Trusted:
             check_installed()
         return _Trusted(KnownTokens(entries.tokens), entries.issuers)
     except OSError as error:
-        raise ConfigurationError(f"{OPTION} {path} cannot be read: {error.strerror}") from None
+        raise ConfigurationError(
+            f"{OPTION} {path} cannot be read: {describe_error(error)}"
+        ) from None
     except UnicodeDecodeError:
         raise ConfigurationError(f"{OPTION} {path} is not UTF-8") from None
     except ConfigurationError as error:

@@ -16,6 +16,7 @@ from typing import Any, NewType
 
 from quorate.cluster.errors import ConfigurationError, StorageDamaged, StorageError, how_to_install
 from quorate.cluster.snapshots.targets import Target, Writing
+from quorate.cluster.system.volumes import describe_error
 from quorate.protocol.wire.saved_text import as_utf8
 
 Recipient = NewType("Recipient", object)  # A public key.
@@ -57,7 +58,7 @@ def read_identities(path: Path) -> list[Identity]:
         with path.open("rb") as file:
             text = as_utf8(file.read(_IDENTITY_FILE_BYTES_MAX)).decode(errors="replace")
     except OSError as error:
-        raise ConfigurationError(f"cannot read {path}: {error.strerror}") from None
+        raise ConfigurationError(f"cannot read {path}: {describe_error(error)}") from None
     keys = [line for line in map(str.strip, text.splitlines()) if line and line[0] != "#"]
     try:
         return [Identity(pyrage.x25519.Identity.from_str(key)) for key in keys or [""]]

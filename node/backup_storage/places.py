@@ -18,6 +18,7 @@ from quorate.cluster.bodies.offline import BackupBodies
 from quorate.cluster.errors import ConfigurationError, StorageError
 from quorate.cluster.snapshots import restore, targets
 from quorate.cluster.snapshots.file import READ_BYTES
+from quorate.cluster.system.volumes import describe_error
 from quorate.node.backup_storage import age, s3
 from quorate.node.backup_storage.s3 import S3Path
 
@@ -117,16 +118,16 @@ class _LocalFolder:
         self._path = path
 
     def names(self) -> list[str]:
-        with _explained(f"cannot use {self._path}"):
+        with _explained(f"cannot use {self._path}", own_directory=self._path):
             self._path.mkdir(mode=0o700, parents=True, exist_ok=True)
             return [entry.name for entry in self._path.iterdir()]
 
     def target(self, name: str) -> targets.Target:
-        return targets.File(self._path / name)
+        return targets.File(self._path / name, is_in_own_directory=True)
 
     def remove(self, names: Iterable[str]) -> None:
         for name in names:
-            with _explained(f"cannot delete {self._path / name}"):
+            with _explained(f"cannot delete {self._path / name}", own_directory=self._path):
                 (self._path / name).unlink(missing_ok=True)
 
     def remove_drafts(self, is_own: Callable[[str], bool]) -> None:
@@ -135,8 +136,9 @@ class _LocalFolder:
 
 
 @contextmanager
-def _explained(failure: str) -> Iterator[None]:
+def _explained(failure: str, *, own_directory: Path | None = None) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise StorageError(f"{failure}: {error.strerror}") from error
+        reason = describe_error(error, own_directory=own_directory)
+        raise StorageError(f"{failure}: {reason}") from error

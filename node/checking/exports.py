@@ -13,6 +13,7 @@ from typing import Any, NotRequired, TypedDict, cast
 import msgspec
 
 from quorate.cluster.errors import ConfigurationError
+from quorate.cluster.system.volumes import describe_error
 from quorate.node.checking.saved_tasks import SavedTask
 from quorate.protocol import types
 from quorate.protocol.wire.encoding import Format, Undecodable, decode, encode
@@ -71,7 +72,7 @@ def write_export(saved: SavedTask, path: Path) -> None:
             partial.write_bytes(text)
             partial.replace(path)
     except OSError as error:
-        raise ConfigurationError(f"cannot write {path}: {error.strerror}") from None
+        raise ConfigurationError(f"cannot write {path}: {describe_error(error)}") from None
 
 
 def read_export(path: str | os.PathLike[str]) -> SavedTask:
@@ -83,7 +84,7 @@ def read_export(path: str | os.PathLike[str]) -> SavedTask:
     try:
         text = as_utf8(Path(path).read_bytes())
     except OSError as error:
-        raise ConfigurationError(f"cannot read {path}: {error.strerror}") from None
+        raise ConfigurationError(f"cannot read {path}: {describe_error(error)}") from None
     foreign = ConfigurationError(
         f"{path} is not a file that `quorate task ID --export` has written"
     )

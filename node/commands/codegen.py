@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 
 from quorate.cluster.errors import QuorateError
+from quorate.cluster.system.volumes import describe_error
 from quorate.conversion.json_schemas import Schema
 from quorate.node.codegen.catalogue import catalogue_of
 from quorate.node.codegen.typescript import typescript_of
@@ -56,6 +57,6 @@ def codegen(*, modules: tuple[str, ...], path: Path, only_checks: bool) -> int:
             raise QuorateError(f"{path} {state}: run this command without --check")
         path.write_text(text, encoding="utf-8", newline="\n")
     except OSError as error:
-        raise QuorateError(f"cannot use {path}: {error.strerror}") from None
+        raise QuorateError(f"cannot use {path}: {describe_error(error)}") from None
     echo(f"wrote {path}")
     return 0

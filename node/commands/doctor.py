@@ -15,6 +15,7 @@ import click
 
 from quorate.client.urls import parse_urls
 from quorate.cluster.errors import StorageError
+from quorate.cluster.system.volumes import describe_error
 from quorate.node.commands.options import FILE, Number, json_option, url_option
 from quorate.node.commands.output import as_json
 from quorate.node.doctor.bundle import bundle
@@ -61,7 +62,7 @@ def doctor(
         try:
             path.write_text(json.dumps(bundle(found, findings), indent=1) + "\n")
         except OSError as error:
-            raise StorageError(f"cannot write --bundle {path}: {error.strerror}") from None
+            raise StorageError(f"cannot write --bundle {path}: {describe_error(error)}") from None
         echo(f"wrote {path}", err=True)
     failing = {Level.ERROR, Level.WARNING} if is_strict else {Level.ERROR}
     return int(any((finding.exit_level or finding.level) in failing for finding in findings))

@@ -18,6 +18,7 @@ from typing import Protocol, Self, TypeVar
 from quorate.client.client import Client
 from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.cluster.settings import ELECTION_SECONDS
+from quorate.cluster.system.volumes import describe_error
 from quorate.node import disk
 from quorate.node.local.ports import HOST, PassedOver, passed_over, reserve_places
 from quorate.node.memory import NODES_VARIABLE
@@ -382,5 +383,5 @@ def _log_file(data: Path, name: str) -> Path:
         file.parent.mkdir(parents=True, exist_ok=True)
         file.touch()
     except OSError as error:
-        raise ConfigurationError(f"{file} cannot be written: {error.strerror}") from None
+        raise ConfigurationError(f"{file} cannot be written: {describe_error(error)}") from None
     return file

@@ -23,6 +23,7 @@ from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.cluster.raft.identity import is_unclaimed
 from quorate.cluster.system import signals
 from quorate.cluster.system.support import FOR_DEVELOPMENT
+from quorate.cluster.system.volumes import describe_error
 from quorate.node import disk
 from quorate.node.local.application import Application
 from quorate.node.local.cluster import LocalCluster, LocalSettings, ProcessDied, raft_port_for
@@ -264,7 +265,8 @@ def _prepare(data: Path, *, nodes: int) -> None:
         if made_for is None:
             form.write_text(json.dumps({"nodes": nodes}) + "\n")
     except OSError as error:
-        raise ConfigurationError(f"--data {data} cannot be used: {error.strerror}") from None
+        reason = describe_error(error, own_directory=data)
+        raise ConfigurationError(f"--data {data} cannot be used: {reason}") from None
     if made_for is not None and made_for != nodes:
         raise ConfigurationError(
             f"--data {data} has a cluster of {_counted(made_for, 'node')}, not {nodes}:"

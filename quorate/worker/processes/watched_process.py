@@ -15,6 +15,7 @@ from quorate.cluster.system.descendants import descendants_of
 from quorate.cluster.system.files import memory_file
 from quorate.cluster.system.processes import own_descendants
 from quorate.cluster.system.signals import STOP_SIGNALS, handle_last, keep_from_forks
+from quorate.cluster.system.volumes import describe_error
 from quorate.logs import wants_json
 from quorate.runtime.terminal import escaped
 from quorate.worker.processes.process_exit import kill_descendants
@@ -28,7 +29,7 @@ def create_liveness_file(path: Path) -> str:
     try:
         os.close(open_liveness_file(str(path)))
     except OSError as error:
-        message = f"--liveness-file {path} cannot be used: {error.strerror}"
+        message = f"--liveness-file {path} cannot be used: {describe_error(error)}"
         raise ConfigurationError(message) from None
     return str(path.absolute())
 
