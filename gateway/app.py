@@ -90,7 +90,7 @@ def create_app(
     app[EDGE] = Edge(
         end_connections=_end_connections,
         note_problem=state.measures.problem,
-        allowed_hosts=allowed_hosts,
+        allowed_hosts=allowed_hosts if state.authenticator.is_open else None,
     )
     for route in ROUTES:
         path = _without_words(route.path)

@@ -15,7 +15,8 @@ rebinding. The check uses two headers that pages cannot forge: `Origin` names th
 
 Programs other than browsers send no `Origin`, and their `Host` is the address that they were told
 to connect to. If a reverse proxy runs on the same host, `Host` can be the proxy's public name. That
-name must then be listed in `--allowed-hosts`.
+name must then be listed in `--allowed-hosts`, unless the node requires tokens: a page that poses as
+the node has no token, because browsers store it under the name at which the user logged in.
 """
 
 from __future__ import annotations
@@ -143,11 +144,11 @@ class StartLimit:
         self._started = 0
 
 
-def check_origin(request: web.Request, allowed_hosts: Collection[str]) -> None:
+def check_origin(request: web.Request, allowed_hosts: Collection[str] | None) -> None:
     """Refuse a request from another site's page.
 
     *allowed_hosts* are lower-case host names to accept in addition to `localhost` and loopback
-    addresses.
+    addresses. None accepts all names.
 
     Raises:
         Problem: `forbidden_host` or `forbidden_origin`; the request was not processed.
@@ -177,8 +178,8 @@ def _came_over_loopback(request: web.Request) -> bool:
     return name is not None and _is_loopback(str(name[0]))
 
 
-def _is_known(name: str, allowed_hosts: Collection[str]) -> bool:
-    return _is_loopback(name) or name.rstrip(".") in allowed_hosts
+def _is_known(name: str, allowed_hosts: Collection[str] | None) -> bool:
+    return allowed_hosts is None or _is_loopback(name) or name.rstrip(".") in allowed_hosts
 
 
 def _authority(origin: str) -> str:

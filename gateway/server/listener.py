@@ -186,7 +186,7 @@ class Edge:
 
     end_connections: Callable[[web.Application], Awaitable[None]]  # Ends streams and WebSockets.
     note_problem: Callable[[str], None]  # Called with the code of each problem sent.
-    allowed_hosts: Collection[str] = ()  # See `check_origin`.
+    allowed_hosts: Collection[str] | None = ()  # See `check_origin`.
     starts: StartLimit = field(default_factory=StartLimit)
 
 

@@ -18,9 +18,13 @@ from quorate.client.errors import Forbidden
 from quorate.cluster.errors import ConfigurationError, StorageError
 from quorate.cluster.raft.storage import Directory
 from quorate.cluster.replication.status import MemberStatus
+from quorate.cluster.snapshots import targets
+from quorate.cluster.snapshots.restore import check_empty
 from quorate.cluster.system.volumes import transient_kind
 from quorate.gateway.access.tokens import digest_of, read_variable
 from quorate.gateway.server.member_views import url_of
+from quorate.node.backup_storage import places
+from quorate.worker.processes.watched_process import create_liveness_file
 from tests.ports import next_port
 from tests.waiting import until
 
@@ -28,10 +32,11 @@ TOKEN, OTHER = "c2VjcmV0+b2Yv/YSBwbGF0Zm9ybQ==", "0123456789abcdef01234567"
 SECRET = "the secret of all three nodes"  # noqa: S105
 
 
-def get(url, token=TOKEN):
+def get(url, token=TOKEN, **headers):
     """The status and the text, or None if nobody listens."""
+    headers["Authorization"] = f"Bearer {token}"
     try:
-        with urlopen(Request(url, headers={"Authorization": f"Bearer {token}"})) as answer:  # noqa: S310
+        with urlopen(Request(url, headers=headers)) as answer:  # noqa: S310
             return answer.status, answer.read().decode()
     except HTTPError as error:
         with error:
@@ -118,6 +123,8 @@ def test_it_serves_both_protocols_keeps_its_tasks_and_never_shows_its_tokens(com
             with pytest.raises(Forbidden):
                 app.queues()
         assert get(f"{url}/tasks", "wrong")[0] == 401
+        proxied = [get(f"{url}/tasks", each, Host="tasks.example.com") for each in (TOKEN, "wrong")]
+        assert [status for status, _ in proxied] == [200, 401]
         assert not has_ipv6() or get(f"http://[::1]:{port}/tasks")[0] == 200
     with running(command_line, port, log, HTTP=f":{port}", TOKENS=tokens) as url:
         paths = (f"tasks/{handle.id}", "cluster", "cluster/log", "access", "metrics", "audit")
@@ -204,11 +211,27 @@ def test_a_directory_outside_any_volume_is_noticed(tmp_path, path, kind):
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="it has no user ids")
-def test_a_volume_of_another_user_gets_a_remedy(tmp_path, monkeypatch):
+@pytest.mark.parametrize(
+    ("use", "is_own"),
+    [
+        (Directory, True),
+        (check_empty, True),
+        (lambda path: places.folder(path).names(), True),
+        (lambda path: places.folder(path).target("new.backup").begin(), True),
+        (lambda path: targets.File(path / "new.backup").begin(), False),
+        (lambda path: create_liveness_file(path / "liveness"), False),
+    ],
+)
+def test_a_volume_of_another_user_gets_a_remedy(tmp_path, monkeypatch, use, is_own):
     def refuse(*_, **__):  # The tests may run as root, whom nothing is denied.
         raise PermissionError(errno.EACCES, "Permission denied")
 
-    monkeypatch.setattr(Path, "mkdir", refuse)
+    with monkeypatch.context() as patch:
+        for owner, name in ((Path, "mkdir"), (Path, "iterdir"), (os, "open")):
+            patch.setattr(owner, name, refuse)
+        with pytest.raises((StorageError, ConfigurationError)) as refusal:
+            use(tmp_path)
 
-    with pytest.raises(StorageError, match=rf"chown -R {os.getuid()}:{os.getgid()} {tmp_path}"):
-        Directory(tmp_path / "data")
+    user = f"{os.getuid()}:{os.getgid()}"
+    assert f"runs as the user {user}" in str(refusal.value)
+    assert (f"chown -R {user} {tmp_path}`" in str(refusal.value)) == is_own
