@@ -17,7 +17,7 @@ LOW_SPACE_SHARE = 0.1  # Of the disk quota.
 SMALL_NODE_SHARE = 0.95  # Of the cluster's quota.
 FULL_SHARE = 0.8  # Of what unfinished tasks may use.
 SLOW_SYNC_SECONDS = 0.1  # For the 99th percentile.
-BACKUP_INTERVALS = 2
+BACKUP_INTERVALS = 2  # A backup that has not failed may take an interval to be written.
 EXPIRY_SECONDS = 14 * 86_400
 
 
@@ -110,8 +110,8 @@ def backups(survey: Survey) -> Iterator[Finding]:
             )
             yield Finding(Level.ERROR, message, advice, (node.id,))
         elif node.metric("backup_failing"):
-            message = "its last backup has failed, or is incomplete"
-            yield Finding(Level.WARNING, message, advice, (node.id,))
+            message = "the backup that was last due has failed, or is incomplete"
+            yield Finding(Level.ERROR, message, advice, (node.id,))
     yield from untold
     if not making and not untold:
         advice = "Give a node --backup-dir, unless you run `quorate backup` regularly."

@@ -101,6 +101,18 @@ async def test_a_protected_cluster_with_backups_has_no_findings(doctor, command_
     assert "QUORATE_TOKEN" in why["nodes"][0]["detail"]
 
 
+async def test_it_fails_as_soon_as_the_backup_that_was_due_has_failed(doctor, tmp_path, caplog):
+    (tmp_path / "file").touch()
+    async with ServedNodes(tmp_path, 1) as nodes:
+        await nodes.start("node1", backups=BackupSettings(tmp_path / "file" / "backups", 3_600, 1))
+        await nodes.settled()
+        await wait_until(lambda: "backup failed" in caplog.text)
+
+        status, found = await doctor([nodes.urls["node1"]])
+
+    assert (status, found["backups"][0]["level"]) == (1, "error")
+
+
 async def test_warnings_fail_only_a_strict_check(doctor, command_line, tmp_path):
     async with ServedNodes(tmp_path, 1) as nodes:
         await nodes.start_all()
