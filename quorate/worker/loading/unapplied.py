@@ -13,7 +13,7 @@ from typing import Any
 
 from quorate.client.client import Client
 from quorate.client.declarations import Declaration, Limit, Queue
-from quorate.client.errors import LimitUnknown, RequestRefused
+from quorate.client.errors import Forbidden, LimitUnknown, RequestRefused
 from quorate.client.schedules import times_of
 from quorate.client.submissions import requested
 from quorate.cluster.errors import QuorateError
@@ -31,12 +31,18 @@ class _State(Enum):
     MISSING = auto()
     DIFFERENT = auto()
     UNKNOWN = auto()
+    FORBIDDEN = auto()
 
 
+_FORBIDDEN = (
+    "this worker's token may not check whether the cluster has %s. A schedule runs only after `%s`."
+    " To have it checked, give the token the role read in the schedule's queue"
+)
 _MESSAGES = {
     _State.MISSING: (logging.WARNING, "declared, but not applied: %s. Run `%s`"),
     _State.DIFFERENT: (logging.INFO, "the cluster differs from the code in %s; `%s` updates it"),
     _State.UNKNOWN: (logging.INFO, "not checked whether the cluster has %s; `%s` sets them"),
+    _State.FORBIDDEN: (logging.WARNING, _FORBIDDEN),
 }
 
 
@@ -98,6 +104,15 @@ async def _of_queue(queue: Declaration, client: Client) -> _State:
 
 
 async def _of_schedule(
+    handler: Handler[..., Any], schedule: HandlerSchedule, client: Client
+) -> _State:
+    try:
+        return await _compare_schedule(handler, schedule, client)
+    except Forbidden:
+        return _State.FORBIDDEN
+
+
+async def _compare_schedule(
     handler: Handler[..., Any], schedule: HandlerSchedule, client: Client
 ) -> _State:
     try:

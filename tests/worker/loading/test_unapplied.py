@@ -64,10 +64,12 @@ async def test_other_settings_are_no_warning(quorate_cluster, logged):
 
 
 @pytest.mark.parametrize(
-    ("role", "queues", "level"),
-    [("work", [], "INFO"), ("read", ["mail"], "WARNING"), ("read", ["other"], "INFO")],
+    ("role", "queues", "can_check"),
+    [("work", [], False), ("read", ["mail"], True), ("read", ["other"], False)],
 )
-async def test_what_a_token_cannot_see_is_not_called_missing(tmp_path, logged, role, queues, level):
+async def test_a_schedule_that_the_token_cannot_see_gets_a_warning_of_its_own(
+    tmp_path, logged, role, queues, can_check
+):
     token, admin = new_token(), new_token()
     entries = (
         token_of("w", digest_of(token), [role], queues),
@@ -80,8 +82,9 @@ async def test_what_a_token_cannot_see_is_not_called_missing(tmp_path, logged, r
         await apply(cluster.url, admin)
         after = await logged(cluster.url, token)
 
-    assert "the schedule report" in before[level]
-    assert "WARNING" not in after
+    unchecked = "token may not check whether the cluster has the schedule report."
+    assert ("not applied" if can_check else unchecked) in before["WARNING"]
+    assert "WARNING" not in after if can_check else unchecked in after["WARNING"]
 
 
 @pytest.mark.slow
