@@ -7,6 +7,7 @@ gevent turns Python's threads into greenlets of one real thread, which can run o
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import importlib.util
 import os
 import socket
@@ -38,6 +39,12 @@ class _Loop(asyncio.SelectorEventLoop):
             return await super().getaddrinfo(*args, **options)
         except RuntimeError:  # The program is exiting, so the thread pool accepts no more work.
             return socket.getaddrinfo(*args, **options)
+
+    async def shutdown_default_executor(self, *args: Any, **options: Any) -> None:
+        """Wait for the pool's threads, unless Python has done so because the program is exiting."""
+        # The wait needs a new thread, which Python 3.12.0 to 3.12.2 refuse during the exit.
+        with contextlib.suppress(RuntimeError):
+            await super().shutdown_default_executor(*args, **options)
 
     def time(self) -> float:
         return monotonic_seconds()

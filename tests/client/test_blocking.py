@@ -223,6 +223,28 @@ def test_programs_with_gevent_may_have_several_clients(small_cluster: list[str])
     assert (done.stdout, done.stderr) == ("of the second of the first\n", "")
 
 
+NO_THREADS_AT_EXIT = """
+import atexit, sys, threading
+from quorate import BlockingClient
+
+def refuse(*_):  # As Python 3.12.1 does.
+    raise RuntimeError("can't create new thread at interpreter shutdown")
+
+client = BlockingClient(sys.argv[1].replace("127.0.0.1", "localhost"))  # A thread resolves it.
+print(client.submit("echo", "done").result())
+atexit.register(setattr, threading.Thread, "start", refuse)
+"""
+
+
+@pytest.mark.slow
+def test_an_unclosed_client_needs_no_new_thread_at_the_exit(small_cluster):
+    command = [sys.executable, "-P", "-c", NO_THREADS_AT_EXIT, small_cluster[0]]
+
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+
+    assert (done.stdout, done.stderr) == ("done\n", "")
+
+
 CONTENDED = """
 from gevent import monkey
 monkey.patch_all()
