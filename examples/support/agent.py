@@ -7,14 +7,14 @@ import os
 from dataclasses import dataclass
 from datetime import timedelta
 
-from pydantic_ai import Agent, AgentRunError, ModelMessage
+from pydantic_ai import Agent, AgentRunError, ModelMessagesTypeAdapter
 
 from examples.support import scripted
 from quorate import Context, Signal, task
 from quorate.pydantic_ai import Output, QuorateDurability, shortened, task_tool
 
 ORDERS = {7: "a bicycle bell for 12 euros", 8: "a saddle for 45 euros"}
-MESSAGES_MAX = 100
+TURNS_PER_RESTART = 20
 HISTORY_BYTES_MAX = 100_000  # Keep it below the number of tokens in your model's context window.
 
 message = Signal[str]("message")
@@ -48,11 +48,11 @@ agent = Agent(
 )
 
 
-@task("support.chat", output=Question | Output)
-async def chat(context: Context) -> None:
+@task("support.chat", output=Question | Output, checkpoint=bytes)
+async def chat(context: Context, visitor: str) -> None:  # noqa: ARG001 - Messages find the chat by it.
     """Answer each message, until the customer has been silent for a day."""
-    history: list[ModelMessage] = []
-    for _ in range(MESSAGES_MAX):
+    history = ModelMessagesTypeAdapter.validate_json(context.last_checkpoint or b"[]")
+    for _ in range(TURNS_PER_RESTART):
         try:
             text = await context.signal(message, timeout=timedelta(days=1))
         except TimeoutError:
@@ -65,3 +65,5 @@ async def chat(context: Context) -> None:
             history = (await agent.run(text, message_history=history)).all_messages()
         except AgentRunError:
             context.emit("Sorry, I could not answer that.")
+    # This keeps the replays short. Unread messages stay.
+    context.restart(ModelMessagesTypeAdapter.dump_json(shortened(history)))

@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated
+from uuid import uuid4
 
 from fastapi import Body, Depends, FastAPI, HTTPException, Request
 from fastapi.responses import FileResponse, JSONResponse, StreamingResponse
@@ -38,14 +39,16 @@ def page() -> FileResponse:
 
 @app.post("/chats")
 async def begin() -> dict[str, str]:
-    return {"id": (await chat.asubmit()).id}
+    return {"id": (await chat.using(unique="unfinished").asubmit(uuid4().hex)).id}
 
 
 @app.post("/chats/{chat_id}/messages", status_code=202)
 async def say(
     handle: Chat, text: Annotated[str, Body(embed=True, min_length=1, max_length=10_000)]
-) -> None:
-    await handle.signal(message, text)
+) -> dict[str, str]:
+    """Unlike a signal, a message is always read. If this chat ends first, a new chat reads it."""
+    visitor = (await handle.task())["data"]
+    return {"id": (await chat.inbox(visitor).asend(message, text)).id}
 
 
 @app.post("/chats/{chat_id}/approvals", status_code=202)
@@ -67,7 +70,8 @@ async def follow(handle: Chat) -> StreamingResponse:
                     yield f"data: {json.dumps(value, default=asdict)}\n\n"
         except Restarted:
             return  # A step runs again. The browser reconnects, and reads the chat anew.
-        yield "event: end\ndata:\n\n"
+        next_chat = (await handle.task()).get("next_task_id") or ""
+        yield f"event: end\ndata: {next_chat}\n\n"
 
     return StreamingResponse(events(), media_type="text/event-stream")
 
