@@ -90,7 +90,7 @@ def entries(*words: str) -> Iterator[str]:
         yield f"{SECTION.sub('', entry.docstring).strip()} {source}"
         sections = {name: textwrap.dedent(text) for name, text in SECTION.findall(entry.docstring)}
         for name, heading in HEADINGS.items():
-            if items := _items(sections.get(name, "")):
+            if items := _items(sections.get(name, ""), are_arguments=name == "Args"):
                 yield from (f"**{heading}**", items)
         if "Examples" in sections:
             yield from ("**Example**", sections["Examples"].strip())
@@ -106,12 +106,12 @@ def _members(owner: ast.Module | Definition) -> dict[str, Definition]:
     return {each.name: each for each in owner.body if isinstance(each, Definition)}
 
 
-def _items(section: str) -> str:
+def _items(section: str, *, are_arguments: bool) -> str:
     items = (" ".join(item.split()).partition(": ") for item in re.split(r"\n(?=\S)", section))
     return "\n".join(
         f"- [`{name}`](#{name.lower()})" if _repeats_entry(name, text) else f"- `{name}`: {text}"
         for name, _, text in items
-        if name and (name, text) not in DESCRIBED_AT_TOP
+        if name and not (are_arguments and (name, text) in DESCRIBED_AT_TOP)
     )
 
 
