@@ -25,7 +25,7 @@ jobs:
       # Upgrade tests take the releases from the history.
       - uses: actions/checkout@v5
         with: {persist-credentials: false, fetch-depth: 0}
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with: {init-shell: none}
       - name: Prepare the runner
         run: |

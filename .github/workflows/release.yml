@@ -36,7 +36,7 @@ jobs:
         with: {persist-credentials: false, fetch-depth: 0}
       - uses: actions/setup-python@v6
         with: {python-version: "3.12"}
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with: {init-shell: none}
       - run: make release PYTHON=python3.12 BASE_IMAGE=python:3.12-slim
       - name: Check that the tag names the package's version, and has its fixtures
@@ -45,7 +45,7 @@ jobs:
           test -f "build/release/quorate-${GITHUB_REF_NAME#v}-py3-none-any.whl"
           test -z "$(git status --porcelain tests/fixtures)"
       # Its compiled wheel and its image are not portable. The next two jobs build those that are.
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: package-plain
           path: |
@@ -70,7 +70,7 @@ jobs:
           CIBW_TEST_COMMAND: >-
             python -c "from quorate.cluster import compiled; assert compiled.is_compiled()"
             && quorate up --nodes 3 --workers 2 --demo --exit
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: package-${{ matrix.python }}-${{ matrix.runner }}
           path: dist/
@@ -86,9 +86,9 @@ jobs:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
       # The image takes the wheels for its Python, so nothing is compiled under emulation.
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with: {pattern: package-cp312-*, path: dist, merge-multiple: true}
-      - uses: docker/setup-qemu-action@v3
+      - uses: docker/setup-qemu-action@v4
       - name: Build and check the image for each processor
         run: |
           for pair in amd64:x86_64 arm64:aarch64; do
@@ -117,7 +117,7 @@ jobs:
     runs-on: ubuntu-24.04
     permissions: {contents: write}
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with: {pattern: package-*, path: dist, merge-multiple: true}
       - run: gh release create "$GITHUB_REF_NAME" dist/* --draft --verify-tag --notes 'See CHANGELOG.md.'
         env:
