@@ -158,6 +158,7 @@ def _try_all(item: pytest.Item, scope: Scope, points_max: int) -> _Plan:
     for point in report.points:
         error_text = _try(item, trial := Trial(scope, point))
         report.cleanup |= trial.cleanup
+        report.locks |= trial.locks
         if error_text is None and trial.dead and trial.dead_letter and not first.dead_letter:
             error_text = f"a task has become a dead letter: {trial.dead_letter!r}"
         if error_text is not None:

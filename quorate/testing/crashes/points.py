@@ -19,6 +19,7 @@ POINTS_MAX = 100
 _NAMES_SHOWN = 8
 _LINES_SHOWN = 6
 _CLEANUP = "cleanup ran after a crash, but a kill would skip it, as skip_cleanup=True does"
+_LOCKS = "a library may have freed a lock after a crash, which a kill would leave taken"
 _KINDS = ("step", "task", "checkpoint", "cancel", "lost")  # Other places begin with a file.
 
 
@@ -29,6 +30,7 @@ class Moment(Enum):
     END = ":end", "at the end of the block that begins at"
     COMMIT = ":commit", "just before a commit in"
     COMMITTED = ":committed", "just after a commit, and before its callbacks, in"
+    EXIT = "", "after an exception has left the `with` block at"
     FINALLY = "", "before the `finally` block at"
     CLEANUP = "", "in the `finally` block, before"
 
@@ -61,15 +63,10 @@ class Point(NamedTuple):
         return self.place if self.number == 1 else f"{self.place}@{self.number}"
 
     @property
-    def file(self) -> str | None:
-        """The file, if the place is a line."""
-        start = self.place.partition(":")[0]
-        return None if start in _KINDS else start
-
-    @property
     def line(self) -> tuple[str, int] | None:
         """The file and the number, if the place is a line."""
-        return None if self.file is None else (self.file, int(self.place.split(":")[1]))
+        start, number, *_ = self.place.split(":")
+        return None if start in _KINDS else (start, int(number))
 
     @classmethod
     def named(cls, name: str) -> Point:
@@ -116,6 +113,7 @@ class Report:
     broken: list[Broken] = field(default_factory=list)
     unreached: list[Point] = field(default_factory=list)
     cleanup: set[Line] = field(default_factory=set)  # The lines that have run after a crash.
+    locks: set[Line] = field(default_factory=set)  # The `with` blocks of locks, likewise.
     dead_letter: Exception | None = None  # The error of one without a fault, if the test hides it.
 
     @classmethod
@@ -136,7 +134,7 @@ class Report:
 
     def summary(self) -> str:
         """What was tried, with a further line for each kind of thing that was not."""
-        files = ", ".join(sorted({each.file for each in self.points if each.file}))
+        files = ", ".join(sorted({point.line[0] for point in self.points if point.line}))
         parts = [f"{_crashes(self.tried)} in {files or 'no line of your code'}"]
         if self.broken:
             parts[0] += f"; it fails at {len(self.broken)}"
@@ -147,9 +145,9 @@ class Report:
             parts.append(f"{len(self.left_out)} left out by {limit}: {_named(self.left_out)}")
         if loops := [point for point in self.repeated if point in self.points]:
             parts.append(f"not tried between the second and the last visit: {_places(loops)}")
-        if self.cleanup:
-            lines = _places([Point(str(line)) for line in self.cleanup])
-            parts.append(f"{_CLEANUP}: {lines}")
+        for text, lines in ((_CLEANUP, self.cleanup), (_LOCKS, self.locks)):
+            if lines:
+                parts.append(f"{text}: {_places([Point(str(line)) for line in lines])}")
         if self.dead_letter is not None:
             parts.append(f"even without a crash, a task fails: {self.dead_letter!r}")
         return "\n  ".join(parts)
@@ -183,8 +181,8 @@ def _by_worth(points: Iterable[Point]) -> list[Point]:
     """
     groups: dict[tuple[bool, int, str], list[Point]] = defaultdict(list)
     for point in sorted(points, key=lambda point: (point.line or ("", 0), point)):
-        kind = 0 if point.file is None else 1 if point.place.endswith(":committed") else 2
-        groups[point.number > 1, kind, point.file or ""].append(point)
+        kind = 0 if point.line is None else 1 if point.place.endswith(":committed") else 2
+        groups[point.number > 1, kind, point.line[0] if point.line else ""].append(point)
     ranks: dict[Point, tuple[bool, int, int, str]] = {}
     for (is_later, kind, file), group in groups.items():
         # In the order of the reversed bits, each next point halves one of the gaps in the file.

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import gc
 import inspect
+import re
 import sys
 import traceback
 from collections import defaultdict
@@ -41,7 +42,7 @@ UNWIND_SECONDS = 2.0  # After this time, a crashed async handler that has not en
 LOOKS_MAX = 3  # A run that asks this often for a key of the store is polling it.
 POLLING_SECONDS = 2.0  # If it only reads the key, it must also have gone on for this long.
 
-is_importing: ContextVar[bool] = ContextVar("quorate.is_importing", default=False)
+is_paused: ContextVar[bool] = ContextVar("quorate.is_paused", default=False)
 _run: ContextVar[Run | None] = ContextVar("quorate.crash_test_run", default=None)
 _called: ContextVar[Single | None] = ContextVar("quorate.called_step", default=None)
 _last_line: ContextVar[Line | None] = ContextVar("quorate.last_line", default=None)
@@ -59,8 +60,8 @@ def watch(trial: Trial, node: Node, context: Context) -> Iterator[None]:
     """The middleware of a crash test. It must be outside the program's, which may commit."""
     run = Run(trial, node, context)
     trial.runs[context.task_id] = run
+    _run.set(None)  # The worker logs with the variables that were unset, and may call the project.
     try:
-        # Afterwards, the worker may call the project's code, such as a filter of the log.
         with setting(_run, run), run.calling(None):
             yield
         run.on_end(None)
@@ -106,7 +107,7 @@ def check_call(trial: Trial, name: str, body: Mapping[str, Any]) -> None:
 
 def current(trial: Trial) -> Run | None:
     """The caller's run. A job of a thread pool has no context variables, but knows its task."""
-    if is_importing.get():
+    if is_paused.get():
         return None
     return _run.get() or trial.runs.get((pooled_origin.get() or {}).get("origin", ""))
 
@@ -130,6 +131,10 @@ class Run:
 
     def on_line(self, line: Line, moment: Moment) -> None:
         """Crash here, or end a part of the run that has outlived its crash."""
+        if moment is Moment.EXIT:
+            if self.is_dead and re.search("(?<!b)lock|mutex", line.quoted().lower()):
+                self.trial.locks.add(line)
+            return
         step = running_step.get()
         if step is not None and step is not _called.get() and step.name in self.watched:
             return  # The worker converts a step's result or logs, and cannot unwind from here.

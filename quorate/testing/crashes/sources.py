@@ -8,7 +8,6 @@ from __future__ import annotations
 import gc
 import os
 import re
-import sysconfig
 import weakref
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -23,8 +22,7 @@ Modules = Sequence[ModuleType | str]
 
 _TESTS = re.compile(r"tests?(\.py)?|test_.*\.py|.*_test\.py|conftest\.py")
 _MIGRATIONS = {"migrations", "alembic"}
-_INSTALLED = {"site-packages", "dist-packages"}
-_STANDARD_LIBRARY = Path(os.path.realpath(sysconfig.get_path("stdlib")))
+_STANDARD_LIBRARY = (f"{Path(os.__file__).parent}{os.sep}", "<frozen ")
 _DJANGO_TASKS = ("quorate.django.", "django.tasks.", "django_tasks.")
 
 
@@ -53,16 +51,11 @@ class Sources:
     def find_new_functions(self) -> None:
         """Search the objects since `gc.freeze`. Only the collector knows those in any registry."""
         for function in [found for found in gc.get_objects() if type(found) is FunctionType]:
-            self._functions[function.__code__.co_filename, _module_of(function)].add(
-                weakref.ref(function)
-            )
+            home = function.__code__.co_filename, _module_of(function)
+            self._functions[home].add(weakref.ref(function))
 
     def add_handlers(self, handlers: Iterable[Callable[..., Any]]) -> None:
-        """Count the files and the packages of *handlers* as the project's.
-
-        Raises:
-            ConfigurationError: `modules` or `exclude` names a module that does not exist.
-        """
+        """Count the files and the packages of *handlers* as the project's, and import `modules`."""
         for modules, has_points in self._named:
             for module in modules:
                 name = module.__name__ if isinstance(module, ModuleType) else module
@@ -96,19 +89,22 @@ class Sources:
         return self._shown.get(path)
 
     def _name_in_points(self, path: str, module: str) -> str | None:
-        if _is_ours(module) or not (path.endswith(".py") or path in self._handler_files):
+        chosen = [other for other in self._chosen if f"{module}.".startswith(f"{other}.")]
+        is_own = path in self._handler_files
+        is_named = is_own or chosen or module.partition(".")[0] in self._handler_packages
+        is_source = is_own or path.endswith(".py")
+        if _is_ours(module) or not is_source or (not is_named and _is_library(path)):
             return None
         file = Path(os.path.realpath(path))
         is_in_root = file.is_relative_to(self._root) and not self._is_in_environment(file)
         # Another folder may be temporary, and so have a new name in each trial.
         depth = module.count(".") + 1 + (file.name == "__init__.py")
         name = file.relative_to(self._root) if is_in_root else Path(*Path(path).parts[-depth:])
-        chosen = [other for other in self._chosen if f"{module}.".startswith(f"{other}.")]
         nearest = max(chosen, key=len, default=None)
         is_excluded = nearest is not None and not self._chosen[nearest]
-        if not is_excluded and (nearest == module or path in self._handler_files):
+        if not is_excluded and (nearest == module or is_own):
             return name.as_posix()
-        if not (is_in_root or nearest or module.partition(".")[0] in self._handler_packages):
+        if not (is_in_root or is_named):
             return None
         if is_excluded or path == self.test_file or any(map(_TESTS.fullmatch, name.parts)):
             self.fakes.add(path)
@@ -163,6 +159,4 @@ def _is_ours(module: str) -> bool:
 
 
 def _is_library(path: str) -> bool:
-    file = Path(os.path.realpath(path))
-    is_standard = path.startswith("<frozen ") or file.is_relative_to(_STANDARD_LIBRARY)
-    return is_standard or not _INSTALLED.isdisjoint(file.parts)
+    return path.startswith(_STANDARD_LIBRARY) or "site-packages" in path or "dist-packages" in path

@@ -36,9 +36,9 @@ class Observer(NamedTuple):
         """The code has come to the `Moment` with this name."""
         self.on_line(path, line, Moment[moment])
 
-    def inside(self, path: str, line: int, moment: str) -> _Block:
+    def inside(self, path: str, line: int) -> _Block:
         """The body of a `with` block is about to run. A transaction would commit at its end."""
-        return _Block(lambda: self.at(path, line, moment))
+        return _Block(self, path, line)
 
 
 class Statements:
@@ -74,16 +74,15 @@ class Statements:
 
 
 class _Block(NamedTuple):
-    """Calls *on_end* when its block is left without an exception, also by `return`."""
-
-    on_end: Callable[[], None]
+    observer: Observer
+    path: str
+    line: int
 
     def __enter__(self) -> None:
         pass
 
     def __exit__(self, kind: object, _error: object, _frames: object) -> None:
-        if kind is None:
-            self.on_end()
+        self.observer.on_line(self.path, self.line, Moment.END if kind is None else Moment.EXIT)
 
 
 @cache
@@ -119,23 +118,23 @@ def _add_calls(node: ast.AST, path: str, *, has_fakes: bool, moment: Moment | No
 
 def _observed(statement: ast.stmt, path: str, moment: Moment) -> list[ast.stmt]:
     if isinstance(statement, ast.With | ast.AsyncWith) and moment is Moment.STATEMENT:
-        manager = ast.withitem(_call("inside", path, statement, Moment.END).value)
+        manager = ast.withitem(_call("inside", path, statement).value)
         statement.body = [_placed(ast.With([manager], statement.body), statement)]
     elif isinstance(statement, ast.Try | ast.TryStar) and statement.finalbody:
         # All new code has the block's first line, so that coverage sees the original's branches.
         first = statement.finalbody[0]
-        start = _call("at", path, first, Moment.FINALLY)
+        start = _call("at", path, first, Moment.FINALLY.name)
         statement.finalbody = [_placed(ast.Try([start], [], [], statement.finalbody), first)]
     is_docstring = isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant)
     if is_docstring or isinstance(statement, _WITHOUT_EFFECT):
         return [statement]
-    return [_call("at", path, statement, moment), statement]
+    return [_call("at", path, statement, moment.name), statement]
 
 
-def _call(method: str, path: str, at: ast.stmt, moment: Moment) -> ast.Expr:
+def _call(method: str, path: str, at: ast.stmt, *more: str) -> ast.Expr:
     observer = _placed(ast.Name(OBSERVER, ast.Load()), at)
     function = _placed(ast.Attribute(observer, method, ast.Load()), at)
-    values = (path, at.lineno, moment.name)
+    values = (path, at.lineno, *more)
     arguments: list[ast.expr] = [_placed(ast.Constant(value), at) for value in values]
     return _placed(ast.Expr(_placed(ast.Call(function, arguments, []), at)), at)
 

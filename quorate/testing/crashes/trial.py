@@ -6,14 +6,14 @@ It knows nothing of pytest. While a trial is entered, it watches the workers of 
 from __future__ import annotations
 
 import gc
+import logging
 import sys
 import threading
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
 from functools import partial
 from importlib.machinery import SourceFileLoader
-from types import ModuleType
 from typing import Any, ClassVar, NamedTuple, Self
 
 from quorate.client.errors import TaskFailed
@@ -51,6 +51,7 @@ class Trial:
         self.runs: dict[str, runs.Run] = {}  # The newest of each task.
         self.dead: runs.Run | None = None
         self.cleanup: set[Line] = set()  # The lines that the dead run has run after its crash.
+        self.locks: set[Line] = set()  # Its `with` blocks that name a lock, and have ended since.
         self.dead_letter: Exception | None = None  # The error of one that the test has not seen.
         self.losing: object = None  # The step or the child whose answers are lost.
         self.compensating: set[str] = set()  # The ids of the workflows that undo their steps.
@@ -80,7 +81,9 @@ class Trial:
         """Observe the code that *handlers* can reach, and return their worker's middleware."""
         self.sources.add_handlers(handler.function for handler in handlers)
         self._observe()
-        self._watch_imports()
+        # A run may import a module. That has no points, because only the first trial does it.
+        self._pause_in(SourceFileLoader, "exec_module", then=self._observe)
+        self._pause_in(logging.Handler, "handle")  # The worker logs too, and cannot unwind there.
 
         @middleware
         def crash_test(context: Context) -> Iterator[None]:
@@ -117,15 +120,15 @@ class Trial:
             for name in [name for name in self._unwatched if name in sys.modules]:
                 self._unwatched.pop(name)(self, self._stack, sys.modules[name])
 
-    def _watch_imports(self) -> None:
-        """A function may import a module. That has no points, because only one trial does it."""
-        execute = SourceFileLoader.exec_module
+    def _pause_in(self, owner: type, name: str, then: Callable[[], None] | None = None) -> None:
+        original = getattr(owner, name)
 
-        def exec_module(loader: SourceFileLoader, module: ModuleType) -> None:
-            with runs.setting(runs.is_importing, True):
-                execute(loader, module)
-            if not runs.is_importing.get():
-                self._observe()
+        def method(*args: Any, **kwargs: Any) -> Any:
+            with runs.setting(runs.is_paused, True):
+                result = original(*args, **kwargs)
+            if then is not None and not runs.is_paused.get():
+                then()
+            return result
 
-        SourceFileLoader.exec_module = exec_module  # type: ignore[assignment, method-assign]
-        self._stack.callback(setattr, SourceFileLoader, "exec_module", execute)
+        setattr(owner, name, method)
+        self._stack.callback(setattr, owner, name, original)

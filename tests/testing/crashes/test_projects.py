@@ -17,6 +17,8 @@ def traced(function):
         spans = []
         return function(), spans
     return wrapper
+
+from threading import Lock as lock
 """,
     f"{LIBRARIES}/installed/__init__.py": "",
     f"{LIBRARIES}/installed/jobs.py": """
@@ -123,6 +125,10 @@ class Declined(Exception):
 
 def keep(record):
     return True
+
+class Format(logging.Formatter):
+    def format(self, record):
+        return super().format(record)
 """,
     "shop/tasks.py": """
 import importlib
@@ -182,6 +188,15 @@ def with_exit():
 def with_generator():
     with locks.locked() as is_mine:
         is_mine and fakes.charge("key")
+
+@task
+def with_library():
+    with tracing.lock():  # Library.
+        fakes.charge("key")
+
+@task
+def chatty(context: Context):
+    context.log.info("hello")
 
 @task
 def count(path: str):
@@ -302,13 +317,27 @@ def test_rollback(run, tmp_path):
 
 @crashes
 @pytest.mark.parametrize("name", ["flow", "plain_flow"])
-def test_callbacks(quorate_cluster, caplog, name):
+def test_callbacks(quorate_cluster, caplog, monkeypatch, name):
     caplog.set_level(logging.INFO)
     caplog.handler.addFilter(values.keep)
+    monkeypatch.setattr(caplog.handler, "formatter", values.Format())
     quorate_cluster.serve(tasks.flow, tasks.plain_flow, tasks.issue)
     handle = getattr(tasks, name).submit()
     quorate_cluster.run_until_idle(timeout=20)
     assert handle.result().number == 7
+
+@crashes(exclude=fakes)
+def test_logged(quorate_cluster, caplog, monkeypatch):
+    caplog.set_level(logging.INFO)
+    monkeypatch.setattr(caplog.handler, "formatter", values.Format())
+    monkeypatch.setattr(logging.getLogger("quorate.worker.executor"), "filters", [values.keep])
+    quorate_cluster.serve(tasks.chatty)
+    tasks.chatty.submit()
+    quorate_cluster.run_until_idle(timeout=20)
+
+@crashes(exclude=fakes, skip_cleanup=True)
+def test_library_lock(run):
+    run(tasks.with_library)
 
 @crashes
 def test_hidden_error(quorate_cluster):
@@ -367,6 +396,7 @@ def test_a_module_of_fakes_has_points_unless_it_is_excluded(results):
     ("test", "summary"),
     [
         ("hidden[lazy]", "5 crashes in shop/late.py, shop/tasks.py; it fails at 1"),
+        ("logged", "2 crashes in shop/tasks.py"),
         ("wrapped", "2 crashes in shop/tasks.py"),
         ("installed", "3 crashes in installed/jobs.py, installed/work/steps.py"),
         ("package", "3 crashes in installed/jobs.py, installed/work/steps.py"),
@@ -392,6 +422,13 @@ def test_the_summary_names_the_cleanup_that_a_kill_would_skip(results, name, com
 def test_a_lock_stays_if_the_cleanup_is_skipped(results, name):
     assert "assert [] == [13]" in results.errors[f"test_shop.test_skipped[{name}]"]
     assert "cleanup" not in results.summary(f"test_skipped[{name}]")
+
+
+def test_the_summary_names_a_lock_that_a_library_has_freed(results):
+    assert f"would leave taken: {place_of(FILES, 'Library')}" in results.summary(
+        "test_library_lock"
+    )
+    assert "lock" not in results.summary("test_rollback")
 
 
 def test_a_transaction_rolls_back_although_the_cleanup_is_skipped(results):
