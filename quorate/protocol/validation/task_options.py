@@ -480,12 +480,14 @@ CHILD_TASK = Shape(
 NOT_OF_RECIPIENT = frozenset({"id", "idempotency_key", "implicit", UPLOAD.name}).union(
     DEBOUNCE_OPTIONS
 )
+_OF_RECIPIENT = [option for option in _TABLE if option.name not in NOT_OF_RECIPIENT]
 RECIPIENT = Shape(
     "Recipient",
     TYPE,
     DATA,
-    *(option for option in _TABLE if option.name not in NOT_OF_RECIPIENT),
+    *_OF_RECIPIENT,
     never_together=(OPTIONS["delay"], OPTIONS["run_at"]),
+    only_with={option.name: option.needs for option in _OF_RECIPIENT if option.needs},
 )
 _OF_SCHEDULE = [
     option

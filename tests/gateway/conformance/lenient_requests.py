@@ -6,7 +6,7 @@ That is null for an optional field, an empty list for an empty object, and diagn
 import jsonschema_rs
 import msgpack_answers  # noqa: F401 - It registers its hooks.
 import schemathesis
-from schemathesis.openapi.checks import AcceptedNegativeData
+from schemathesis.core.failures import AcceptedNegativeData
 
 DIAGNOSTICS = {"error": "text", "exception": {}}
 
@@ -26,9 +26,8 @@ def as_meant(value, schema, components):
     fields, meant = schema.get("properties", {}), {}
     for name, inner in value.items():
         field = fields.get(name) or schema.get("additionalProperties") or {}
-        if inner is None and "type" in field and name in fields.keys() - schema.get("required", ()):
-            continue
-        if inner is None and name in ("priority", "unique", "cron", "cancel"):  # They have no type.
+        is_optional = name in fields.keys() - schema.get("required", ())
+        if inner is None and is_optional and not jsonschema_rs.is_valid(field, None):
             continue
         is_diagnostic = name in DIAGNOSTICS and "exception" in fields
         meant[name] = DIAGNOSTICS[name] if is_diagnostic else as_meant(inner, field, components)
