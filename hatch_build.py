@@ -50,7 +50,7 @@ STATE_MACHINE = (
     "scheduling.former_isolation", "scheduling.isolation", "scheduling.paused_queues",
     "scheduling.agenda", "scheduling.scheduler", "scheduling.workers", "scheduling.assignments",
     "scheduling.former_passes", "scheduling.hidden_lists", "flow_control.saver_search",
-    "scheduling.batches", "records.ready.gathering",
+    "scheduling.batches", "scheduling.dropped_leases", "records.ready.gathering",
     "memory.notification_room", "submitting.origins", "submitting.adding", "submitting.same_id",
     "submitting.triage", "idempotency.idempotency_keys", "event_dates",
     "tasks.backoff", "tasks.cancellation", "tasks.deadlines", "tasks.dependencies", "tasks.holds",

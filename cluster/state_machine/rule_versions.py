@@ -285,3 +285,5 @@ CHILD_IDS_FROM: Final = 10
 FORWARD_RESUME_FROM: Final = 10
 # A retry prefers a worker on which its task has not failed (`scheduling/assignments.py`).
 OTHER_WORKER_FROM: Final = 10
+# A task fails once workers have dropped many of its leases in a row (`dropped_leases.py`).
+DROPPED_LEASES_FROM: Final = 10

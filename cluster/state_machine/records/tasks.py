@@ -253,6 +253,8 @@ class Run:
     kept_until_ms: int = 0  # For a child: when the retention of its parent ends.
     # The `Worker.number` of the last workers on which an unfinished task has failed, oldest first.
     failed_on: tuple[int, ...] = ()
+    # How many leases in a row were dropped, and the value of `deliveries` at the last of them.
+    drops: tuple[int, int] | None = None
     steps: Steps | None = None
     timeout: int | None = None  # The cluster time at which the run times out, encoded by `due_key`.
 
@@ -309,7 +311,7 @@ def blank_run() -> Run:
     run.attempts = run.deliveries = run.killed = run.stepped_at_ms = run.kept_until_ms = 0
     run.losses = run.suspects_max = run.killed_in_company = 0
     run.cancel_requested = run.is_suspect = run.is_kept = run.other_code_was_cut_off = False
-    run.output = run.logs = run.steps = run.item = None
+    run.output = run.logs = run.steps = run.item = run.drops = None
     run.timeline = (0,)
     run.unstarted_by = run.exceptions = run.failed_on = ()
     return run

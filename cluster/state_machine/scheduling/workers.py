@@ -16,7 +16,6 @@ slow. If such a worker sends a heartbeat through another node, it gets tasks thr
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Final
 
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused, Ticked
@@ -48,6 +47,7 @@ from quorate.cluster.state_machine.rule_versions import (
 )
 from quorate.cluster.state_machine.scheduling import (
     batches,
+    dropped_leases,
     former_isolation,
     round_robin,
     scheduler,
@@ -204,7 +204,7 @@ def heartbeat(state: State, command: Heartbeat) -> Renewed | Refused:
     if isinstance(worker, Refused):
         return worker
     state.groups.move(worker, command.node, state.ready)
-    worker.last_heartbeat_ms = state.now.wall_ms
+    worker.last_heartbeat_ms, was_silent = state.now.wall_ms, worker.is_silent
     leases.renew(state, worker)
     if not command.names_leases:
         return Renewed((), (), drain=worker.status is WorkerStatus.DRAINING)
@@ -215,30 +215,16 @@ def heartbeat(state: State, command: Heartbeat) -> Renewed | Refused:
         leases.update_free_slots(state, worker)
     lost = tuple(token for token in command.lease_tokens if token not in worker.leases)
     named = dict.fromkeys(command.lease_tokens)
-    cancel = _reconcile(state, worker, named)
+    dropped_leases.revoke(state, worker, named, was_silent=was_silent)
+    cancel = _to_cancel(state, worker)
     overruns.reconcile(state, worker, named)
     return Renewed(cancel, lost, drain=worker.status is WorkerStatus.DRAINING)
 
 
-def _reconcile(state: State, worker: Worker, named: Mapping[int, None]) -> tuple[str, ...]:
-    """Revoke leases that never reached the worker, and return the tasks that it must cancel.
-
-    A lease that is younger than one heartbeat interval is not revoked, because it may still be on
-    its way to the worker.
-    """
-    tasks = state.tables.tasks
-    given_before_ms = state.now.cluster_ms - state.heartbeat_ms
-    cancel = []
-    for token, task_id in list(worker.leases.items()):
-        task = tasks[task_id]
-        run = task.run
-        assert run is not None, "a running task must have a Run record"
-        assert run.leased_at_ms is not None, "a running task must have a lease start time"
-        if token not in named and run.leased_at_ms <= given_before_ms:
-            leases.give_back(state, task, why="not delivered")
-        elif run.cancel_requested:
-            cancel.append(task_id)
-    return tuple(cancel)
+def _to_cancel(state: State, worker: Worker) -> tuple[str, ...]:
+    """The tasks that the worker must cancel."""
+    runs = [(task_id, state.tables.tasks[task_id].run) for task_id in worker.leases.values()]
+    return tuple([task_id for task_id, run in runs if run is not None and run.cancel_requested])
 
 
 @handles(Drain, code=14, since=1, traffic=UPKEEP, scope=of_worker, describe=all_fields)

@@ -243,7 +243,7 @@ def finish(
     state.bytes_used += sizes.ENDED_BYTES
     move(state, task, status, next_sort_key(state))
     run.is_suspect = False
-    run.item = None
+    run.item = run.drops = None
     run.failed_on = ()
     state.happened(status, task, worker_id, attempt, error)
     state.bytes_ended += sizes.task_bytes(task)

@@ -237,6 +237,7 @@ class Reference(Rules):
         if isinstance(worker, Refusal):
             return worker
         worker.node = command.node
+        was_silent = worker.is_silent
         self.hear(worker)
         if not command.names_leases:
             return Renewed((), (), worker.status == "draining")
@@ -244,10 +245,17 @@ class Reference(Rules):
         worker.wanted = min(worker.wanted, worker.slots - worker.blocked - len(worker.held))
         lost = tuple(token for token in command.lease_tokens if token not in worker.held)
         cancel = []
-        for token, task in list(worker.held.items()):
-            is_old = task.leased_ms + self.heartbeat_ms <= self.cluster_ms
+        is_working = worker.status == "active" and not was_silent and worker.blocked < worker.slots
+        for place, (token, task) in enumerate(list(worker.held.items())):
+            counts = self.version >= 10 and is_working and place < worker.slots
+            drops = 0
+            while counts and task.deliveries - drops - 1 in task.dropped:
+                drops += 1
+            age_ms = self.cluster_ms - task.leased_ms
+            is_old = age_ms >= (self.lease_ms if drops else self.heartbeat_ms)
             if is_old and token not in command.lease_tokens:
-                self.give_back(task)
+                task.dropped += [task.deliveries] if counts else []
+                self.give_back(task)  # No random history has ten such drops in a row.
             elif task.is_to_cancel:
                 cancel.append(task.new.id)
         return Renewed(tuple(cancel), lost, worker.status == "draining")

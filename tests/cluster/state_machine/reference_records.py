@@ -38,6 +38,7 @@ class KnownTask:
     came: int = 0  # When the task became pending, or ended.
     attempts: int = 0
     deliveries: int = 0
+    dropped: list[int] = field(default_factory=list)  # The deliveries that count as dropped.
     killed: int = 0
     is_suspect: bool = False
     losses: int = 0

@@ -423,7 +423,7 @@ class Rules(Suspects):
         task.late = task.retry_ms = None
         task.finished_ms = self.wall_ms
         task.failed_on = []
-        task.is_suspect = False
+        task.is_suspect, task.dropped = False, []
         task.came = self.moment()
         self.tell_of(task, status)
 

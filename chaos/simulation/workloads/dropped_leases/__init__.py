@@ -1,0 +1,1 @@
+"""Workers that drop their leases, and workers that only stall."""

@@ -1,0 +1,67 @@
+"""Revokes the leases that a heartbeat leaves out, and ends a task whose leases are always dropped.
+
+A dropped lease costs no attempt, because it may never have reached its worker. But a worker may
+also have run the task, and dropped the token after its report was refused. That would repeat the
+task for ever, so the task fails after `DROPS_MAX` such leases in a row.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
+from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled
+from quorate.cluster.state_machine.records.workers import Worker
+from quorate.cluster.state_machine.rule_versions import DROPPED_LEASES_FROM
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import leases, transitions
+
+DROPS_MAX: Final = 10
+_ERROR: Final = (
+    f"workers dropped {DROPS_MAX} leases of this task in a row without reporting an outcome: look"
+    " in the worker's log for a refused report, or for lost responses to its requests for tasks"
+)
+
+
+def revoke(state: State, worker: Worker, named: Mapping[int, None], *, was_silent: bool) -> None:
+    """End the leases of *worker* that its heartbeat has not *named*, unless they are too young."""
+    tasks = state.tables.tasks
+    omitted = [
+        (place, tasks[task_id])
+        for place, (token, task_id) in enumerate(worker.leases.items())
+        if token not in named
+    ]
+    if not omitted:
+        return
+    # A worker that is stalled or stopping takes no leases, whatever their tasks are.
+    is_stalled = was_silent or worker.blocked_slots >= worker.slots
+    is_working = worker.status is WorkerStatus.ACTIVE and not is_stalled
+    counts = is_working and state.machine_version >= DROPPED_LEASES_FROM
+    with_slots = leases.running_count(state, worker) if counts else 0
+    for place, task in omitted:
+        _revoke(state, task, counts=place < with_slots)
+
+
+def _revoke(state: State, task: Task, *, counts: bool) -> None:
+    run = transitions.run_of(state, task)
+    assert run.leased_at_ms is not None, "a running task must have a lease start time"
+    drops = _drops_before(run) if counts else 0
+    # A younger lease may still be on its way. After a drop it gets longer, because a worker that
+    # stalls again and again sends each heartbeat before it reads the lease that has been waiting.
+    if run.leased_at_ms + (state.lease_ms if drops else state.heartbeat_ms) > state.now.cluster_ms:
+        return
+    if drops + 1 == DROPS_MAX and not ends_cancelled(task, run):
+        worker = leases.take_back(state, task)
+        transitions.finish(state, task, TaskStatus.FAILED, worker_id=worker.id, error=_ERROR)
+        return
+    run.drops = (drops + 1, run.deliveries) if counts else None
+    leases.give_back(state, task, why="not delivered")
+
+
+def _drops_before(run: Run) -> int:
+    """How many leases in a row were dropped directly before the current one."""
+    if run.drops is None:
+        return 0
+    count, last_delivery = run.drops
+    return count if last_delivery + 1 == run.deliveries else 0
