@@ -1,4 +1,4 @@
-"""Starts Python in a child process that inherits sockets and files, on each system.
+"""Starts Python or another program in a child process, on each system.
 
 An *isolated* child gets neither the input nor the Ctrl-C of the terminal. On Linux and macOS, it
 leads a session. On Windows, the descendants of a child end with it, and it ends with its parent.
@@ -45,6 +45,15 @@ async def start_python(
     """
     options = popen_options(arguments, variables, handles, output, is_isolated=is_isolated)
     return await _start(options)
+
+
+async def start_program(
+    command: Sequence[str], variables: Mapping[str, str], streams: tuple[int, int, int]
+) -> Process:
+    """Start an isolated program, whose standard input, output and error are *streams*."""
+    options = popen_options((), variables, ())
+    options.update(zip(("stdin", "stdout", "stderr"), streams, strict=True))
+    return await _start(options | {"args": command, "env": {**os.environ, **variables}})
 
 
 if sys.platform != "win32":

@@ -23,9 +23,19 @@ def with_double_quotes(line: str) -> str:
     return re.sub(_WORD, rewritten, line)
 
 
+def operator_in(line: str) -> str | None:
+    """The first word of *line* that a shell would take for a pipe, a list or a redirection."""
+    unquoted = re.sub(r"""\\.|'[^']*'|"(?:\\.|[^"])*\"""", "_", line)
+    return next((word for word in unquoted.split() if re.match(r"\d?[|&;<>]", word)), None)
+
+
 if sys.platform != "win32":
     CURL = "curl"
     LOST_QUOTES_HINT = ""
+
+    def split(line: str) -> list[str]:
+        """The words of a command, without expanding any. Raises `ValueError` for open quotes."""
+        return shlex.split(line)
 
     def read_single_quotes() -> None:
         """Make `sys.argv` respect single quotes and comments. Here, the shell has done so."""
@@ -47,6 +57,9 @@ else:
 
     CURL = "curl.exe"  # In PowerShell 5, `curl` is another command.
     LOST_QUOTES_HINT = '; PowerShell before 7.3 drops each " unless you write \\"'
+
+    def split(line: str) -> list[str]:
+        return windows.split_command_line(with_double_quotes(line))
 
     def read_single_quotes() -> None:
         """cmd.exe passes the line as it was typed, and Python knows only double quotes."""

@@ -38,11 +38,11 @@ from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/types", since=Feature("options of task types", OPTIONS_KEPT_FROM))
 
-check_options = field_types.object_of(check_type, OPTIONS_OF_TYPE.nested(), entries_max=1_000)
+_check_options = field_types.object_of(check_type, OPTIONS_OF_TYPE.nested(), entries_max=1_000)
 
 OPTIONS = Field(
     "options",
-    check_options,
+    _check_options,
     "Default options for each task type. `{}` removes those of a type. Other types keep theirs.",
     is_required=True,
 )

@@ -40,7 +40,7 @@ from quorate.gateway.delivery.registrations import Abilities
 from quorate.gateway.delivery.worker_push import Offering
 from quorate.gateway.resources.attempts import check_token
 from quorate.gateway.resources.search_steps import counted, end_of_search
-from quorate.gateway.resources.task_types import allowed_for_worker, check_options, not_in_effect
+from quorate.gateway.resources.task_types import allowed_for_worker, not_in_effect
 from quorate.gateway.routing.calls import Body, BodyParser, Call, FrameCall
 from quorate.gateway.routing.resource import (
     CALL,
@@ -70,7 +70,13 @@ from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import number
 from quorate.protocol.validation.fields import Field, Members, Shape
-from quorate.protocol.validation.task_options import BATCHING, check_name, check_tags, check_type
+from quorate.protocol.validation.task_options import (
+    BATCHING,
+    OPTIONS_OF_TYPE,
+    check_name,
+    check_tags,
+    check_type,
+)
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.retry_safety import RetrySafety
@@ -90,6 +96,9 @@ _SESSION_PROBLEMS = ("worker_unknown", "worker_lost")
 
 _check_tokens = field_types.list_of(check_token, items_max=LEASES_NAMED_MAX)
 _check_names = field_types.list_of(check_name, items_max=WORKER_QUEUES_MAX, items_min=1)
+_check_options = field_types.object_of(
+    check_type, field_types.or_null(OPTIONS_OF_TYPE.nested()), entries_max=1_000
+)
 
 WORKER_ID = Field(
     "id", field_types.uuid, "A UUID of your choice; with it, the request can be repeated safely."
@@ -158,11 +167,11 @@ OPTIONS = Field(
     "options",
     # PHP sends `[]` for what it has not set. As `{}`, that would remove the stored defaults.
     field_types.Check(
-        lambda value: None if value == [] else check_options(value), check_options.schema
+        lambda value: None if value == [] else _check_options(value), _check_options.schema
     ),
     "Default options for each task type. They apply when a submission omits an option. If a type "
     "is listed in `types` but not here, its stored defaults are removed, also by `{}`. To keep "
-    "them, omit this field. `[]` counts as omitted.",
+    "them, omit this field, or give null for the type. `[]` counts as omitted.",
 )
 REGISTRATION = Shape(
     "Registration",
@@ -289,8 +298,10 @@ def registration_of(
     named = members.get(OPTIONS, None)
     if named is None:
         return Registration(session, None, _abilities(members))
-    options = tuple(type_options_of(type_, each, defaults) for type_, each in named.items())
-    return Registration(session, SetTypeOptions(types, options), _abilities(members))
+    stated = {type_: fields for type_, fields in named.items() if fields is not None}
+    options = tuple(type_options_of(type_, fields, defaults) for type_, fields in stated.items())
+    replaced = tuple(type_ for type_ in types if type_ in stated or type_ not in named)
+    return Registration(session, SetTypeOptions(replaced, options), _abilities(members))
 
 
 def _registration_of(body: Body) -> Registration:

@@ -96,7 +96,7 @@ def _subjects(action: Action, command: Command[Any]) -> tuple[Subject, ...]:
     fields = action.fields
     if isinstance(command, SetTypeOptions):
         options = fields.get("options") or {}
-        types = dict.fromkeys([*command.types, *options])
+        types = dict.fromkeys([*command.types, *(each.type for each in command.options)])
         return tuple((each, _json(_kept(options.get(each) or {}))) for each in types)
     return (subject_of(fields, action.path_parameter),)
 

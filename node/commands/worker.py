@@ -62,6 +62,7 @@ from quorate.worker.processes.process_exit import (
     kill_abandoned_multiprocessing,
     limit_wait_for_threads,
 )
+from quorate.worker.processes.programs import programs_of
 from quorate.worker.processes.supervisor import (
     CLOSE_SECONDS,
     announce_drained,
@@ -93,8 +94,25 @@ class ProcessOptions(NamedTuple):
     liveness_file: Path | None
 
 
+class _Lines(click.types.StringParamType):
+    """Text. A variable with several values has one on each line."""
+
+    def split_envvar_value(self, rv: str) -> Sequence[str]:
+        return [line for line in rv.splitlines() if line.strip()]
+
+
 @click.command()
 @click.argument("modules", metavar="[MODULE]...", nargs=-1, envvar="QUORATE_MODULES")
+@option(
+    "--exec",
+    "commands",
+    variable="QUORATE_EXEC",
+    type=_Lines(),
+    multiple=True,
+    metavar="TYPE=COMMAND",
+    help="Run COMMAND for each task of TYPE, with the task's data as JSON on its standard input."
+    " Repeat it for further types, or give one on each line of the variable.",
+)
 @url_option_without_login
 @option(
     "--workers",
@@ -209,17 +227,20 @@ class ProcessOptions(NamedTuple):
     help="Only import the modules, and report mistakes and handlers that would be left out.",
 )
 @log_level_option
-def worker(*, modules: tuple[str, ...], wants_check: bool, **options: Any) -> int:
+def worker(
+    *, modules: tuple[str, ...], commands: tuple[str, ...], wants_check: bool, **options: Any
+) -> int:
     """Run a worker, which executes tasks, until SIGTERM or Ctrl-C.
 
     MODULE contains @task handlers and is imported from Python's path or the working directory.
     'shop.*', with the quotes, names the package shop and all its modules.
 
-    Without a MODULE the worker runs the built-in types process, calculate, echo, sleep, fail and
-    noop. QUORATE_MODULES can name modules too, separated by spaces.
+    Without a MODULE or --exec, the worker runs the built-in types process, calculate, echo, sleep,
+    fail and noop. QUORATE_MODULES can name modules too, separated by spaces.
     """
     process = ProcessOptions(*map(options.pop, ProcessOptions._fields))
     settings = settings_of(process, **options)
+    programs = programs_of(commands)
     configure_logging(settings.name, level=process.log_level)
     mark_all_records()
     number_single_worker()
@@ -228,7 +249,10 @@ def worker(*, modules: tuple[str, ...], wants_check: bool, **options: Any) -> in
             return status
         adopt_cluster(parse_urls(settings.urls), {})  # The credentials are in the environment.
     process_exit = ProcessExit()
-    handlers = _load(modules, settings.queues)
+    handlers = _load(modules, settings.queues) if modules or not programs else {}
+    if shared := handlers.keys() & programs.keys():
+        raise ConfigurationError(f"--exec: a module has a handler for {min(shared)!r} already")
+    handlers |= programs
     surroundings = surroundings_in(modules, handlers.values(), queues=settings.queues)
     apply_command = shlex.join(("quorate", "apply", *modules))
     if wants_check:

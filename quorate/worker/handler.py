@@ -80,6 +80,7 @@ class Handler(ManyItems[R], Generic[P, R]):
     """A function that runs tasks of one type. Calling the handler only calls the function."""
 
     batching: dict[str, Any] | None = None  # For a batch handler: `size`, `wait` and `per_tenant`.
+    is_program = False  # Whether it runs a command of `quorate worker --exec`.
     _outcome_options: OutcomeOptions | None = None
 
     def __init__(

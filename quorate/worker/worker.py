@@ -549,6 +549,9 @@ class _Runner(SessionDriver):
 
 
 def _describe(handlers: Mapping[str, Handler[..., Any]], settings: WorkerSettings) -> Description:
+    # A program declares no options, so its type keeps those that are stored.
+    programs = dict.fromkeys(type_ for type_, handler in handlers.items() if handler.is_program)
+    has_only_programs = 0 < len(programs) == len(handlers)
     return Description(
         name=settings.name,
         slots=settings.slots,
@@ -556,8 +559,8 @@ def _describe(handlers: Mapping[str, Handler[..., Any]], settings: WorkerSetting
         types=tuple(sorted(handlers)),
         tags=tuple(settings.tags),
         code_version=settings.code_version,
-        options=options_of(handlers),
-        has_child_processes=all(each.in_process for each in handlers.values()),
+        options=None if has_only_programs else options_of(handlers) | programs,
+        has_child_processes=all(each.in_process or each.is_program for each in handlers.values()),
         takes_large=True,
         lease_ahead=settings.lease_ahead,
         batches={type_: each.batching for type_, each in handlers.items() if each.batching},

@@ -179,6 +179,8 @@ CHECKS = {
     ("mermaid", "sequenceDiagram"): check_sequence,
     ("text", "no rule of "): check_refused_login,
     ("text", "UserWarning: "): check_warning,
+    ("php", ""): checked_on_a_node,
+    ("ruby", ""): checked_on_a_node,
     ("html", "<progress"): checked_on_a_node,
     ("text", ""): checked_on_a_node,
     ("", "quorate/"): check_folders,
@@ -236,7 +238,7 @@ def test_the_blocks_commands_and_requests_of_a_page_fit_the_api(page):
         ("python", "# examples/images.py\nimport missing", AssertionError),
         ("mermaid", "flowchart TB\nlog[Log] -->|is applied| stat", AssertionError),
         ("mermaid", "sequenceDiagram\nparticipant one\none->>tow: entry", AssertionError),
-        ("ruby", "puts 1", AssertionError),
+        ("perl", "print 1", AssertionError),
     ],
 )
 def test_a_wrong_example_is_noticed(language, text, error):

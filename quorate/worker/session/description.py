@@ -22,7 +22,7 @@ class Description:
     types: tuple[str, ...]
     tags: tuple[str, ...] = ()
     code_version: str | None = None
-    options: Mapping[str, Object] | None = None  # Options by task type.
+    options: Mapping[str, Object | None] | None = None  # By type. None keeps the stored ones.
     has_child_processes: bool = False  # Whether all handlers run in child processes.
     takes_large: bool = False  # Whether the worker fetches data over 1 MiB.
     is_round_robin: bool = False  # Whether its queues take turns.
@@ -61,14 +61,15 @@ class Description:
         """
         return replace(self, options=self._options_without(field or ""))
 
-    def _options_without(self, field: str) -> Mapping[str, Object] | None:
+    def _options_without(self, field: str) -> Mapping[str, Object | None] | None:
         options = self.options or {}
         types = [type_ for type_ in options if field.startswith(f"options.{type_}.")]
         if not types:
             return None
         type_ = max(types, key=len)
         name = re.split(r"[.[]", field.removeprefix(f"options.{type_}."))[0]
-        left = {other: value for other, value in options[type_].items() if other != name}
-        is_found = len(left) < len(options[type_])
+        of_type = options[type_] or {}
+        left = {other: value for other, value in of_type.items() if other != name}
+        is_found = len(left) < len(of_type)
         others = {other: each for other, each in options.items() if other != type_}
         return others | {type_: left} if left and is_found else others

@@ -19,7 +19,8 @@ _ROWS_MAX = 2_048  # Django's command may run two workers, each with up to 1,000
 _TICK = struct.Struct("Q")
 _PROCESS = struct.Struct("Q")
 _RUN = struct.Struct("Qdd232p")
-_RUNS_AT = _TICK.size + _ROWS_MAX * _PROCESS.size
+_PROGRAMS_AT = _TICK.size + _ROWS_MAX * _PROCESS.size
+_RUNS_AT = _PROGRAMS_AT + _ROWS_MAX * _PROCESS.size
 BOARD_BYTES = _RUNS_AT + _ROWS_MAX * _RUN.size
 
 
@@ -76,6 +77,8 @@ class WatchBoard:
         self.watch = watch
         self._memory = mmap.mmap(watch.descriptor, BOARD_BYTES)
         self.handler_processes = Rows(self._memory, _TICK.size, _PROCESS)
+        # Those of `--exec`. Unlike a handler's process, they do not end with their worker.
+        self.programs = Rows(self._memory, _PROGRAMS_AT, _PROCESS)
         self.timed_runs = Rows(self._memory, _RUNS_AT, _RUN)
 
     @property
@@ -102,7 +105,7 @@ class WatchBoard:
 
     def roots(self, worker_pid: int) -> list[int]:
         """The processes in which handlers run."""
-        return [worker_pid, *(pid for (pid,) in self.handler_processes)]
+        return [worker_pid, *(pid for (pid,) in (*self.handler_processes, *self.programs))]
 
 
 # None unless this is the process of a worker command. A `Worker` in another program does not own

@@ -70,7 +70,10 @@ class Watchdog:
         worker, *handlers = roots = self._board.roots(self._worker_pid)
         descendants = suspend_descendants(roots, spared=self._watch.spared)
         # The worker goes first, so that no handler continues after its subprocess.
-        kill([worker, *handlers, *descendants] if self._has_worker else descendants)
+        first = (
+            [worker, *handlers] if self._has_worker else [pid for (pid,) in self._board.programs]
+        )
+        kill([*first, *descendants])
 
     @property
     def _has_worker(self) -> bool:

@@ -34,11 +34,12 @@ from quorate.worker.processes.process_exit import end_process
 from quorate.worker.tasks import queues_of
 from quorate.worker.worker import WorkerSettings
 
-# The options of `quorate worker`. The URL comes from the settings, and Django has its own checks.
+# The options of `quorate worker`. The URL and the tasks come from the project, which has its own
+# checks.
 OPTIONS = [
     option
     for option in worker.params
-    if isinstance(option, click.Option) and option.name not in {"url", "wants_check"}
+    if isinstance(option, click.Option) and option.name not in {"url", "commands", "wants_check"}
 ]
 QUEUES_HELP = "Queues to serve, comma-separated; by default, the QUEUES of the backend."
 
