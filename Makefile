@@ -35,7 +35,7 @@ extended: ## Run other Pythons, libraries and systems, Kubernetes and whole appl
 integrations extended: $(VENV)/.for-development
 	@scripts/install-programs '$(VENV)' $@
 	@$(bin)/python -m pip install --quiet --disable-pip-version-check --constraint .ci/requirements.txt \
-		kubernetes-validate 'pyright[nodejs]'
+		kubernetes-validate openapi-generator-cli 'pyright[nodejs]'
 	@PATH="$$PATH:$(abspath $(VENV))/programs" QUORATE_TEST_DOCKER=1 QUORATE_TEST_BROWSER=1 scripts/docker-engine \
 		$(bin)/python -m tests.long_checks $@ $(PARTS) --processes $(PROCESSES) $(if $(RESUME),--resume)
 

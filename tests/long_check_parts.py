@@ -97,6 +97,7 @@ INTEGRATIONS = Check(
         "upgrade": ["tests/upgrade", "tests/fixtures"],
         "celery": ["tests/celery"],
         "typescript": ["tests/typescript"],
+        "generated-clients": ["tests/generated_clients"],
         "worker": ["tests/worker"],
         "runbooks": ["tests/runbooks"],
         "rest": ["tests", "examples"],
