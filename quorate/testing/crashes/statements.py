@@ -134,7 +134,7 @@ def _observed(statement: ast.stmt, path: str, moment: Moment) -> list[ast.stmt]:
 def _call(method: str, path: str, at: ast.stmt, *more: str) -> ast.Expr:
     observer = _placed(ast.Name(OBSERVER, ast.Load()), at)
     function = _placed(ast.Attribute(observer, method, ast.Load()), at)
-    values = (path, at.lineno, *more)
+    values: tuple[str | int, ...] = (path, at.lineno, *more)
     arguments: list[ast.expr] = [_placed(ast.Constant(value), at) for value in values]
     return _placed(ast.Expr(_placed(ast.Call(function, arguments, []), at)), at)
 
