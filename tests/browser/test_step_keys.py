@@ -10,6 +10,7 @@ from tests.browser.visits import take_picture
 from tests.lone_node import node
 from tests.node.commands import test_resume
 from tests.runs_by_hand import run_next
+from tests.waiting import until
 from tests.worker.steps.test_kept_keys import Shop
 
 pytestmark = pytest.mark.skipif(
@@ -98,3 +99,37 @@ def test_before_the_upgrade_the_refusal_names_the_way_by_id(visit, tmp_path):
         tab.get_by_role("dialog").get_by_role("button", name="Retry").click()
 
         expect(tab.locator("#notices")).to_contain_text("quorate retry ID --keep-keys")
+
+
+@pytest.mark.parametrize(("page", "button"), [("failures", "Retry all"), ("tasks/{}", "Resume")])
+def test_a_workflow_goes_forward_past_a_failed_compensation(visit, quorate_cluster, page, button):
+    shop = test_resume.Shop(quorate_cluster)
+    shop.broken = {"ship", "refund"}
+    handles = shop.fail(["refund"])
+    tab = visit(quorate_cluster.url).open(page.format(handles[0].id))
+
+    tab.get_by_role("button", name=button).first.click()
+    expect(tab.get_by_role("dialog")).to_contain_text("Cause: ship has failed")
+    take_picture(tab, "resume-unfinished")
+    tab.get_by_role("button", name="Go forward instead…").click()
+    expect(tab.get_by_role("dialog")).to_contain_text("MAY HAVE HAD ITS EFFECT")
+    take_picture(tab, "resume-forward")
+    confirm(tab)
+
+    until(lambda: shop.statuses(handles) == ["completed"])
+
+
+@pytest.mark.integration
+def test_a_workflow_that_starts_over_can_keep_its_signals(visit, quorate_cluster):
+    shop = test_resume.Shop(quorate_cluster)
+    handles = shop.fail(["refund"])
+    tab = visit(quorate_cluster.url).open(f"tasks/{handles[0].id}")
+
+    tab.get_by_role("button", name="Resume").first.click()
+    tab.get_by_role("radio", name="pay#1").check()
+    tab.get_by_role("button", name="Continue").click()
+    tab.get_by_role("button", name="Keep the signals…").click()
+    expect(tab.get_by_role("dialog")).to_contain_text("Reused signals")
+    confirm(tab)
+
+    until(lambda: shop.statuses(handles) == ["completed"])
