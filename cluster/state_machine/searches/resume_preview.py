@@ -25,7 +25,7 @@ from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.rule_versions import FORWARD_RESUME_FROM
-from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue, no_queue
+from quorate.cluster.state_machine.scope import Hides, UsesQueue, no_queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     BY_DEPENDENCY,
@@ -110,11 +110,9 @@ class ListResumable(Query[Candidates]):
     cursor: int = 0
 
 
-def _scope(query: ListResumable) -> Scope:
-    return (UsesQueue(query.resume.filter.queue),)
-
-
-@answers(ListResumable, scope=_scope, hides=Hides.NOTHING)
+@answers(
+    ListResumable, scope=lambda query: (UsesQueue(query.resume.filter.queue),), hides=Hides.NOTHING
+)
 def list_resumable(state: State, query: ListResumable) -> Candidates:
     """An ancestor comes before its descendants."""
     action, wanted = (

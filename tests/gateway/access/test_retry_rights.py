@@ -131,3 +131,28 @@ async def test_only_an_administrator_signals_in_maintenance_mode(teams, guarded)
 
     assert (await teams.ask(sender, "POST", path, body))[0] == 403
     assert (await teams.do("POST", path, **body))["step"] == "signal:paid#1"
+
+
+async def test_the_preview_of_a_resume_names_no_hidden_dependant(teams):
+    root = await teams.failed_line([], "docs")
+    dependants = [
+        await teams.do("POST", "/tasks", **TASK | {"queue": queue, "depends_on": [root]})
+        for queue in (teams.queues[0], "billing")
+    ]
+
+    _status, text = await teams.retry("/tasks/resume", {"dry_run": True})
+
+    assert json.loads(text)["dependants"] == [dependants[0]["id"]]
+
+
+async def test_a_child_does_not_get_the_id_of_a_hidden_task(teams, guarded):
+    hidden = await teams.do("POST", "/tasks", **TASK | {"queue": "billing"})
+    ((parent, lease),) = await teams.line([], "docs")
+    worker = guarded.issue("docs-worker", ["work", "submit"], ["docs.*"])
+    step = {"name": "c#1", "task": TASK | {"queue": teams.queues[0]}, "task_id": hidden["id"]}
+
+    body = {"lease_token": lease, "replay": 3, "steps": [step]}
+    status, text = await teams.ask(worker, "POST", f"/tasks/{parent}/steps", body)
+
+    assert (status, json.loads(text)["steps"][0]["status"]) == (200, "open")
+    assert hidden["id"] not in text
