@@ -115,5 +115,6 @@ def variables():
     running = (quorate.get_command(context, name) for name in names)
     files = ("docker-compose.yml", "hatch_build.py", "quorate/client/credentials.py")
     files += ("chaos/targets/network_namespaces.py", "gateway/access/tokens.py", "node/config.py")
+    files += ("deploy/single-server/compose.yaml",)
     named = re.findall(r"QUORATE_\w+", "".join((ROOT / file).read_text() for file in files))
     return {*named, *(option.envvar for command in running for option in command.params)}

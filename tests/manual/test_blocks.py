@@ -5,7 +5,6 @@ import re
 import shlex
 import tomllib
 from decimal import Decimal
-from importlib import import_module
 
 import click
 import pytest
@@ -140,11 +139,8 @@ def check_warning(text):
 
 
 def check_compose(text):
-    """Each service has a command of ours, and only variables that this command reads."""
-    for service in yaml.safe_load(text)["services"].values():
-        command = import_module(f"quorate.node.commands.{service['command'][0]}")
-        known = {each.envvar for each in getattr(command, service["command"][0]).params}
-        assert set(service["environment"]) <= {*known, "QUORATE_TOKEN", "QUORATE_TOKENS"}
+    """The block is one of the files that `tests/docker/test_single_server.py` runs."""
+    assert text in [file.read_text() for file in ROOT.glob("deploy/single-server/*.yaml")]
 
 
 def checked_on_a_node(_text):
@@ -171,7 +167,7 @@ CHECKS = {
     ("toml", "[[token]]"): check_tokens,
     ("toml", "[[issuer]]"): check_issuer,
     ("yaml", ("nodes:", "workers:", "autoscaling:", "imagePull", "podMonitor:")): check_helm_values,
-    ("yaml", "services:"): check_compose,
+    ("yaml", ("services:", "x-cluster:")): check_compose,
     ("yaml", ("env:", "environment:")): check_liveness,
     ("ini", ""): lambda text: check_first_words(text, "deploy/quorate-worker.service"),
     ("dockerfile", ""): lambda text: check_first_words(text, "Dockerfile"),

@@ -13,7 +13,7 @@ NO_RUNBOOKS = {
     "disaster-recovery.md#check-the-unfinished-workflows",  # See `test_restored_workflows.py`.
     "distance.md#where-to-put-the-leader",
     "kubernetes.md#uninstall",
-    "single-server.md#backups",  # These three are in `tests/node/test_single_node.py`.
+    "single-server.md#backups",  # These two are in `tests/docker/test_single_server.py`.
     "single-server.md#grow-to-three-nodes",
     "troubleshooting.md#other-questions",
 }
