@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, SYMPTOMS_FROM
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.node.local.cluster import QUORATE
 from tests.upgrade.conftest import with_releases
 from tests.upgrade.released import LAST, RELEASES, program
@@ -36,7 +36,7 @@ async def test_released_nodes_are_checked_as_far_as_they_tell(
     expected = {("hashes", "ok"), ("workers", "ok"), ("backups", "warning")}
     if RELEASES[release].rules < 5:
         expected.add(("space", "unknown"))
-    expected.add(("tasks", "unknown" if RELEASES[release].rules < SYMPTOMS_FROM else "ok"))
+    expected.add(("tasks", "unknown" if RELEASES[release].rules < 10 else "ok"))  # Tasks may hang.
     assert released >= {("versions", "ok"), *expected}
     # An unpacked release reports the installed version, so only the rules tell the nodes apart.
     has_same_rules = RELEASES[release].rules == NEWEST_VERSION
