@@ -290,8 +290,10 @@ function single(step, place) {
 function whyOpen(steps, { tree }) {
 	const tasks = steps.map((step) => step.status === "open" && tree.children.get(step.task_id));
 	const failing = tasks.find((one) => one?.error);
-	if (failing) return [`${failing.status} after `, h("span.bad", brief(failing.error, 120))];
-	return brief(tasks.find((one) => one?.waiting_detail)?.waiting_detail, 120);
+	const why = failing
+		? [`${failing.status} after `, h("span.bad", brief(failing.error, 120))]
+		: brief(tasks.find((one) => one?.waiting_detail)?.waiting_detail, 120);
+	return why && h("span.wrapping", why);
 }
 
 const row = (key, place, first, ...cells) => ({
