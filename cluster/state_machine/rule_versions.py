@@ -287,3 +287,5 @@ FORWARD_RESUME_FROM: Final = 10
 OTHER_WORKER_FROM: Final = 10
 # A task fails once workers have dropped many of its leases in a row (`dropped_leases.py`).
 DROPPED_LEASES_FROM: Final = 10
+# A worker can prefetch tasks that have a long timeout (`leases.grant`).
+TIMEOUTS_PREFETCHED_FROM: Final = 10

@@ -65,6 +65,7 @@ class Offering(NamedTuple):
     abilities: Abilities = NO_ABILITIES
     batching: tuple[tuple[str, int, int, bool], ...] = ()  # As in `Offer`.
     arriving_after: int | None = None  # See `with_arriving`.
+    ahead_timeouts: bool = False  # As in `Offer`.
 
 
 class Pusher:
@@ -321,6 +322,7 @@ class Sessions:
             is_standing=True,
             ahead=ahead,
             batching=offering.batching,
+            ahead_timeouts=offering.ahead_timeouts,
         )
         if tokens is None:
             index = await self._propose(offer, seconds)

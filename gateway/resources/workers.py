@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.rule_versions import (
     ROUND_ROBIN_FROM,
     STEPS_FROM,
     STOPPING_FROM,
+    TIMEOUTS_PREFETCHED_FROM,
 )
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
@@ -245,6 +246,13 @@ AHEAD = Field(
     ),
     "For each task type, how many tasks the worker prefetches while its slots are busy.",
 )
+AHEAD_TIMEOUTS = Field(
+    "ahead_timeouts",
+    field_types.boolean,
+    "Whether `ahead` includes tasks whose `timeout` is at least two leases long. The worker must "
+    "start or release each within a second, and leave it out of its heartbeats while it waits.",
+    default=False,
+)
 BATCHES = Field(
     "batches",
     field_types.object_of(check_type, BATCHING.check, entries_max=1_000),
@@ -257,6 +265,7 @@ OFFER = Shape(
     HELD,
     ARRIVING_AFTER,
     AHEAD,
+    AHEAD_TIMEOUTS,
     BATCHES,
     STEPS_AGAIN,
     LARGE_AGAIN,
@@ -335,6 +344,7 @@ def _offering_of(body: Body) -> Offering:
         _abilities(members),
         batching,
         members.get(ARRIVING_AFTER, None),
+        members[AHEAD_TIMEOUTS],
     )
 
 
@@ -518,6 +528,9 @@ async def offer(call: Call, worker_id: str, offering: Offering) -> Reply[types.O
     await service.check_worker(worker_id)
     if service.rules < BATCH_HANDLERS_FROM:
         offering = offering._replace(batching=())
+    knows_timeouts = service.rules >= TIMEOUTS_PREFETCHED_FROM
+    if not knows_timeouts:
+        offering = offering._replace(ahead_timeouts=False)
     index = await service.sessions.offer(worker_id, offering, call.buffer, service.timeout_seconds)
     service.registrations.enable(worker_id, offering.abilities)
     offered: types.Offer = {
@@ -527,6 +540,8 @@ async def offer(call: Call, worker_id: str, offering: Offering) -> Reply[types.O
     }
     if offering.batching:
         offered["batches"] = True
+    if knows_timeouts:
+        offered["ahead_timeouts"] = True
     return Reply(offered, headers={"Quorate-Applied-Index": str(index)})
 
 

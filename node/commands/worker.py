@@ -137,7 +137,7 @@ class _Lines(click.types.StringParamType):
     metavar="on|off",
     default="on",
     show_default=True,
-    help="Prefetch up to 50 ms worth of short tasks while all slots are busy.",
+    help="Prefetch up to 200 ms worth of short tasks while all slots are busy.",
 )
 @option(
     "--queues",

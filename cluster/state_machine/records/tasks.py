@@ -255,6 +255,8 @@ class Run:
     failed_on: tuple[int, ...] = ()
     # How many leases in a row were dropped, and the value of `deliveries` at the last of them.
     drops: tuple[int, int] | None = None
+    # Whether the task is prefetched, and its timeout has not taken effect: see `leases.grant`.
+    awaits_start: bool = False
     steps: Steps | None = None
     timeout: int | None = None  # The cluster time at which the run times out, encoded by `due_key`.
 
@@ -312,7 +314,7 @@ def blank_run() -> Run:
     run.losses = run.suspects_max = run.killed_in_company = 0
     run.cancel_requested = run.is_suspect = run.is_kept = run.other_code_was_cut_off = False
     run.output = run.logs = run.steps = run.item = run.drops = None
-    run.timeline = (0,)
+    run.timeline, run.awaits_start = (0,), False
     run.unstarted_by = run.exceptions = run.failed_on = ()
     return run
 

@@ -77,7 +77,8 @@ class Offer(Command[Offered | Refused]):
     this offer has already produced.
 
     *ahead* holds `(task type, count)` pairs for prefetching. The worker gets tasks of such a type
-    even without a free slot, until it holds *count* more tasks than it has slots.
+    even without a free slot, until it holds *count* more tasks than it has slots. With
+    *ahead_timeouts*, these may have a long timeout.
 
     *batching* has the types that the worker runs in batches, each with the fields of `Batching`. A
     batch counts as one task in *slots* and *ahead*.
@@ -91,6 +92,7 @@ class Offer(Command[Offered | Refused]):
     namespace: str = DEFAULT_NAMESPACE
     ahead: tuple[tuple[str, int], ...] = field(default=(), metadata={"since": 3})
     batching: tuple[tuple[str, int, int, bool], ...] = field(default=(), metadata={"since": 5})
+    ahead_timeouts: bool = field(default=False, metadata={"since": 10})
 
 
 class Renewed(NamedTuple):

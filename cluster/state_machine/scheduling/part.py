@@ -72,7 +72,7 @@ QUEUES = Part(
 _QUEUES_UNCOUNTED = 64  # Released versions allow no more, and their snapshots stay as they are.
 _WORKERS = Layout(
     Worker,
-    last={2: "newest_token", 3: "ahead", 4: "takes_large", 8: "batching"},
+    last={2: "newest_token", 3: "ahead", 4: "takes_large", 8: "batching", 9: "is_stopping"},
     derived=("load_key", "batches", "riders"),
     shared=("status", "node", "queues", "types", "tags", "code_version"),
     namespace_at=2,

@@ -165,11 +165,12 @@ def _serve_ahead(state: State, worker: Worker, wanted: dict[str, int]) -> bool:
     task = sub_queue.next_task()
     assert task is not None, "a sub-queue that is ready to be served must have a task"
     # Suspects are not prefetched, so they would never find a free slot behind prefetched tasks.
-    if not _may_wait_in_worker(state, task) or suspect_before(state, task, worker):
-        return False
     batching = worker.batching.get(sub_queue.type) if worker.batching else None
+    takes_timeouts = worker.ahead_timeouts and batching is None
+    if not _may_wait_in_worker(state, task, takes_timeouts) or suspect_before(state, task, worker):
+        return False
     if batching is None:
-        leases.grant(state, task, worker)
+        leases.grant(state, task, worker, is_prefetched=True)
     elif batches.is_full(task, batching) and not batches.gathered(state, task, batching):
         batches.lease(state, task, worker, batching, _may_wait_in_worker)
     else:
@@ -177,10 +178,13 @@ def _serve_ahead(state: State, worker: Worker, wanted: dict[str, int]) -> bool:
     return True
 
 
-def _may_wait_in_worker(state: State, task: Task) -> bool:
-    spec = task.spec
-    # Limits and timeouts take effect when a task is leased, so such a task must start at once.
-    if spec.has_limiters or spec.policy.timeout_ms is not None:
+def _may_wait_in_worker(state: State, task: Task, takes_timeouts: bool = False) -> bool:
+    spec, timeout_ms = task.spec, task.spec.policy.timeout_ms
+    # Limits take effect when a task is leased, so such a task must start at once.
+    if spec.has_limiters:
+        return False
+    # A shorter timeout could be over before a heartbeat has confirmed it: see `leases.grant`.
+    if timeout_ms is not None and not (takes_timeouts and timeout_ms >= 2 * state.lease_ms):
         return False
     if spec.notify is not None and notification_room.holds_back(state, task):
         return False

@@ -16,6 +16,7 @@ slow. If such a worker sends a heartbeat through another node, it gets tasks thr
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused, Ticked
@@ -43,6 +44,7 @@ from quorate.cluster.state_machine.rule_versions import (
     STOPPING_FROM,
     STORED_FROM,
     SUSPECTS_FROM,
+    TIMEOUTS_PREFETCHED_FROM,
     WHOLE_LEASES_FROM,
 )
 from quorate.cluster.state_machine.scheduling import (
@@ -174,6 +176,8 @@ def offer(state: State, command: Offer) -> Offered | Refused:
         if state.machine_version >= AHEAD_FROM:
             state.bytes_used -= sizes.ahead_bytes(worker)
             worker.ahead = command.ahead if command.is_standing else ()
+            if state.machine_version >= TIMEOUTS_PREFETCHED_FROM:
+                worker.ahead_timeouts = command.ahead_timeouts
             if state.machine_version >= BATCH_HANDLERS_FROM:
                 worker.batching = {each[0]: Batching(*each[1:]) for each in command.batching}
                 batches.end_unbatched(state, (worker,))
@@ -216,15 +220,22 @@ def heartbeat(state: State, command: Heartbeat) -> Renewed | Refused:
     lost = tuple(token for token in command.lease_tokens if token not in worker.leases)
     named = dict.fromkeys(command.lease_tokens)
     dropped_leases.revoke(state, worker, named, was_silent=was_silent)
-    cancel = _to_cancel(state, worker)
+    cancel = _renew_named(state, worker, named)
     overruns.reconcile(state, worker, named)
     return Renewed(cancel, lost, drain=worker.status is WorkerStatus.DRAINING)
 
 
-def _to_cancel(state: State, worker: Worker) -> tuple[str, ...]:
-    """The tasks that the worker must cancel."""
-    runs = [(task_id, state.tables.tasks[task_id].run) for task_id in worker.leases.values()]
-    return tuple([task_id for task_id, run in runs if run is not None and run.cancel_requested])
+def _renew_named(state: State, worker: Worker, named: Mapping[int, None]) -> tuple[str, ...]:
+    """Note which prefetched tasks have started, and return the tasks that must be cancelled."""
+    cancel = []
+    for token, task_id in worker.leases.items():
+        task = state.tables.tasks[task_id]
+        run = transitions.run_of(state, task)
+        if run.awaits_start and token in named:
+            leases.confirm_start(state, task, run)
+        if run.cancel_requested:
+            cancel.append(task_id)
+    return tuple(cancel)
 
 
 @handles(Drain, code=14, since=1, traffic=UPKEEP, scope=of_worker, describe=all_fields)

@@ -53,13 +53,20 @@ from quorate.cluster.state_machine.tasks import (
     transitions,
 )
 
+PREFETCH_WAIT_MS: Final = 1_000  # A worker starts or returns a prefetched task within this time.
+
 _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 
 
-def grant(state: State, task: Task, worker: Worker, *, is_rider: bool = False) -> None:
+def grant(
+    state: State, task: Task, worker: Worker, *, is_rider: bool = False, is_prefetched: bool = False
+) -> None:
     """Lease a pending task to a worker. If the worker has no free slot, this is a prefetch.
 
     A rider joins the batch of the previous lease, and uses neither a slot nor a turn.
+
+    The timeout of a prefetched task takes effect only with `confirm_start`. So a task that never
+    starts loses no attempt, however often new leaders extend the session of its dead worker.
     """
     state.last_task = task.id
     if task.spec.has_limiters or task.spec.queue_record.is_shared_fairly:
@@ -89,7 +96,9 @@ def grant(state: State, task: Task, worker: Worker, *, is_rider: bool = False) -
     transitions.move(state, task, PROCESSING)
     if task.spec.policy.timeout_ms is not None:
         run.stepped_at_ms = min(run.stepped_at_ms, state.now.cluster_ms)
-        set_timeout(state, task, task.spec.policy.timeout_ms)
+        run.awaits_start = is_prefetched
+        if not is_prefetched:
+            set_timeout(state, task, task.spec.policy.timeout_ms)
     worker.leases[token] = task.id
     if task.spec.notify is not None:
         state.of(Notifying).running += 1
@@ -152,15 +161,26 @@ def set_timeout(state: State, task: Task, timeout_ms: int) -> None:
     run = task.run
     assert run is not None, "a running task must have a Run record"
     assert run.leased_at_ms is not None, "a running task must have a lease start time"
+    run.awaits_start = False
     run.timeout = due_key(max(run.leased_at_ms, run.stepped_at_ms) + timeout_ms, task.number)
     state.timeouts.add(task)
+
+
+def confirm_start(state: State, task: Task, run: Run) -> None:
+    """Set the timeout of a prefetched task, which a heartbeat has named for the first time."""
+    timeout_ms = task.spec.policy.timeout_ms
+    assert timeout_ms is not None, "only a task with a timeout awaits its start"
+    assert run.leased_at_ms is not None, "a running task must have a lease start time"
+    run.stepped_at_ms = run.leased_at_ms + PREFETCH_WAIT_MS
+    set_timeout(state, task, timeout_ms)
 
 
 def restart_timeout(state: State, task: Task, run: Run, after_ms: int) -> None:
     """Count the timeout of a running task anew, because it has added a step."""
     timeout_ms = task.spec.policy.timeout_ms
     if timeout_ms is not None:
-        state.timeouts.remove(task)
+        if not run.awaits_start:
+            state.timeouts.remove(task)
         run.stepped_at_ms = state.now.cluster_ms + after_ms
         set_timeout(state, task, timeout_ms)
 
@@ -189,6 +209,7 @@ def take_back(state: State, task: Task) -> Worker:
     if run.timeout is not None:
         state.timeouts.remove(task)
         run.timeout = None
+    run.awaits_start = False
     if worker.is_reserved and run.is_suspect:
         state.groups.release(worker)
     if len(worker.leases) - worker.riders < worker.slots:

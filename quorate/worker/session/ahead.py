@@ -10,11 +10,14 @@ from typing import Final
 
 from quorate.cluster.state_machine.model import AHEAD_TYPES_MAX
 
+# These bounds hold for short types.
 WORK_SECONDS: Final = 0.05  # The worker asks for as many tasks as it can start in this time.
 # If a prefetched task has waited this long, all prefetched tasks go back to the cluster.
 WAIT_SECONDS_MAX: Final = 0.1
-# Task types whose average run takes longer than this are not prefetched.
-RUN_SECONDS_MAX: Final = 0.025
+RUN_SECONDS_MAX: Final = 0.025  # The longest average run.
+# For a type with longer runs, all three bounds are this many times as high. It needs them to hold
+# several tasks for each slot, so that their results share a log entry.
+LONGER: Final = 4
 # The cluster takes longer to replace a batch than a task, so the time of a batch counts less.
 BATCH_WEIGHT: Final = 0.6
 RUNS_MIN: Final = 16  # A task type is prefetched only after this many measured runs.
@@ -42,6 +45,8 @@ class Ahead:
         self._is_enabled = is_enabled
         self._slots = slots
         self._runs: dict[str, _Runs] = {}
+        self._longer: set[str] = set()  # The types in `wanted` that have the higher bounds.
+        self.wait_seconds_max = WAIT_SECONDS_MAX  # Those types also delay the tasks behind them.
 
     def measure(self, type_: str, seconds: float, *, is_batch: bool = False) -> None:
         """Count a run that took *seconds*."""
@@ -53,29 +58,40 @@ class Ahead:
         runs.count += 1
         runs.seconds += seconds * BATCH_WEIGHT if is_batch else seconds
         before = self.wanted.get(type_, 0)
-        is_slower = before > 0 and runs.seconds > WORK_SECONDS * self._slots
+        work_seconds = WORK_SECONDS * LONGER if type_ in self._longer else WORK_SECONDS
+        is_slower = before > 0 and runs.seconds > work_seconds * self._slots
         if not is_slower and (runs.count < before or runs.count < RUNS_MIN):
             return
         del self._runs[type_]
-        tasks = self._tasks_for(runs, before)
+        # A type keeps the higher bounds until it is clearly short, so that they rarely change.
+        short_seconds = RUN_SECONDS_MAX * (0.8 if type_ in self._longer else 1)
+        factor = LONGER if runs.seconds > runs.count * short_seconds else 1
+        tasks = self._tasks_for(runs, before, factor)
         if not tasks:
             self.wanted.pop(type_, None)
         elif before or len(self.wanted) < AHEAD_TYPES_MAX:
             self.wanted[type_] = tasks
         self.has_changed |= self.wanted.get(type_, 0) != before
+        if factor == LONGER and type_ in self.wanted:
+            self._longer.add(type_)
+        else:
+            self._longer.discard(type_)
+        self.wait_seconds_max = WAIT_SECONDS_MAX * LONGER if self._longer else WAIT_SECONDS_MAX
 
     def forget(self) -> None:
         """Discard all measurements, and stop prefetching until new runs are measured."""
         self.has_changed |= bool(self.wanted)
         self.wanted.clear()
         self._runs.clear()
+        self._longer.clear()
+        self.wait_seconds_max = WAIT_SECONDS_MAX
 
-    def _tasks_for(self, runs: _Runs, before: int) -> int:
+    def _tasks_for(self, runs: _Runs, before: int, factor: int) -> int:
         mean_seconds = max(runs.seconds / runs.count, 1e-6)
-        if mean_seconds > RUN_SECONDS_MAX:
+        if mean_seconds > RUN_SECONDS_MAX * factor:
             return 0
-        fitting = int(WORK_SECONDS * self._slots / mean_seconds)
-        # `fitting` is how many tasks the worker can start in `WORK_SECONDS`. Each change of the
+        fitting = int(WORK_SECONDS * factor * self._slots / mean_seconds)
+        # `fitting` is how many tasks the worker can start in that time. Each change of the
         # prefetch count must be sent to the cluster. To keep changes rare although run times vary,
         # ask for fewer than `fitting` tasks, and keep the old count if it is close enough.
         if fitting // 2 <= before <= fitting:

@@ -41,6 +41,8 @@ RESULTS_BYTES_MAX: Final = 1_000_000
 ARRIVAL_SECONDS: Final = 1.0
 # The cluster counts a timeout from the lease, which may reach the worker this much later.
 DELIVERY_SECONDS: Final = 1.0
+# A result waits for others only if more than this is left of its task's timeout.
+COLLECT_SECONDS_MIN: Final = 1.0
 
 
 class Hold(Enum):
@@ -197,6 +199,9 @@ class HeldLeases:
         if is_valid:
             held.hold = REPORTING
             held.outcome = outcome
+            timeout = held.lease.get("timeout")
+            if timeout is not None and held.since + timeout - now <= COLLECT_SECONDS_MIN:
+                self._may_collect = False
             self._report(held, may_batch=self.takes_batches)
         else:
             self._remove(token)
@@ -222,7 +227,8 @@ class HeldLeases:
                 self._arriving = None
                 self._start_waiting(now)
             return WAIT_SECONDS_MAX
-        seconds = (oldest.since if batch is None else batch.arrived) + WAIT_SECONDS_MAX - now
+        arrived = oldest.since if batch is None else batch.arrived
+        seconds = arrived + self._ahead.wait_seconds_max - now
         if seconds > 0:
             return seconds
         self._ahead.forget()
@@ -476,8 +482,7 @@ class HeldLeases:
             if self._results_bytes + outcome.size > RESULTS_BYTES_MAX:
                 self.send_batch()
             self._results_bytes += outcome.size
-            # The items of a batch handler are many already, and a timeout must not run out.
-            if held.batch is not None or held.lease.get("timeout") is not None:
+            if held.batch is not None:  # The items of a batch handler are many already.
                 self._may_collect = False
             self._results.append((held.task_id, held.token, outcome.result))
             if len(self._results) == BATCH_RESULTS_MAX:

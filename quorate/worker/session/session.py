@@ -75,6 +75,8 @@ class Session:
         # The last lease that this connection has delivered, and when.
         self._arrived_token, self._arrived_at = 0, -math.inf
         self._may_name_arriving = False  # Whether its node knows the field `arriving_after`.
+        # Whether its node prefetches tasks with a timeout, if an offer asks for them.
+        self._may_ask_for_timeouts = False
         self._has_stalled = False  # True until an offer from after the stall is answered.
 
     @property
@@ -144,7 +146,7 @@ class Session:
         """Handle a new connection: register or ask for tasks, and repeat the unanswered calls."""
         self.calls.connection += 1
         self.calls.is_connected = True
-        self._is_leaving = self._may_name_arriving = False
+        self._is_leaving = self._may_name_arriving = self._may_ask_for_timeouts = False
         self._arrived_token, self._arrived_at = 0, -math.inf
         if self.heartbeat_seconds is None:
             self._register()
@@ -178,7 +180,7 @@ class Session:
             self.leases.cancel(frozenset(orders["cancel"]))
         if orders["drain"]:
             self.drain()
-        if self._lacks_batches or (self._ahead.wanted and not self.leases.takes_batches):
+        if self._lacks_batches or (self._ahead.wanted and not self._may_ask_for_timeouts):
             # A cluster that has not enabled the current version's features ignores requests to
             # prefetch or batch tasks. Send the request again, because the cluster may have been
             # upgraded in the meantime.
@@ -376,6 +378,8 @@ class Session:
                 body["large"] = True
         if self._ahead.wanted:
             body["ahead"] = dict(self._ahead.wanted)
+            if self._may_ask_for_timeouts:
+                body["ahead_timeouts"] = True
         if self._description.batches:
             body["batches"] = self._description.batches
         self.calls.ask("offer", body, after_seconds=after_seconds)
@@ -392,6 +396,9 @@ class Session:
                 self._is_offer_accepted = True
                 self.leases.takes_batches = value.get("complete_batch", False)
                 self._lacks_batches = "batches" in ask.body and "batches" not in value
+                self._may_ask_for_timeouts = "ahead_timeouts" in value
+                if self._may_ask_for_timeouts and "ahead_timeouts" not in ask.body:
+                    self._ahead.has_changed |= bool(self._ahead.wanted)
             if self._has_stalled:
                 self._has_stalled = False
                 self.leases.return_waiting()

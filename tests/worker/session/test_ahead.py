@@ -29,8 +29,29 @@ def test_a_worker_asks_for_up_to_50_ms_of_work(seconds: float) -> None:
     assert WORK_SECONDS * 0.45 <= tasks * seconds / 4 <= WORK_SECONDS
 
 
+@pytest.mark.parametrize("seconds", [0.026, 0.06, 0.099])
+def test_a_worker_asks_for_up_to_200_ms_of_longer_tasks(seconds):
+    ahead = Ahead(4)
+
+    tasks = measured(ahead, seconds)
+
+    assert 0.09 <= tasks * seconds / 4 <= 0.2
+    assert ahead.wait_seconds_max == 0.4
+
+
+def test_the_bounds_are_those_of_short_types_once_no_longer_type_is_prefetched():
+    for seconds in (0.002, 0.3):
+        ahead = Ahead(4)
+        measured(ahead, 0.06)
+
+        tasks = measured(ahead, seconds)
+
+        assert tasks * seconds / 4 <= WORK_SECONDS
+        assert ahead.wait_seconds_max == WAIT_SECONDS_MAX
+
+
 def test_a_worker_asks_for_no_long_or_hardly_known_tasks() -> None:
-    assert measured(Ahead(1_000), 0.03) == 0
+    assert measured(Ahead(1_000), 0.11) == 0
     assert measured(Ahead(4), 0.0, RUNS_MIN - 1) == 0
 
 
@@ -98,7 +119,7 @@ def test_cancelled_and_lost_tasks_never_start(wire: Wire) -> None:
     wire.order(cancel=["t2"], lost=[3])
     wire.session.finished(1, Completed(7))
 
-    assert wire.said() == [("release", "t2", 2), ("start", 4)]
+    assert wire.said()[:2] == [("release", "t2", 2), ("start", 4)]
 
 
 def test_a_handler_whose_lease_is_lost_keeps_its_slot_until_it_ends(wire: Wire) -> None:
@@ -183,3 +204,31 @@ def test_a_large_result_is_sent_alone(wire: Wire) -> None:
     wire.session.finished(1, Completed("large", BATCHED_BYTES_MAX + 1))
 
     assert wire.said()[0] == ("complete", "t1", 1, "large")
+
+
+@pytest.mark.parametrize(("seconds_left", "is_due"), [(1.5, False), (0.5, True)])
+def test_a_result_waits_for_others_while_over_a_second_of_its_timeout_is_left(
+    wire, seconds_left, is_due
+):
+    wire.session.leases.waiting[2].lease["timeout"] = seconds_left + 0.05
+    wire.lease(5, 6, 7)
+    wire.session.finished(1, Completed(7))
+    wire.now += 0.05
+
+    wire.session.finished(2, Completed(7))
+
+    assert wire.session.leases.is_batch_due == is_due
+
+
+def test_a_worker_asks_for_tasks_with_timeouts_only_a_node_that_has_offered_them(wire):
+    def offered():
+        return [ask.body for ask in wire.actions() if getattr(ask, "name", "") == "offer"][-1]
+
+    wire.order()  # The cluster may have been upgraded since the last offer.
+    wire.session.return_overdue()
+    before = offered()
+    wire.answer("offer", 200, {"complete_batch": True, "ahead_timeouts": True})
+    after = offered()
+    wire.reconnect()
+
+    assert ["ahead_timeouts" in body for body in (before, after, offered())] == [False, True, False]

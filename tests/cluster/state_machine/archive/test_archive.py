@@ -84,7 +84,7 @@ def test_a_row_has_every_field_that_an_ended_task_can_have(driver):
     end(driver, "a", archives=False)
     task = driver.machine.state.task("a")
     never_set = {"has_key", "timer", "late_token", "retry_at_ms", "timeout", "item", "failed_on"}
-    never_set |= {"drops"}
+    never_set |= {"drops", "awaits_start"}
     records = {"spec", "extras", "created", "status", "run", "output", "logs", "steps"}
     plain = [(of, f) for of in (Task, Run) for f in fields(of) if f.name not in never_set | records]
     for of, field in plain:

@@ -2,10 +2,10 @@
 
 import pytest
 
+from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.rule_versions import DROPPED_LEASES_FROM
 from quorate.cluster.state_machine.scheduling.commands import Drain, Heartbeat, Leave, Offer
 from quorate.cluster.state_machine.tasks.commands import Cancel, Release, Retry
-from quorate.cluster.state_machine.versions import RaiseVersion
 
 HEARTBEAT_MS = 5_000
 

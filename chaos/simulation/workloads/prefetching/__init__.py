@@ -1,0 +1,1 @@
+"""Prefetched tasks that have a timeout."""
