@@ -39,6 +39,7 @@ from benchmarks.results import say
 # The size of each backlog. Its first and its last twentieth are not measured.
 WORKLOADS = {
     "django": 3_000,
+    "django_timeout": 3_000,
     "django_pool": 3_000,
     "django_default": 400,
     "sqlalchemy": 2_000,
@@ -47,6 +48,7 @@ WORKLOADS = {
 TARGETS = {
     ("django", "dramatiq"): 1.2,
     ("django_pool", "dramatiq"): 1.2,
+    ("django_timeout", "celery"): 1.8,
     ("django_default", "celery"): 1.0,
     ("sqlalchemy", "dramatiq"): 1.0,
     ("http", "dramatiq"): 1.0,

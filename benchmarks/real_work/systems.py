@@ -20,6 +20,7 @@ from quorate.cluster.compiled import INTERPRETED
 
 CONCURRENCY = 4
 BATCH = 500
+TIMEOUT_SECONDS = 30
 
 
 class Backlog(NamedTuple):
@@ -36,7 +37,9 @@ def on_quorate(processes: Processes, workload: str, tasks: int) -> Backlog:
     environment["QUORATE_URL"] = ",".join(f"http://{HOST}:{node.port}" for node in nodes)
     if workload.startswith("django"):
         command = ["django", "quorate_worker"]
-        task = Submission("real_work.shop.tasks.run", {"args": [TEXT], "kwargs": {}})
+        timeout = TIMEOUT_SECONDS if workload == "django_timeout" else None
+        data = {"args": [TEXT], "kwargs": {}}
+        task = Submission("real_work.shop.tasks.run", data, timeout=timeout)
     else:
         command, task = ["quorate", "worker", "real_work.on_quorate"], Submission("run", TEXT)
     with BlockingClient(environment["QUORATE_URL"]) as client:

@@ -8,6 +8,7 @@ import django
 _SERVER = urlsplit(os.environ["DATABASE_URL"])
 _OF_WORKLOAD = {
     "django": {"CONN_MAX_AGE": 600},
+    "django_timeout": {"CONN_MAX_AGE": 600},
     "django_pool": {"OPTIONS": {"pool": True}},
     "django_default": {},
 }
