@@ -11,6 +11,8 @@ from quorate.chaos.simulation.workloads.workflows.invariants.order import Order
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
 from quorate.cluster.state_machine.model import PENDING
+from quorate.cluster.state_machine.operations.commands import ActOnTasks
+from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX
 from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel, Fail
@@ -34,9 +36,12 @@ class RunPromises:
         self._stepped_ms: dict[int | None, int] = {}  # From when each lease's timeout counts.
         # The tasks that must be cancelled soon, with the rule and the index from which it applies.
         self._doomed: dict[tuple[str, str], int] = {}
+        self._deletions: set[tuple[str | None, tuple[str, ...]]] = set()  # By filters, of tokens.
+        self._hidden: set[str] = set()  # The tasks at which a token's deletion may have stopped.
 
     def check(self, change: Change) -> Iterator[Finding]:
         """Check one change."""
+        self._note_hidden(change)
         self._note_orphans(change)
         yield from self._command(change)
         for task_id in change.before:
@@ -48,10 +53,34 @@ class RunPromises:
         self._order.note(change)
         for (task_id, rule), index in list(self._doomed.items()):
             task = self._tasks.get(task_id)
-            if task is None or task.status.is_final or (task.cancel_requested and rule == _ORPHANS):
+            if (
+                task is None
+                or task.status.is_final
+                or (task.cancel_requested and rule == _ORPHANS)
+                or (rule == _ORPHANS and task_id in self._hidden)
+            ):
                 del self._doomed[task_id, rule]
             elif change.is_settled and index < change.log_index:
                 yield rule, f"{task_id} is still {task.status}"
+
+    def _note_hidden(self, change: Change) -> None:
+        command = change.accepted
+        queues = getattr(command, "descendants_in", None)
+        if isinstance(command, ActOnTasks) and queues:
+            self._deletions.add((command.filter.queue, queues))
+        for old in [old for old in change.before.values() if old.id not in change.after]:
+            if queues and old.id == getattr(command, "task_id", None):
+                self._hide_below(old.id, queues)
+            for queue, reach in self._deletions if change.operations else ():
+                if queue in (None, old.spec.queue):
+                    self._hide_below(old.id, reach)
+
+    def _hide_below(self, task_id: str, queues: tuple[str, ...]) -> None:
+        for child in filter(None, map(self._tasks.get, self._children[task_id])):
+            if matches(queues, child.spec.queue):
+                self._hide_below(child.id, queues)
+            else:
+                self._hidden.add(child.id)
 
     def _note_orphans(self, change: Change) -> None:
         given_up = [each.name for each in change.stored if each.cancel]
