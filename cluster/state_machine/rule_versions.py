@@ -274,6 +274,9 @@ FIRST_STATUS_FROM: Final = 9
 # A type that no longer runs gives up its place among the durations (`records/durations.py`).
 QUIET_TYPES_FROM: Final = 9
 
+# A deletion cancels no child outside the queues of its token, a submission takes no tenant from
+# an origin there, and a resume can leave out the workflows that would reach them.
+OWN_QUEUES_FROM: Final = 10
 # The cluster records which applications declare a task type (`owners/declared_types.py`).
 DECLARED_TYPES_FROM: Final = 10
 # A worker can propose the id of a child. A retry counts each discarded step of a child, so that a

@@ -51,7 +51,10 @@ from quorate.protocol.wire.retry_safety import RetrySafety
 resource = Resource("/tasks")
 
 ALL = Field(
-    "all", field_types.boolean, "Instead of filters: `true` selects all tasks.", default=False
+    "all",
+    field_types.boolean,
+    "Instead of filters: `true` selects all tasks, or all of `queue`.",
+    default=False,
 )
 DRY_RUN = Field(
     "dry_run",
@@ -98,10 +101,11 @@ def action_shape(
     """
     fields = (status_field(*statuses), *MEMBERS, *more)
     some = {"anyOf": [{"required": [field.name]} for field in fields]}
+    others = {"anyOf": [{"required": [field.name]} for field in fields if field.name != "queue"]}
     rule: Schema = {
         "oneOf": [
             {**some, "properties": {ALL.name: {"const": False}}},
-            {"not": some, "required": [ALL.name], "properties": {ALL.name: {"const": True}}},
+            {"not": others, "required": [ALL.name], "properties": {ALL.name: {"const": True}}},
         ]
     }
     return Shape(
@@ -116,8 +120,8 @@ def action_shape(
 def selection_of(members: Members) -> TaskFilter:
     """Check the members of an `action_shape`, and return its filters."""
     wanted = filter_of(members)
-    if members[ALL] and wanted != ANY_TASK:
-        members.refuse(ALL.name, "cannot be combined with filters")
+    if members[ALL] and wanted._replace(queue=None) != ANY_TASK:
+        members.refuse(ALL.name, "cannot be combined with filters other than queue")
     elif not members[ALL] and wanted == ANY_TASK and not members.has_errors:
         members.refuse("", 'give at least one filter, or "all": true for all tasks')
     problems.raise_errors(members)

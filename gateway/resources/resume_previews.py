@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from quorate.cluster.state_machine.operations import resumes
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
+from quorate.cluster.state_machine.rule_versions import OWN_QUEUES_FROM
 from quorate.cluster.state_machine.searches.resume_preview import (
     NAMES_MAX,
     Candidate,
@@ -25,12 +26,13 @@ from quorate.gateway.resources.previews import counted
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import known
-from quorate.gateway.schema.problems import of_refusal
+from quorate.gateway.schema.problems import Problem, of_refusal
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
 
 GROUPS_MAX = 20
 _IDS_MAX = 100
+EXCLUDED_MAX = 10_000  # The command and its operation list these workflows.
 
 _WARNING = (
     "The steps that run again get new step keys, so an effect that was not undone happens twice."
@@ -41,6 +43,7 @@ _FORWARD = (
     "The unfinished compensations are given up, but A FAILED COMPENSATION MAY HAVE HAD ITS EFFECT,"
     " for example if only its response was lost. Check that nothing was undone."
 )
+_REACHES_HIDDEN = "would reach a queue that the token may not use"
 _FINISHES = "A workflow that has begun to compensate finishes its compensations, and fails again."
 _REFUSED_SIGNALS = (
     "A failed workflow refuses signals and cancellations. If a customer has cancelled since the"
@@ -99,6 +102,7 @@ class Survey:
 
     def __init__(self, retry: Retry) -> None:
         self.parents: dict[str, None] = {}  # Those that are resumed, and have children.
+        self.excluded: dict[str, int] = {}  # The numbers of those that would reach a hidden queue.
         self.arrival = 0  # For `ActOnTasks.ended_by`.
         self._retry = retry
         self._counts = Counter[str | None]()
@@ -113,8 +117,9 @@ class Survey:
 
     def add(self, task: Candidate) -> None:
         """Count *task*, unless the resume of one of its ancestors takes care of it."""
-        if task.left_out != "compensated" and not self.parents.keys().isdisjoint(task.ancestors):
-            self._revived.add(task.id)
+        if task.left_out != "compensated" and self.has_ancestor_of(task):
+            if self.excluded.keys().isdisjoint(task.ancestors):
+                self._revived.add(task.id)
             return
         if task.run is not None and self._must_wait(task.run):
             self._waiting_runs.setdefault(task.run.schedule, {})[task.run.task_id] = None
@@ -127,6 +132,16 @@ class Survey:
             self._groups.setdefault(key, _Group(task)).add(task)
         elif task.left_out == "skipped" and task.refused is not None:
             self._reason = self._reason or task.refused.detail
+
+    def exclude(self, task: Candidate, reason: str) -> None:
+        """Skip *task* and its descendants, because it would reach a hidden queue."""
+        self.excluded[task.id] = task.number
+        self._counts["skipped"] += 1
+        self._reason = self._reason or reason
+
+    def has_ancestor_of(self, task: Candidate) -> bool:
+        """Whether an ancestor of *task* is resumed or excluded."""
+        return any(each in self.parents or each in self.excluded for each in task.ancestors)
 
     async def find_dependants(self, service: Service) -> None:
         """Find the tasks that were cancelled because a resumed one had failed, at any distance."""
@@ -182,10 +197,11 @@ class Survey:
             self._warning = self._warning or _CANCELLED
 
     def _summary(self) -> list[str]:
-        counts, step = self._counts, self._retry.from_step
+        counts, step, hidden = self._counts, self._retry.from_step, len(self.excluded)
         left_out = (
             (counts["compensated"], "has compensated, and is", "have compensated, and are"),
-            (counts["skipped"], "cannot go on, and is", "cannot go on, and are"),
+            (counts["skipped"] - hidden, "cannot go on, and is", "cannot go on, and are"),
+            (hidden, f"{_REACHES_HIDDEN}, and is", f"{_REACHES_HIDDEN}, and are"),
             (
                 counts["unselected"],
                 "has not compensated in that way, and is",
@@ -222,25 +238,43 @@ async def of_filter(service: Service, command: ActOnTasks) -> Survey:
     """Examine all tasks that match.
 
     Raises:
-        Problem: 403 if it would reach a child in a queue that the caller's token may not use.
+        Problem: 403 if it would reach a hidden child, and cannot leave that workflow out.
     """
     query = ListResumable(command)
     survey, until = Survey(resumes.retry_of(command, "")), end_of_search()
     answered = await service.read(query, queries.FRESH)
     survey.arrival = answered.value.arrival
     while True:
+        began = service.now()
         for task in answered.value.tasks:
-            survey.add(task)
+            await _add_or_exclude(service, survey, command, task)
+        until += service.now() - began
         if answered.value.next is None:
             break
         query = replace(query, cursor=answered.value.next)
         answered = await next_step(service, query, answered.index, until)
-    caller = renewed_caller()
-    for task_id in survey.parents if caller is not None and caller.is_limited else ():
-        retry = resumes.retry_of(command, task_id)
-        if found := await retry_previews.read(service, retry, queries.STALE):
-            retry_previews.check(retry, found)
     return survey
+
+
+async def _add_or_exclude(
+    service: Service, survey: Survey, command: ActOnTasks, task: Candidate
+) -> None:
+    is_parent = task.left_out is None and task.has_children and not survey.has_ancestor_of(task)
+    if is_parent and (caller := renewed_caller()) is not None and caller.is_limited:
+        retry = resumes.retry_of(command, task.id)
+        found = await retry_previews.read(service, retry, queries.STALE)
+        try:
+            if found is not None:
+                retry_previews.check(retry, found)
+        except Problem as problem:
+            if service.rules < OWN_QUEUES_FROM:
+                raise
+            if len(survey.excluded) == EXCLUDED_MAX:
+                detail = f"over {EXCLUDED_MAX:,} workflows {_REACHES_HIDDEN}: use more filters"
+                raise Problem("forbidden", detail) from None
+            survey.exclude(task, problem.detail)
+            return
+    survey.add(task)
 
 
 def _cut(names: tuple[str, ...]) -> list[str]:

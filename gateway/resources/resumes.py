@@ -161,7 +161,8 @@ async def resume_tasks(call: Call, request: tuple[ActOnTasks, bool]) -> Reply[ty
     found = survey.shown()
     if command.from_step is not None:
         command = replace(command, group=_only_group(found))
-    command = replace(command, total=found["matching"], ended_by=survey.arrival)
+    excluded = tuple(survey.excluded.values())
+    command = replace(command, total=found["matching"], ended_by=survey.arrival, excluded=excluded)
     return cast("Reply[types.ResumeStarted]", await started(call, command))
 
 

@@ -159,6 +159,9 @@ def _retry_child(state: State, operation: Operation, relatives: Relatives, child
 def _resume(state: State, operation: Operation, relatives: Relatives, task: Task) -> bool:
     retry = resumes.retry_of(operation, task.id)
     path = resumes.plan(state, relatives, task, retry, operation.group)
+    if path != "compensated" and (excluded := resumes.excluded_of(operation, relatives, task)):
+        operation.skipped += excluded is task
+        return True
     if isinstance(path, str):
         operation.compensated += path == "compensated"
         operation.skipped += path == "skipped"

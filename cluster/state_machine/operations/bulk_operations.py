@@ -179,6 +179,7 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
             over_ms=command.over_ms,
             from_step=command.from_step,
             group=command.group,
+            excluded=command.excluded,
             keeps_signals=command.keeps_signals,
         ),
     )

@@ -87,6 +87,8 @@ class ActOnTasks(Command[Started | Refused]):
     from_step: str | None = field(default=None, metadata={"since": 9})
     group: str | None = field(default=None, metadata={"since": 9})
     keeps_signals: bool = field(default=False, metadata={"since": 10})  # As in `Retry.resuming`.
+    # For a resume: the numbers of the tasks that it skips with their descendants, in order.
+    excluded: tuple[int, ...] = field(default=(), metadata={"since": 10})
 
     @property
     def needs_forward_resume(self) -> bool:
@@ -101,7 +103,8 @@ class ActOnTasks(Command[Started | Refused]):
             if (text := getattr(self.filter, name)) is not None:
                 wanted[name] = f"{len(text)} characters"
         wanted["arguments"] = [name for name, _ in self.filter.arguments]
-        return all_fields(self) | {"action": self.action.value, "filter": wanted}
+        shown = {"action": self.action.value, "filter": wanted, "excluded": len(self.excluded)}
+        return all_fields(self) | shown
 
 
 @dataclass(frozen=True, slots=True)

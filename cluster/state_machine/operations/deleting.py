@@ -25,7 +25,7 @@ from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import DELETING_FROM, TREES_FROM
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import leases, restoring, transitions
+from quorate.cluster.state_machine.tasks import cancellation, leases, restoring, transitions
 from quorate.cluster.state_machine.tasks.commands import DeleteTask, Removed, RemoveDead
 from quorate.cluster.state_machine.workflows.records import (
     Deletion,
@@ -84,7 +84,7 @@ def delete(state: State, task: Task, deletion: Deletion | None) -> None:
     if deletion is None:
         transitions.delete(state, task)
         return
-    transitions.delete_without_release(state, task)
+    cancellation.within(state, deletion.queues, transitions.delete_without_release, task)
     if task.spec.has_steps:
         orphans = Orphans(task.id, task.number, state.newest_number, deletion)
         state.of(Deletions).orphans.append(orphans)

@@ -88,6 +88,7 @@ class Operation:
     keeps_signals: bool = False  # As in `ActOnTasks`.
     # The schedules without overlap to whose oldest failed run a resume has come.
     schedules: dict[str, None] = field(default_factory=dict)
+    excluded: tuple[int, ...] = ()  # As in `ActOnTasks`.
 
     def count(self, task: Task) -> None:
         """Count a task that the operation has changed."""
@@ -146,7 +147,7 @@ class Operations:
         """Mark an operation as finished. If `finished` gets too long, drop its oldest entry."""
         del self.open[operation.id]
         operation.finished_ms = now_ms
-        operation.with_text = operation.without_text = ()
+        operation.with_text = operation.without_text = operation.excluded = ()
         operation.schedules = {}
         operation.awaits_matches = operation.is_held = False
         if operation.digest is not None:

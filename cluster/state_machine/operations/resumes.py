@@ -5,6 +5,7 @@ It changes nothing.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from typing import Literal, NamedTuple
 
 from quorate.cluster.state_machine.commands import Refused
@@ -59,6 +60,15 @@ def plan(
     found = child_retries.plan(state, relatives, task, retry.visible, may_be_alone=False)
     is_reached = isinstance(found, Obstacle) and found.is_resumed and retry.from_step is None
     return "reached" if is_reached else "skipped"
+
+
+def excluded_of(resume: Operation, relatives: Relatives, task: Task) -> Task | None:
+    """*task* or the nearest of its ancestors, if the *resume* excludes one of them."""
+    numbers = resume.excluded
+    for member in relatives.lineage(task) if numbers else ():
+        if numbers[bisect_right(numbers, member.number) - 1] == member.number:
+            return member
+    return None
 
 
 def exclusive_run(state: State, task: Task, path: Path) -> ExclusiveRun | None:

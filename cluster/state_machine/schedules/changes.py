@@ -36,6 +36,7 @@ from quorate.cluster.state_machine.scope import (
     Scope,
     UsesRecord,
 )
+from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.commands import SubmittedTask
 
@@ -212,8 +213,14 @@ def resume(state: State, command: ResumeSchedule) -> ScheduleChanged | Refused:
     return ScheduleChanged(schedule.name)
 
 
+def _of_run(command: RunSchedule) -> Scope:
+    task_id = command.task_id
+    chosen = ChoosesName(GetStatus(task_id), f"the id {task_id}", Refusal.ID_CONFLICT)
+    return (*_of_name(command), chosen)
+
+
 @handles(
-    RunSchedule, code=30, since=SCHEDULES_FROM, traffic=UPKEEP, scope=_of_name, describe=all_fields
+    RunSchedule, code=30, since=SCHEDULES_FROM, traffic=UPKEEP, scope=_of_run, describe=all_fields
 )
 def run(state: State, command: RunSchedule) -> SubmittedTask | Refused:
     """Submit one task now.

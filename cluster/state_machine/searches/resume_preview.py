@@ -70,6 +70,7 @@ class Candidate(NamedTuple):
     causes: tuple[str, ...]
     forward_from: str | None  # See `compensations.forward_step`.
     run: resumes.ExclusiveRun | None
+    number: int
     root_number: int
 
 
@@ -190,6 +191,7 @@ def _candidate(
         tuple(compensations.causes_of(task)[: NAMES_MAX + 1]),
         forward.name if forward and state.machine_version >= FORWARD_RESUME_FROM else None,
         None if isinstance(path, str) else resumes.exclusive_run(state, task, path),
+        task.number,
         lineage[-1].number,
     )
 

@@ -16,20 +16,26 @@ from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.new_task import Extras, NewTask, with_origin_tenant
+from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records.tasks import Task, tenant_of
-from quorate.cluster.state_machine.rule_versions import ERASING_FROM
+from quorate.cluster.state_machine.rule_versions import ERASING_FROM, OWN_QUEUES_FROM
 from quorate.cluster.state_machine.state import State
 
 # It names no tenant, because steps and events keep this text.
 BEING_ERASED: Final = Refused(Refusal.TENANT_ERASING, "the task's tenant is being erased")
 
 
-def recorded(state: State, news: tuple[NewTask, ...]) -> tuple[NewTask, ...]:
-    """*news*, with the `origin_tenant` of each derived task."""
+def recorded(
+    state: State, news: tuple[NewTask, ...], visible: Patterns = None
+) -> tuple[NewTask, ...]:
+    """*news*, with the `origin_tenant` of each task that is derived from a *visible* one."""
     for new in news:
         extras = new.extras
         if extras is not None and (extras.origin or extras.parent or extras.depends_on):
-            return news if state.machine_version < ERASING_FROM else _recorded(state, news)
+            if state.machine_version < ERASING_FROM:
+                return news
+            hides = state.machine_version >= OWN_QUEUES_FROM
+            return _recorded(state, news, visible if hides else None)
     return news
 
 
@@ -43,13 +49,13 @@ def refusal(state: State, news: Sequence[NewTask]) -> Refused | None:
     return BEING_ERASED if any(is_being_erased(state, new) for new in news) else None
 
 
-def _recorded(state: State, news: tuple[NewTask, ...]) -> tuple[NewTask, ...]:
+def _recorded(state: State, news: tuple[NewTask, ...], visible: Patterns) -> tuple[NewTask, ...]:
     known: dict[str, str | None] = {}  # The tenant of each task that was looked up or came earlier.
     changed = []
     for given in news:
         new, extras = given, given.extras
         if extras is not None and tenant_of(new) is None:
-            tenant = _inherited(state, extras, known)
+            tenant = _inherited(state, extras, known, visible)
             if tenant is not None:
                 new = new._replace(extras=with_origin_tenant(extras, tenant))
         known[new.id] = tenant_of(new)
@@ -57,26 +63,33 @@ def _recorded(state: State, news: tuple[NewTask, ...]) -> tuple[NewTask, ...]:
     return tuple(changed)
 
 
-def _inherited(state: State, extras: Extras, known: dict[str, str | None]) -> str | None:
+def _inherited(
+    state: State, extras: Extras, known: dict[str, str | None], visible: Patterns
+) -> str | None:
     source = extras.parent or extras.origin
-    tenant = None if source is None else _tenant(state, source, known)
+    tenant = None if source is None else _tenant(state, source, known, visible)
     if tenant is not None or not extras.depends_on:
         return tenant
-    tenants = dict.fromkeys([_tenant(state, each, known) for each in extras.depends_on])
+    tenants = dict.fromkeys([_tenant(state, each, known, visible) for each in extras.depends_on])
     tenants.pop(None, None)
     return next(iter(tenants)) if len(tenants) == 1 else None
 
 
-def _tenant(state: State, task_id: str, known: dict[str, str | None]) -> str | None:
+def _tenant(
+    state: State, task_id: str, known: dict[str, str | None], visible: Patterns
+) -> str | None:
     if task_id not in known:
         task = lookups.known_task(state, task_id)
-        known[task_id] = _of_overrun(state, task_id) if task is None else tenant_of(task)
+        if task is None:
+            known[task_id] = _of_overrun(state, task_id, visible)
+        else:
+            known[task_id] = tenant_of(task) if matches(visible, task.spec.queue) else None
     return known[task_id]
 
 
-def _of_overrun(state: State, task_id: str) -> str | None:
+def _of_overrun(state: State, task_id: str, visible: Patterns) -> str | None:
     """A handler may still submit tasks after its own was cancelled and deleted."""
     for overrun in state.flow.overruns.by_deadline:
-        if overrun.task_id == task_id:
+        if overrun.task_id == task_id and matches(visible, overrun.spec.queue):
             return overrun.tenant
     return None

@@ -109,7 +109,7 @@ def _submit(state: State, news: tuple[NewTask, ...], visible: Patterns) -> Submi
         # The tasks of one command must find each other, whatever the patterns say.
         visible += tuple(dict.fromkeys([spec.queue for spec in specs]))
 
-    news = origins.recorded(state, news)
+    news = origins.recorded(state, news, visible)
     if state.of(Maintenance).erasing and (refused := origins.refusal(state, news)):
         return refused
 

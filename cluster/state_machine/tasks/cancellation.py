@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from quorate.cluster.state_machine.archive import lookups
@@ -9,6 +10,7 @@ from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import BLOCKED, LOST, PROCESSING, RETRYING, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records.steps import (
     ABANDONED,
     DETACHED,
@@ -18,7 +20,12 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM, SPARED_FROM, STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    CHILD_RETRIES_FROM,
+    OWN_QUEUES_FROM,
+    SPARED_FROM,
+    STEPS_FROM,
+)
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
@@ -175,6 +182,16 @@ def cancel_children(state: State, task: Task, children: list[str], *, force: boo
     if children:
         cancellation = Cancellation(task.id, force, children)
         state.of(Workflows).cancellations.append(cancellation)
+
+
+def within(state: State, queues: Patterns, act: Callable[[State, Task], None], task: Task) -> None:
+    """Call *act*. The cancellations of descendants that it causes keep to *queues*."""
+    pending = state.of(Workflows).cancellations
+    earlier = len(pending)
+    act(state, task)
+    if queues not in (None, ("*",)) and state.machine_version >= OWN_QUEUES_FROM:
+        for at in range(earlier, len(pending)):
+            pending[at] = pending[at]._replace(queues=queues)
 
 
 def force(state: State, task: Task) -> None:

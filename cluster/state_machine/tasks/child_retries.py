@@ -110,7 +110,10 @@ class Relatives:
 
 
 def is_alone(task: Task) -> bool:
-    """Whether *task* is a child that was retried alone. From then on it is like a root."""
+    """Whether *task* is a child that was retried alone, or that a deletion could not reach.
+
+    From then on it is like a root.
+    """
     return (steps_of(task) or _NO_STEPS).is_alone
 
 

@@ -9,13 +9,15 @@ from __future__ import annotations
 from quorate.cluster.state_machine.model import due_ms
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.operations import deleting
+from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.steps import ERASED, Step
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import TREES_FROM
+from quorate.cluster.state_machine.rule_versions import OWN_QUEUES_FROM, TREES_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import OPEN, StepStatus
 from quorate.cluster.state_machine.tasks import (
     cancellation,
+    child_retries,
     dependencies,
     erased_children,
     family,
@@ -101,8 +103,12 @@ def _cancel_child(state: State) -> None:
         return
     if first.force:
         cancellation.force(state, child)
-    elif cancellation.is_cancellable(child):
-        cancellation.request(state, child)
+    elif not cancellation.is_cancellable(child):
+        return
+    elif not matches(first.queues, child.spec.queue):
+        steps.of(state, child).is_alone = True
+    elif not child_retries.is_alone(child) or state.machine_version < OWN_QUEUES_FROM:
+        cancellation.within(state, first.queues, cancellation.request, child)
 
 
 def _tell_dependant(state: State) -> None:

@@ -120,12 +120,13 @@ def _dump_cancellations(state: State) -> Contents:
     for some in batches(
         state.of(Workflows).cancellations, lambda each: sum(map(len, each.children))
     ):
-        yield [(DEFAULT_NAMESPACE, *each) for each in some]
+        yield [(DEFAULT_NAMESPACE, *(each[:3] if each.queues is None else each)) for each in some]
 
 
 def _load_cancellations(loading: Loading, *rows: Row) -> None:
-    for _, parent, force, ids in rows:
-        loading.state.of(Workflows).cancellations.append(Cancellation(parent, force, [*ids]))
+    for _, parent, force, ids, *queues in rows:
+        cancellation = Cancellation(parent, force, [*ids], *queues)
+        loading.state.of(Workflows).cancellations.append(cancellation)
 
 
 def _dump_revivals(state: State) -> Contents:

@@ -8,6 +8,7 @@ from operator import attrgetter
 from typing import Final, NamedTuple
 
 from quorate.cluster.state_machine.new_task import TaskSpec
+from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records.sources import Source
 from quorate.cluster.state_machine.records.steps import SharedOutcome, Step, StepOutcome
 from quorate.cluster.state_machine.records.tasks import Task
@@ -33,6 +34,7 @@ class Cancellation(NamedTuple):
     parent: str
     force: bool
     children: list[str]
+    queues: Patterns = None  # Descendants in other queues go on alone.
 
 
 class Release(NamedTuple):

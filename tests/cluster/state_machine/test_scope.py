@@ -13,7 +13,11 @@ from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.problems.queries import CountWaiting
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.resubmitting.keys import CopyKeys, SavedKey
-from quorate.cluster.state_machine.schedules.commands import DeleteSchedule, PutSchedule
+from quorate.cluster.state_machine.schedules.commands import (
+    DeleteSchedule,
+    PutSchedule,
+    RunSchedule,
+)
 from quorate.cluster.state_machine.schedules.queries import GetSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Timing
 from quorate.cluster.state_machine.scheduling.commands import Drain, PauseQueue, Register
@@ -30,7 +34,7 @@ from quorate.cluster.state_machine.scope import (
 )
 from quorate.cluster.state_machine.searches.causes import ListCauses
 from quorate.cluster.state_machine.searches.failures import ListFailures
-from quorate.cluster.state_machine.searches.queries import CountTasks, GetTask, ListTasks
+from quorate.cluster.state_machine.searches.queries import CountTasks, GetStatus, GetTask, ListTasks
 from quorate.cluster.state_machine.store.commands import ClearBucket
 from quorate.cluster.state_machine.tasks.commands import Cancel, CompleteBatch, Submit
 
@@ -93,3 +97,9 @@ def test_the_queue_of_a_schedule_can_be_written_into_its_command():
     definition = command.definition._replace(spec=in_shop)
     assert later.with_spec(in_shop) == replace(command, definition=definition)
     assert name == ChoosesName(GetSchedule("s"), "s", Refusal.ID_CONFLICT)
+
+
+def test_a_run_of_a_schedule_chooses_the_id_of_its_task():
+    _, chosen = scope_of(RunSchedule("s", "a"))
+
+    assert chosen == ChoosesName(GetStatus("a"), "the id a", Refusal.ID_CONFLICT)

@@ -8,7 +8,7 @@ import pytest_asyncio
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.resubmitting import exporting
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
-from quorate.gateway.resources import retry_previews
+from quorate.gateway.resources import resume_previews, retry_previews
 from quorate.protocol.wire.ids import new_id
 from tests.gateway.access.test_grants import TASK, World
 from tests.waiting import wait_until
@@ -21,7 +21,6 @@ by_filters = pytest.mark.parametrize(
         ("/tasks/retry", {}),
         ("/tasks/retry", {"dry_run": True}),
         ("/dlq/retry", {}),
-        ("/tasks/resume", {}),
     ],
 )
 
@@ -49,6 +48,13 @@ class Teams(World):
             await self.do("POST", f"/tasks/{task}/fail", lease_token=lease, error="no", retry=False)
         return line[0][0]
 
+    async def finished(self, started):
+        async def ended():  # An operation of an earlier test may be ahead of this one.
+            operation = await self.do("GET", f"/operations/{json.loads(started)['operation']}")
+            return operation["finished"] and operation
+
+        return await wait_until(ended)
+
     async def retry(self, path, options, level=0):
         return await self.ask(self.docs, "POST", path, {"queue": self.queues[level], **options})
 
@@ -70,6 +76,26 @@ async def test_an_earlier_workflow_replaces_no_hidden_child(teams, path, options
 
     assert (status, root in text, "billing" in text) == (403, True, False)
     assert (await teams.do("GET", f"/tasks/{root}"))["status"] == "failed"
+
+
+@pytest.mark.parametrize("replays", [[1], [2], [3], [2, 3], [3, 2]], ids=str)
+async def test_a_resume_skips_a_workflow_with_a_hidden_descendant(teams, replays):
+    root = await teams.failed_line(replays, "billing")
+
+    preview = json.loads((await teams.retry("/tasks/resume", {"dry_run": True}))[1])
+    operation = await teams.finished((await teams.retry("/tasks/resume", {}))[1])
+
+    assert (preview["matching"], preview["skipped"], root in preview["reason"]) == (0, 1, True)
+    assert (operation["done"], operation["skipped"]) == (0, 1)
+
+
+async def test_a_resume_that_would_skip_too_many_is_refused(teams, monkeypatch):
+    monkeypatch.setattr(resume_previews, "EXCLUDED_MAX", 0)
+    await teams.failed_line([3], "billing")
+
+    status, text = await teams.retry("/tasks/resume", {})
+
+    assert (status, "use more filters" in text) == (403, True)
 
 
 async def test_nor_does_one_that_is_a_child_itself(teams):
@@ -95,6 +121,8 @@ async def test_a_workflow_from_a_backup_revives_no_hidden_child(
     status, _ = await teams.retry(path, options)
 
     assert status in ((403,) if is_refused else (200, 202))
+    preview = json.loads((await teams.retry("/tasks/resume", {"dry_run": True}))[1])
+    assert ("may not use" in preview["summary"]) is is_refused
 
 
 @pytest.mark.parametrize("path", ["/tasks/retry", "/dlq/retry"])
@@ -104,11 +132,7 @@ async def test_other_workflows_are_retried(teams, path, replay, last):
 
     _, text = await teams.retry(path, {})
 
-    async def finished():  # An operation of an earlier test may be ahead of this one.
-        operation = await teams.do("GET", f"/operations/{json.loads(text)['operation']}")
-        return operation["finished"] and operation
-
-    assert (await wait_until(finished))["done"] == 1
+    assert (await teams.finished(text))["done"] == 1
 
 
 async def test_a_retry_by_id_examines_more_children_than_a_preview_has_time_for(teams, monkeypatch):

@@ -8,7 +8,7 @@ from typing import Any
 from quorate.chaos.simulation.workloads.workflows import bugs as workflows
 from quorate.cluster.state_machine.model import PROCESSING
 from quorate.cluster.state_machine.operations import ancestors, deleting
-from quorate.cluster.state_machine.tasks import transitions
+from quorate.cluster.state_machine.tasks import cancellation, transitions
 from quorate.cluster.state_machine.workflows import kept_children
 from quorate.cluster.state_machine.workflows.records import Deletion
 
@@ -46,6 +46,11 @@ def _children_cut_off(original: Any, state: Any, task: Any, deletion: Any) -> No
 @_around(deleting, "matches", "tokens-delete-anywhere", "a token deletes only in its queues")
 def _tokens_delete_anywhere(*_given: Any) -> bool:
     return True
+
+
+@_around(cancellation, "within", "tokens-cancel-anywhere", "a deletion leaves hidden children")
+def _tokens_cancel_anywhere(original: Any, state: Any, _queues: Any, *rest: Any) -> None:
+    original(state, None, *rest)
 
 
 @_around(transitions, "remove", "expiry-cascades", "the end of a retention removes one task")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, cast
 
 from quorate.chaos.simulation.invariants.entries import Answered, Finding
 from quorate.cluster.state_machine.commands import Command, Refused
@@ -23,17 +23,18 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks, Starte
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.tasks import Task, removal_ms, steps_of
-from quorate.cluster.state_machine.rule_versions import SPARED_FROM, TREES_FROM
+from quorate.cluster.state_machine.rule_versions import OWN_QUEUES_FROM, SPARED_FROM, TREES_FROM
 from quorate.cluster.state_machine.step_values import CANCEL, WARNINGS_MAX
-from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, RemoveDead
+from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Removed, RemoveDead
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart
-from quorate.cluster.state_machine.workflows.records import Deletions, KeptChildren
+from quorate.cluster.state_machine.workflows.records import Deletions, KeptChildren, Workflows
 
 Queues = tuple[str, ...]
 
 COMPENSATIONS_GO_ON = "no bulk action stops a compensation"
 ANCESTORS_FIRST = "a bulk cancel reaches a child through its ancestor"
 DESCENDANTS_FOLLOW = "the descendants of a deleted task follow it"
+HIDDEN_GO_ON = "a token's deletion cancels no child in another queue"
 SPARED_NAMED = "a cancel warns of the compensation that it spares"
 CHILDREN_KEPT = "a child is kept for as long as its parent keeps its step"
 
@@ -74,6 +75,7 @@ class DescendantPromises:
         self._named: dict[str, Queues] = {}  # The deletions by id in the current entry.
         self._following: set[str] = set()  # The children that it has removed for a deletion.
         self._has_erasures = False
+        self._was_quiet = False  # Whether earlier entries have left nothing that cancels a task.
 
     def has_followed(self, task_id: str) -> bool:
         """Whether the current entry was allowed to remove this task, as a descendant."""
@@ -88,6 +90,7 @@ class DescendantPromises:
         """Check one entry."""
         state = self._machine.state
         self._named, self._following = {}, set()
+        yield from self._check_hidden(answered, events)
         for command, reply in answered:
             if not isinstance(reply, Refused):
                 self._hear(command, reply)
@@ -104,6 +107,29 @@ class DescendantPromises:
             yield from self._check_deletions()
         if state.machine_version >= TREES_FROM and events and not state.of(KeptChildren).released:
             yield from self._check_retentions()
+
+    def _check_hidden(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+        """Judge a deletion by id, if nothing else in its entry may have cancelled a child."""
+        state, was_quiet = self._machine.state, self._was_quiet
+        self._was_quiet = not (state.of(Workflows).cancellations or state.of(Operations).open)
+        others = [c for c, _ in answered if isinstance(c, Cancel | ActOnTasks | EraseTenant)]
+        deletions = [c for c, reply in answered if isinstance(reply, Removed)]
+        if (
+            others
+            or len(deletions) != 1
+            or not was_quiet
+            or state.machine_version < OWN_QUEUES_FROM
+        ):
+            return
+        (deletion,) = deletions
+        known = self._tasks.get(deletion.task_id) if isinstance(deletion, DeleteTask) else None
+        if known is None or sum(getattr(c, "task_id", "") == known.id for c, _ in answered) > 1:
+            return
+        queues = cast("DeleteTask", deletion).descendants_in
+        stopped = {e.task_id for e in events if e.kind in ("cancel_requested", "cancelled")}
+        for child in known.children:
+            if child.id in stopped and not (child.is_exposed or matches(queues, child.queue)):
+                yield HIDDEN_GO_ON, f"{child.id} is cancelled"
 
     def _hear(self, command: Command[Any], reply: Any) -> None:
         known = self._tasks.get(getattr(command, "task_id", ""))

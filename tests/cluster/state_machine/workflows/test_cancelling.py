@@ -146,7 +146,7 @@ def test_a_loop_of_restarts_can_be_cancelled(driver):
     [
         lambda driver: driver.succeed("a"),
         lambda driver: driver.give_up("a"),
-        lambda driver: driver.act("delete", type="a", queues=("other",)),
+        lambda driver: driver.act("delete", type="a", queues=None),
     ],
 )
 def test_the_children_of_an_ended_or_deleted_task_are_cancelled(driver, end):
