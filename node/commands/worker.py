@@ -6,7 +6,7 @@ import asyncio
 import os
 import shlex
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -249,10 +249,10 @@ def worker(
             return status
         adopt_cluster(parse_urls(settings.urls), {})  # The credentials are in the environment.
     process_exit = ProcessExit()
-    handlers = _load(modules, settings.queues) if modules or not programs else {}
-    if shared := handlers.keys() & programs.keys():
-        raise ConfigurationError(f"--exec: a module has a handler for {min(shared)!r} already")
-    handlers |= programs
+    if programs:
+        handlers = _beside_programs(programs, modules, settings.queues)
+    else:
+        handlers = _load(modules, settings.queues)
     surroundings = surroundings_in(modules, handlers.values(), queues=settings.queues)
     apply_command = shlex.join(("quorate", "apply", *modules))
     if wants_check:
@@ -272,6 +272,20 @@ def _load(modules: Sequence[str], queues: Sequence[str] | None) -> dict[str, Han
     warn_of_src(handlers)
     log_other_queues(handlers, modules, queues)
     return handlers
+
+
+def _beside_programs(
+    programs: Mapping[str, Handler[..., Any]], modules: Sequence[str], queues: Sequence[str] | None
+) -> dict[str, Handler[..., Any]]:
+    """The handlers of `--exec`, and those of the modules if there are any."""
+    try:
+        handlers = _load(modules, queues) if modules else {}
+    except ConfigurationError as error:
+        hint = "If that is an argument of a command, write --exec 'TYPE=COMMAND', with the quotes"
+        raise ConfigurationError(f"{str(error).rstrip('.')}. {hint}") from error.__cause__
+    if shared := handlers.keys() & programs.keys():
+        raise ConfigurationError(f"--exec: a module has a handler for {min(shared)!r} already")
+    return {**handlers, **programs}
 
 
 def start_processes(

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import errno
 import os
 import shutil
 import signal
@@ -20,6 +19,7 @@ from quorate.cluster.system import shells, signals
 from quorate.cluster.system.children import Process, start_program
 from quorate.cluster.system.descendants import descendants_of, kill, suspend_descendants
 from quorate.cluster.system.files import memory_file
+from quorate.cluster.system.support import IS_POSIX
 from quorate.protocol.validation.field_types import Invalid, shown
 from quorate.protocol.validation.task_options import check_type
 from quorate.protocol.wire.encoding import Format, encode
@@ -82,9 +82,24 @@ def _parsed(entry: str, taken: Container[str]) -> tuple[str, list[str]]:
             f"{operator!r} needs a shell, but the command runs without one: put it into a script,"
             " or write sh -c '…'"
         )
-    if shutil.which(command[0]) is None:
+    if (path := shutil.which(command[0])) is None:
         raise ValueError(_why_not_runnable(command[0]))
+    if IS_POSIX:
+        _check_first_line(path)
     return type_, command
+
+
+def _check_first_line(path: str) -> None:
+    """Refuse a script that the system cannot start, although a shell may."""
+    try:
+        with Path(path).open("rb") as file:
+            beginning = file.read(256)
+    except OSError:  # A program need not be readable.
+        return
+    if not beginning.startswith(b"#!") and b"\0" not in beginning:
+        raise ValueError(f"the first line of {path} must name an interpreter, such as #!/bin/sh")
+    if beginning.startswith(b"#!") and beginning.partition(b"\n")[0].endswith(b"\r"):
+        raise ValueError(f"{path} has the line endings of Windows: save it with those of Unix")
 
 
 def _why_not_runnable(name: str) -> str:
@@ -129,11 +144,7 @@ async def _start(
         try:
             return await start_program(command, variables, (stdin.fileno(), *ends))
         except OSError as error:
-            reason = f"cannot start {command[0]}: {error.strerror}"
-            if error.errno in (errno.ENOEXEC, errno.ENOENT) and shutil.which(command[0]):
-                reason += "; its first line must name an interpreter, such as #!/bin/sh, and end"
-                reason += " without a carriage return"
-            raise NotStarted(reason) from None
+            raise NotStarted(f"cannot start {command[0]}: {error.strerror}") from None
 
 
 @contextlib.contextmanager

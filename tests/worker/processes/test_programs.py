@@ -4,6 +4,7 @@ import os
 import shutil
 import signal
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -187,16 +188,17 @@ def test_the_stored_options_of_its_type_stay(host, has_module):
 
 
 @integration
-def test_a_script_without_an_interpreter_says_so(host):
-    script = host.directory / "windows.sh"
-    script.write_text("#!/bin/sh\r\necho hello\r\n")
-    script.chmod(0o755)
-    start(host, "--exec", "windows=./windows.sh")
+def test_a_command_that_has_vanished_since_the_start_uses_no_attempt(host):
+    program = shutil.copy(shutil.which("cat"), host.directory)
+    start(host, "--exec", "gone=./cat")
+    host.workers(1)
+    Path(program).unlink()
 
-    handle = host.client.submit("windows")
+    handle = host.client.submit("gone")
 
     error = until(lambda: host.client.task(handle.id)["error"])
-    assert "cannot start ./windows.sh: No such file or directory; its first line must" in error
+    assert "cannot start ./cat: No such file or directory" in error
+    assert host.client.task(handle.id)["attempts"] == 0
 
 
 @integration
@@ -245,6 +247,8 @@ async def test_500_tasks_complete_through_a_killed_worker_and_a_killed_leader(
         ("a=''", "the command '' was not found"),
         ("a=backup.sh", "the command 'backup.sh' is not on the PATH: write ./backup.sh"),
         ("a=./backup.sh", "./backup.sh is not executable: run chmod +x"),
+        ("a=./bare.sh", "the first line of ./bare.sh must name an interpreter"),
+        ("a=./windows.sh", "./windows.sh has the line endings of Windows"),
         ("a=echo 'open", "No closing quotation"),
         ("a=sort | wc", "'|' needs a shell"),
         ("a=cat 2>&1", "'2>&1' needs a shell"),
@@ -254,6 +258,9 @@ async def test_500_tasks_complete_through_a_killed_worker_and_a_killed_leader(
 def test_a_wrong_entry_is_named_with_the_reason(entry, reason, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "backup.sh").touch()
+    for name, content in {"bare.sh": b"echo 1\n", "windows.sh": b"#!/bin/sh\r\n"}.items():
+        (tmp_path / name).write_bytes(content)
+        (tmp_path / name).chmod(0o755)
 
     with pytest.raises(ConfigurationError) as raised:
         programs_of(["cat=cat", entry])
@@ -271,6 +278,7 @@ def test_quoted_operators_are_arguments():
     [
         (["--workers", "2", "--exec", "a=no-such-command"], {}, "was not found"),
         (["--check"], {"QUORATE_EXEC": "a=echo one two\nb=no-such-command\n"}, "was not found"),
+        (["--exec", "a=sh", "report.sh"], {}, "with the quotes"),
         (["--check", "quorate.worker.builtin_tasks", "--exec", "echo=cat"], {}, "'echo'"),
     ],
 )
