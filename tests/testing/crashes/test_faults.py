@@ -286,16 +286,17 @@ def test_a_wait_for_a_dead_lock_times_out_if_the_lock_would_outlast_it(timeout, 
         assert handle.result() == expected
 
 
-def test_a_crash_takes_no_lock_from_a_holder_that_lives():
+@pytest.mark.parametrize("bucket", ["locks", "shop.locks"])
+def test_a_crash_takes_no_lock_from_a_holder_that_lives(bucket):
     @task("work")
     def work():
         return "done"  # Dies.
 
     with trial_of(Point(marked(work))), MemoryCluster() as cluster, BlockingClient() as client:
         cluster.serve(work)
-        with client.lock("other", ttl=14):  # Its end raises if the key has expired.
+        with client.lock("other", ttl=14, bucket=bucket):  # Its end raises if the key has expired.
             assert work.submit().result() == "done"
-            assert client.bucket("locks").get("other")
+            assert client.bucket(bucket).get("other")
 
 
 def test_a_run_that_reads_its_own_key_again_and_again_keeps_it(monkeypatch):
