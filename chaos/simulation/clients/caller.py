@@ -43,17 +43,23 @@ class Caller(ABC):
         self.dice = dice
         self.process = SimulatedLoop(world, name)
         self._network = network
+        self._running: asyncio.Task[None] | None = None
 
     def begin(self) -> None:
         """Start the process."""
-        self.process.start(self.run())
+        self._running = self.process.start(self.run())
 
     @abstractmethod
     async def run(self) -> None:
         """Run until the simulation ends or `end` is called."""
 
     def end(self) -> None:
-        """Kill the process; it never learns the results of its open requests."""
+        """Kill the process; it never learns the results of its open requests.
+
+        If `run` has raised an exception, this raises it: a run without its client proves nothing.
+        """
+        if self._running is not None and self._running.done() and not self._running.cancelled():
+            self._running.result()
         self.process.kill()
 
     async def rest(self, mean_seconds: float) -> None:

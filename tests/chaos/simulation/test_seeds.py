@@ -12,6 +12,7 @@ import pytest
 from quorate.chaos.checkers import check
 from quorate.chaos.checkers.tasks import LEGAL
 from quorate.chaos.simulation.bugs.catalogue import bugs, plant
+from quorate.chaos.simulation.clients.clients import Submitter
 from quorate.chaos.simulation.plan import Plan, draw
 from quorate.chaos.simulation.runner import Simulation, Verdict, simulate
 from tests.suites import others_in_search
@@ -109,3 +110,15 @@ def test_every_bug_has_something_to_replace(bug: str) -> None:
 def test_every_bug_names_the_rule_it_removes() -> None:
     assert len(bugs()) >= 20
     assert all(bug.removes for bug in bugs().values())
+
+
+def test_a_run_does_not_pass_if_a_simulated_client_has_crashed():
+    class Faulty(Submitter):
+        async def run(self):
+            raise NameError("a mistake in a workload")
+
+    simulation = Simulation(draw(1, nodes=1).changed(seconds=0.5, faults=()))
+    simulation.clients.append(simulation._client(Faulty, "faulty"))
+
+    with pytest.raises(NameError, match="a mistake in a workload"):
+        simulation.run()
