@@ -334,6 +334,7 @@ def test_the_state_machine_imports_nothing_of_ours_but_itself_and_the_constants(
         if any(is_within(name, package) for package in PACKAGES)
         and not is_within(name, "cluster.state_machine")
         and not is_within(name, "cluster.constants")
+        and not is_within(name, "cluster.frozen_texts")
     ]
 
     assert not wrong

@@ -45,7 +45,6 @@ PATCH_PREFIX: Final = "patch:"  # Of the saved answer of `context.patched`.
 NOTE_PREFIX: Final = "note:"  # Of a step in which an adapter keeps a fact for later runs.
 REJECTION_PREFIX: Final = "invalid:"  # Of the step which saves that a signal's data do not fit.
 STOPPED: Final = "retry_stopped"  # The start of the error if a retry cannot resume a child.
-BY_DEPENDENCY: Final = "its dependency"  # The start of the error of a task that one has cancelled.
 # The error of a child that waits for its workflow to be retried: see `tasks/dormancy.py`.
 DORMANT: Final = "resubmitted: this child is from a backup, and goes on with its workflow"
 RETRIES_FROM: Final = "from:"  # The key in `StepPage.discarded` for the retries from a step.

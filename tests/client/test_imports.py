@@ -25,7 +25,7 @@ with BlockingClient() as client:
     assert client.task(handle.id)["status"] == "pending"
 print(*sys.modules)
 """
-OF_CLUSTER = {"compiled", "constants", "errors", "lineage", "results", "system"}
+OF_CLUSTER = {"compiled", "constants", "errors", "frozen_texts", "lineage", "results", "system"}
 
 
 def test_declaring_and_submitting_tasks_loads_no_module_of_a_node(quorate_cluster):

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import ClassVar, Final, NamedTuple
 
+from quorate.cluster.frozen_texts import BY_DEPENDENCY
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.search import BLOCK_WORK, Search
 from quorate.cluster.state_machine.commands import Refused
@@ -28,7 +29,6 @@ from quorate.cluster.state_machine.rule_versions import FORWARD_RESUME_FROM
 from quorate.cluster.state_machine.scope import Hides, UsesQueue, no_queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
-    BY_DEPENDENCY,
     TIMER_PREFIX,
     StepKind,
     StepStatus,
@@ -158,7 +158,7 @@ def list_stranded(state: State, query: ListStranded) -> Stranded:
     examined = 0
     for look in search.oldest_first(query.cursor):
         examined += look.examined + look.surcharge
-        if (task := look.task) and task.run and (task.run.error or "").startswith(BY_DEPENDENCY):
+        if (task := look.task) and task.run and BY_DEPENDENCY.matches(task.run.error):
             steps = (steps_of(task) or Steps(0)).by_name.values()
             ended = [step for step in steps if step.is_dependency and step.outcome is not None]
             found += [(task.id, e.task_id or "") for e in ended if e.status is not _COMPLETED]

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
+from quorate.cluster.frozen_texts import BY_DEPENDENCY
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.records import Archive
@@ -22,7 +23,6 @@ from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.rule_versions import STEPS_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
-    BY_DEPENDENCY,
     DEPENDENCY_PREFIX,
     STEPS_BYTES_MAX,
     StepKind,
@@ -141,7 +141,7 @@ def copy_ending(state: State, task: Task, step: Step, ending: Ending) -> None:
     steps.end(state, task, step, status, outcome, ending.key if is_shared else 0)
     is_needed = step.is_dependency and not (task.extras or NO_EXTRAS).runs_anyway
     if is_needed and status is not StepStatus.COMPLETED:
-        error = f"{BY_DEPENDENCY} {ending.task_id} {_verb(ending.status)}"
+        error = BY_DEPENDENCY.message(f"{ending.task_id} {_verb(ending.status)}")
         transitions.finish(state, task, TaskStatus.CANCELLED, error=error)
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from quorate.cluster.frozen_texts import BY_DEPENDENCY
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import NotLookedUp, Refusal, Refused
@@ -39,7 +40,6 @@ from quorate.cluster.state_machine.rule_versions import (
 )
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
-    BY_DEPENDENCY,
     CANCEL,
     CLEANUP,
     OPEN,
@@ -235,7 +235,7 @@ def _queue_of(state: State, child: Task | None, submitted: NewTask) -> str:
 
 def _note_withdrawal(state: State, step: Step, child: Task) -> None:
     error = "" if child.run is None else child.run.error or ""
-    is_stranded = error.startswith(BY_DEPENDENCY) and state.machine_version >= RESUME_FROM
+    is_stranded = BY_DEPENDENCY.matches(error) and state.machine_version >= RESUME_FROM
     if step.fate != ABANDONED and is_stranded:
         step.fate = STRANDED
     elif step.fate != ABANDONED:
