@@ -25,3 +25,6 @@ class Prefix(NamedTuple):
 
 # The error of a task that a dependency has cancelled.
 BY_DEPENDENCY: Final = Prefix("its dependency")
+# The error of a workflow from a backup: until its last part has come, and afterwards.
+INCOMPLETE: Final = Prefix("resubmit_incomplete:")
+RESUBMITTED: Final = Prefix("resubmitted:")

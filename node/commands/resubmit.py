@@ -17,6 +17,7 @@ from quorate.client.client import Client
 from quorate.client.errors import Forbidden, TaskEnded
 from quorate.client.failover import Object
 from quorate.cluster.errors import StorageDamaged
+from quorate.cluster.frozen_texts import INCOMPLETE, RESUBMITTED
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import Backup
 from quorate.cluster.state_machine.archive import lookups
@@ -30,7 +31,6 @@ from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, chil
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK
 from quorate.cluster.state_machine.records.task_index import Look
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
-from quorate.cluster.state_machine.resubmitting.commands import INCOMPLETE, RESUBMITTED
 from quorate.cluster.state_machine.rule_versions import RESUBMIT_FROM, RESUME_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.state import State
@@ -416,9 +416,9 @@ class _Selection:
                 # An id from an outbox may lead to another task.
                 self._exists[id_] = task is not None and task["id"] == id_
                 error = (task and task["status"] == "failed" and task["error"]) or ""
-                if error.startswith(INCOMPLETE):
+                if INCOMPLETE.matches(error):
                     self._incomplete.add(id_)
-                if error.startswith((INCOMPLETE, RESUBMITTED)):
+                if INCOMPLETE.matches(error) or RESUBMITTED.matches(error):
                     self._unretried.add(id_)
 
     async def _fate(self, task: Task) -> str:

@@ -2,13 +2,15 @@
 
 import pytest
 
-from quorate.cluster.frozen_texts import BY_DEPENDENCY
+from quorate.cluster.frozen_texts import BY_DEPENDENCY, INCOMPLETE, RESUBMITTED
 
 
 @pytest.mark.parametrize(
     ("prefix", "text"),
     [
         (BY_DEPENDENCY, "its dependency rest"),
+        (INCOMPLETE, "resubmit_incomplete: rest"),
+        (RESUBMITTED, "resubmitted: rest"),
     ],
 )
 def test_a_prefix_recognises_its_own_messages_only(prefix, text):

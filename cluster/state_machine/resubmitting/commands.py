@@ -12,10 +12,6 @@ from typing import Any, ClassVar, Final, NamedTuple
 from quorate.cluster.state_machine.commands import Command, Noted, Refused
 from quorate.cluster.state_machine.new_task import NewTask
 
-# How the error of the root begins: until its last part has come, and afterwards.
-INCOMPLETE: Final = "resubmit_incomplete:"
-RESUBMITTED: Final = "resubmitted:"
-
 # The fields of `SavedRun` that `Steps` has too.
 OF_STEPS: Final = (
     "ended", "horizon", "restarts", "seen", "resumed_at", "hand_overs", "keeps_keys",

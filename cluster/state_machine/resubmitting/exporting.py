@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from quorate.cluster.frozen_texts import INCOMPLETE, RESUBMITTED
 from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.model import COMPLETED, FAILED, TaskStatus, due_ms
@@ -24,10 +25,8 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Run, Task, steps_of
 from quorate.cluster.state_machine.resubmitting.commands import (
-    INCOMPLETE,
     OF_STEP,
     OF_STEPS,
-    RESUBMITTED,
     DiscardedStep,
     Resubmit,
     SavedRun,
@@ -44,8 +43,8 @@ RECORDS_MAX: Final = 500
 BYTES_MAX: Final = 256 << 10
 
 _ERROR_CHARACTERS_MAX: Final = 16_384
-_INCOMPLETE: Final = (
-    f"{INCOMPLETE} only a part of this workflow has come back from a backup so far. If `quorate "
+_INCOMPLETE: Final = INCOMPLETE.message(
+    "only a part of this workflow has come back from a backup so far. If `quorate "
     "resubmit --workflows` was interrupted, repeat it"
 )
 _OF_CHILDREN: Final = (
@@ -95,7 +94,7 @@ def _error(state: State, root: Task, time: str) -> str:
     own = steps_of(root) or Steps(0)
     start = " --from STEP" if compensations.has_compensated(root) else ""
     sentences = (
-        f"{RESUBMITTED} this workflow is from a backup of {time}, which lacks all that came later.",
+        f"this workflow is from a backup of {time}, which lacks all that came later.",
         (
             "Later steps run again, later children do so under new ids and step keys, and an"
             " overdue timeout fires at once."
@@ -105,7 +104,7 @@ def _error(state: State, root: Task, time: str) -> str:
         'See "Recovered workflows" in the manual. If it is safe, go on with',
         f"`quorate {verb} {root.id}{keys}{start}`. In the backup: {earlier}",
     )
-    return " ".join(filter(None, sentences))[:_ERROR_CHARACTERS_MAX]
+    return RESUBMITTED.message(" ".join(filter(None, sentences)))[:_ERROR_CHARACTERS_MAX]
 
 
 def _tree(state: State, task: Task, *, is_awaited: bool) -> Iterator[list[_Record]]:
