@@ -3,6 +3,7 @@
 import pytest
 
 from quorate.cluster.frozen_texts import BY_DEPENDENCY, INCOMPLETE, RESUBMITTED
+from quorate.cluster.state_machine.step_values import StopReason, is_stop
 
 
 @pytest.mark.parametrize(
@@ -16,3 +17,18 @@ from quorate.cluster.frozen_texts import BY_DEPENDENCY, INCOMPLETE, RESUBMITTED
 def test_a_prefix_recognises_its_own_messages_only(prefix, text):
     assert prefix.message("rest") == text
     assert [prefix.matches(other) for other in (text, f"x: {text}", None)] == [True, False, False]
+
+
+def test_the_reason_of_a_stop_is_read_as_it_was_written():
+    stop = StopReason("b", "has saved steps, but its data have changed")
+
+    assert stop.to_error() == "retry_stopped: task b has saved steps, but its data have changed"
+    assert StopReason.from_error(stop.to_error()) == stop
+
+
+@pytest.mark.parametrize(
+    ("error", "has_stopped"),
+    [("retry_stopped: the child b is gone", True), ("a task b failed", False), (None, False)],
+)
+def test_other_errors_have_no_reason_of_a_stop(error, has_stopped):
+    assert (is_stop(error), StopReason.from_error(error)) == (has_stopped, None)

@@ -12,7 +12,7 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import DETACHED, RETRIED, Resumable, Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import STOPPED
+from quorate.cluster.state_machine.step_values import StopReason, is_stop
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     leases,
@@ -62,11 +62,11 @@ def hide_stops(state: State, task: Task, own: Steps) -> None:
     """Keep the next run of a failed task from seeing the steps at which its retry has stopped."""
     for step in own.by_name.values():
         error = None if step.outcome is None else step.outcome.error
-        is_stop = error is not None and error.startswith(STOPPED) and not step.is_dependency
-        if is_stop and step.fate != DETACHED and step.name not in (own.resumable or ()):
+        has_stopped = is_stop(error) and not step.is_dependency
+        if has_stopped and step.fate != DETACHED and step.name not in (own.resumable or ()):
             # Without the reason that `resuming.py` has shown, the next run would resume the child.
-            words = (error or "").split(" ", 3)
-            stop = (words[2], words[3]) if len(words) == 4 and words[1] == "task" else None
+            found = StopReason.from_error(error)
+            stop = None if found is None else (found.task_id, found.reason)
             earlier = Resumable(step.task_id or "", step.inputs, step.stake, stop=stop)
             step_retries.set_resumable(state, task, own, step.name, earlier)
 

@@ -51,6 +51,7 @@ from quorate.cluster.state_machine.step_values import (
     WARNING_CHARACTERS_MAX,
     StepKind,
     StepStatus,
+    StopReason,
 )
 from quorate.cluster.state_machine.tasks import (
     cancellation,
@@ -367,7 +368,7 @@ def _show(state: State, task: Task, own: Steps, stopped: Stop) -> None:
     earlier, step = (own.resumable or {})[name], Step(name, StepKind.TASK, state.now.wall_ms)
     step.task_id, step.inputs, step.stake = earlier.task_id, earlier.inputs, earlier.stake
     step.compensates = stopped.step.compensates
-    outcome = StepOutcome(None, None, f"{STOPPED}: task {stopped.task_id} {stopped.reason}")
+    outcome = StepOutcome(None, None, StopReason(stopped.task_id, stopped.reason).to_error())
     steps.add_ended(state, task, step, StepStatus.FAILED, outcome)
     steps.announce(state, task, step)
 
