@@ -4,6 +4,7 @@ import pytest
 
 from quorate.cluster.frozen_texts import BY_DEPENDENCY, INCOMPLETE, RESUBMITTED
 from quorate.cluster.state_machine.step_values import StopReason, is_stop
+from quorate.cluster.state_machine.workflows.resuming import AnewOptions
 
 
 @pytest.mark.parametrize(
@@ -32,3 +33,11 @@ def test_the_reason_of_a_stop_is_read_as_it_was_written():
 )
 def test_other_errors_have_no_reason_of_a_stop(error, has_stopped):
     assert (is_stop(error), StopReason.from_error(error)) == (has_stopped, None)
+
+
+def test_the_children_to_start_anew_are_read_only_from_the_error_of_a_stop():
+    options = AnewOptions(["b", "c"])
+
+    assert options.to_text() == " --anew b --anew c"
+    assert AnewOptions.from_error(f"retry_stopped: quorate retry a{options.to_text()}") == options
+    assert AnewOptions.from_error(f"OSError: {options.to_text()}").task_ids == []

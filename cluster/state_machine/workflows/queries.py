@@ -143,7 +143,8 @@ def get_strangers(state: State, query: GetStrangers) -> StepNames | None:
     unfinished = [step for step in own.by_name.values() if step.status is not StepStatus.COMPLETED]
     known = dict.fromkeys([*children_of(unfinished), *own.resumable_children(), *own.anew])
     # Only the error of a stopped retry still names a descendant that is gone.
-    known |= dict.fromkeys(resuming.named_in(root.run.error if root.run else None))
+    advised = resuming.AnewOptions.from_error(root.run.error if root.run else None)
+    known |= dict.fromkeys(advised.task_ids)
     strangers = [each for each in query.ids if not _descends(state, each, known)]
     return StepNames(root.spec.queue, tuple(strangers))
 

@@ -52,6 +52,7 @@ from quorate.cluster.state_machine.step_values import (
     StepKind,
     StepStatus,
     StopReason,
+    is_stop,
 )
 from quorate.cluster.state_machine.tasks import (
     cancellation,
@@ -67,7 +68,6 @@ from quorate.cluster.state_machine.type_options.records import OptionsByType
 from quorate.cluster.state_machine.workflows.commands import NewStep
 
 RESUMED_MAX: Final = 500  # For one command. That takes about as long as adding 1,000 new children.
-_OPTION: Final = " --anew "
 _REPEATS: Final = "; `anew` would repeat "  # In the reason of each stop for which that is advised.
 _HIDDEN: Final = "is in a queue that the retry's token may not use: retry with another token"
 _NAMED_MAX: Final = 10  # The children in one error.
@@ -79,6 +79,21 @@ class Stop(NamedTuple):
     step: NewStep
     task_id: str  # The one to start anew.
     reason: str
+
+
+class AnewOptions(NamedTuple):
+    """How the error of a stopped task ends. The text is frozen, and the dashboard reads it too."""
+
+    task_ids: list[str]  # The children that it tells its reader to start anew.
+
+    def to_text(self) -> str:
+        """The options of `quorate retry`, each after a space."""
+        return "".join([f" --anew {task_id}" for task_id in self.task_ids])
+
+    @staticmethod
+    def from_error(error: str | None) -> AnewOptions:
+        """The options with which *error* ends. Other errors have none."""
+        return AnewOptions((error or "").split(" --anew ")[1:] if is_stop(error) else [])
 
 
 class Plan(NamedTuple):
@@ -219,11 +234,6 @@ def child_ended(state: State, parent: Task, step: Step, child: Task) -> None:
         step_retries.discard_unseen(state, parent, own)
 
 
-def named_in(error: str | None) -> list[str]:
-    """The ids that the error of a stopped task tells its reader to start anew."""
-    return error.split(_OPTION)[1:] if error is not None and error.startswith(STOPPED) else []
-
-
 def _starts_anew(earlier: Resumable, anew: dict[str, None]) -> bool:
     return earlier.task_id in anew and earlier.stake < ERASURE_AT_STAKE
 
@@ -346,7 +356,7 @@ def _error(state: State, root: Task, stops: list[Stop]) -> str:
         )
     text = f"{_told(stops, _NAMED_MAX)}\n{advice}"
     if advised := [each.task_id for each in stops[:_NAMED_MAX] if _REPEATS in each.reason]:
-        options = "".join([_OPTION + each for each in advised])
+        options = AnewOptions(advised).to_text()
         text += f"\nTo repeat those steps in new tasks: quorate retry {root.id}{keys}{options}"
     return text
 
@@ -354,7 +364,7 @@ def _error(state: State, root: Task, stops: list[Stop]) -> str:
 def _former_error(root: Task, stops: list[Stop]) -> str:
     first, count = stops[0], len(stops) - 1
     others = f" {count:,} more cannot go on either." if count else ""
-    options = "".join([_OPTION + each.task_id for each in stops[:_NAMED_MAX]])
+    options = AnewOptions([stop.task_id for stop in stops[:_NAMED_MAX]]).to_text()
     return (
         f"{STOPPED}: the child {first.task_id}, under the step {first.step.name!r}, {first.reason}."
         f"{others} To run it again from its start, and leave the other children alone, retry with"

@@ -40,7 +40,7 @@ from quorate.cluster.state_machine.step_values import THIRD_REPLAY
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry, Submit, Wake
 from quorate.cluster.state_machine.workflows.commands import Restart, Signal
 from quorate.cluster.state_machine.workflows.queries import GetSteps
-from quorate.cluster.state_machine.workflows.resuming import named_in
+from quorate.cluster.state_machine.workflows.resuming import AnewOptions
 
 REPEATED = 0.3  # The share of signals that repeat an earlier one.
 _UNFINISHED = (TaskStatus.BLOCKED, TaskStatus.BLOCKED, TaskStatus.PROCESSING, None)
@@ -152,7 +152,8 @@ class WorkflowUser(Client):
     async def _with_choices(self, retry: Retry) -> Retry:
         """Follow the advice of a stopped retry, or keep the keys."""
         task = (await self.read(GetTask(retry.task_id), kind=RequestKind.STALE)).value
-        anew = named_in(task.error) if task is not None and self.dice.random() < 0.7 else []
+        error = task.error if task is not None and self.dice.random() < 0.7 else None
+        anew = AnewOptions.from_error(error).task_ids
         keeps_keys = retry.from_step is None and self.dice.random() < 0.4
         if self.plan.knobs["has_mending"] and self.knows(CHILD_RETRIES_FROM):
             retry = replace(retry, visible=self.dice.choice((None, None, QUEUES[:1])))

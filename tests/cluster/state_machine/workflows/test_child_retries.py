@@ -442,7 +442,10 @@ def test_no_error_advises_to_repeat_a_child_that_somebody_has_cancelled(driver):
 
     driver.replay_child(payload=b"[]")
 
-    assert (driver.status("a"), resuming.named_in(driver.task("a").error)) == ("failed", [])
+    assert (
+        driver.status("a"),
+        resuming.AnewOptions.from_error(driver.task("a").error).task_ids,
+    ) == ("failed", [])
 
 
 @pytest.mark.parametrize("replay", [2, 3])
@@ -480,7 +483,7 @@ def test_a_child_with_an_erased_descendant_does_not_start_anew(driver, payload):
     driver.do(retry)
 
     assert driver.replay_child(payload=payload) == "b"
-    assert resuming.named_in(driver.task("a").error) == []
+    assert resuming.AnewOptions.from_error(driver.task("a").error).task_ids == []
 
 
 @pytest.mark.parametrize("stage", range(4))

@@ -164,7 +164,9 @@ def test_a_changed_child_stops_each_retry_until_one_names_it(driver, changes, re
             True,
         )
 
-    driver.do(Retry("a", anew=tuple(resuming.named_in(driver.task("a").error))))
+    driver.do(
+        Retry("a", anew=tuple(resuming.AnewOptions.from_error(driver.task("a").error).task_ids))
+    )
 
     assert driver.status(driver.replay_child(**changes)) == "pending"
     assert driver.left_after(2 * DAY_MS) == ""
