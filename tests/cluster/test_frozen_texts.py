@@ -4,7 +4,7 @@ import pytest
 
 from quorate.cluster.frozen_texts import BY_DEPENDENCY, INCOMPLETE, RESUBMITTED
 from quorate.cluster.state_machine.step_values import StopReason, is_stop
-from quorate.cluster.state_machine.workflows.resuming import AnewOptions
+from quorate.cluster.state_machine.workflows.resuming import AnewAdvice, AnewOptions
 
 
 @pytest.mark.parametrize(
@@ -41,3 +41,11 @@ def test_the_children_to_start_anew_are_read_only_from_the_error_of_a_stop():
     assert options.to_text() == " --anew b --anew c"
     assert AnewOptions.from_error(f"retry_stopped: quorate retry a{options.to_text()}") == options
     assert AnewOptions.from_error(f"OSError: {options.to_text()}").task_ids == []
+
+
+def test_the_advice_to_start_anew_is_read_as_it_was_written():
+    advice = AnewAdvice("is gone", "2 completed steps")
+
+    assert advice.to_reason() == "is gone; `anew` would repeat 2 completed steps"
+    assert AnewAdvice.from_reason(advice.to_reason()) == advice
+    assert AnewAdvice.from_reason("is gone; it cannot start anew") is None

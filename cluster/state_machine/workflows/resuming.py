@@ -68,7 +68,7 @@ from quorate.cluster.state_machine.type_options.records import OptionsByType
 from quorate.cluster.state_machine.workflows.commands import NewStep
 
 RESUMED_MAX: Final = 500  # For one command. That takes about as long as adding 1,000 new children.
-_REPEATS: Final = "; `anew` would repeat "  # In the reason of each stop for which that is advised.
+_REPEATS: Final = "; `anew` would repeat "
 _HIDDEN: Final = "is in a queue that the retry's token may not use: retry with another token"
 _NAMED_MAX: Final = 10  # The children in one error.
 
@@ -79,6 +79,23 @@ class Stop(NamedTuple):
     step: NewStep
     task_id: str  # The one to start anew.
     reason: str
+
+
+class AnewAdvice(NamedTuple):
+    """The reason of a stop for which `anew` is advised. It is stored, so its text is frozen."""
+
+    cause: str
+    repeated_work: str
+
+    def to_reason(self) -> str:
+        """The text for `Stop.reason`."""
+        return f"{self.cause}{_REPEATS}{self.repeated_work}"
+
+    @staticmethod
+    def from_reason(reason: str) -> AnewAdvice | None:
+        """The inverse of `to_reason`. None if *reason* does not advise `anew`."""
+        cause, found, repeated_work = reason.partition(_REPEATS)
+        return AnewAdvice(cause, repeated_work) if found else None
 
 
 class AnewOptions(NamedTuple):
@@ -262,7 +279,7 @@ def _explained(state: State, child: Task | None, stake: int, reason: str) -> str
     if stake == ERASURE_AT_STAKE:
         return f"{reason}; it cannot start anew, because one of its descendants was erased"
     if child is None:
-        return f"{reason}{_REPEATS}all that it has done"
+        return AnewAdvice(reason, "all that it has done").to_reason()
     own, told = steps_of(child) or Steps(0), f"({child.spec.type}, {child.status}) {reason}"
     if own.is_withdrawn:
         told += "; it was not its parent that cancelled it, so it may not be meant to run"
@@ -270,7 +287,8 @@ def _explained(state: State, child: Task | None, stake: int, reason: str) -> str
         return told + is_kept * ". To go on without it, retry it by its id: it stays cancelled"
     count = step_retries.completed_work(own.by_name.values())
     below = ", and those of its children" if own.children else ""
-    return f"{told}{_REPEATS}{count:,} completed {'step' if count == 1 else 'steps'}{below}"
+    work = f"{count:,} completed {'step' if count == 1 else 'steps'}{below}"
+    return AnewAdvice(told, work).to_reason()
 
 
 def _is_alike(child: Task, earlier: Resumable, new: NewStep, submitted: NewTask) -> bool:
@@ -355,7 +373,8 @@ def _error(state: State, root: Task, stops: list[Stop]) -> str:
             f"{how if keys else ', and also with'} `--from STEP`, which keeps its earlier steps."
         )
     text = f"{_told(stops, _NAMED_MAX)}\n{advice}"
-    if advised := [each.task_id for each in stops[:_NAMED_MAX] if _REPEATS in each.reason]:
+    advised = [stop.task_id for stop in stops[:_NAMED_MAX] if AnewAdvice.from_reason(stop.reason)]
+    if advised:
         options = AnewOptions(advised).to_text()
         text += f"\nTo repeat those steps in new tasks: quorate retry {root.id}{keys}{options}"
     return text
