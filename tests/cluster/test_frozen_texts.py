@@ -3,6 +3,7 @@
 import pytest
 
 from quorate.cluster.frozen_texts import BY_DEPENDENCY, INCOMPLETE, RESUBMITTED
+from quorate.cluster.state_machine.flow_control.pauses import PauseSubject
 from quorate.cluster.state_machine.step_values import StopReason, is_stop
 from quorate.cluster.state_machine.workflows.resuming import AnewAdvice, AnewOptions
 
@@ -49,3 +50,11 @@ def test_the_advice_to_start_anew_is_read_as_it_was_written():
     assert advice.to_reason() == "is gone; `anew` would repeat 2 completed steps"
     assert AnewAdvice.from_reason(advice.to_reason()) == advice
     assert AnewAdvice.from_reason("is gone; it cannot start anew") is None
+
+
+@pytest.mark.parametrize(
+    ("tenant", "text"), [(None, "limit api"), ("a b", "limit api of the tenant a b")]
+)
+def test_the_subject_of_a_pause_is_read_as_it_was_written(tenant, text):
+    assert PauseSubject("api", tenant).to_text() == text
+    assert PauseSubject.from_text(text) == ("api", tenant)

@@ -7,6 +7,7 @@ task that began them. Running tasks go on.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
@@ -34,6 +35,23 @@ from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
 
 
+class PauseSubject(NamedTuple):
+    """What an event about a pause names. Events are stored, so the text is frozen."""
+
+    name: str
+    tenant: str | None
+
+    def to_text(self) -> str:
+        """The text for the event, which may cut it off."""
+        of_tenant = f" of the tenant {self.tenant}" if self.tenant else ""
+        return f"limit {self.name}{of_tenant}"
+
+    @staticmethod
+    def from_text(text: str) -> PauseSubject:
+        """The inverse of `to_text`. The name of a limit has no spaces."""
+        return PauseSubject(text.split(" ")[1], text.partition(" of the tenant ")[2] or None)
+
+
 def begin(state: State, task: Task, name: str, duration_ms: int, of_step: Limits) -> Refused | None:
     """Pause a limit of *task* or of its function. A pause that lasts longer is not shortened."""
     spec = task.spec
@@ -56,7 +74,7 @@ def begin(state: State, task: Task, name: str, duration_ms: int, of_step: Limits
     pause = Pause(until_ms, name, tenant or "")
     state.bytes_used += _bytes_of(pause)
     _enter(state, pause)
-    state.happened_to_cluster("limit_paused", error=_subject(name, tenant))
+    state.happened_to_cluster("limit_paused", error=PauseSubject(name, tenant).to_text())
     return None
 
 
@@ -75,7 +93,9 @@ def resume_limit(state: State, command: ResumeLimit) -> Noted | Refused:
         limit.limiter(pause.tenant or None).line_until = 0  # Its turns were after the pause.
         _end(state, limit, pause)
     if ended:
-        state.happened_to_cluster("limit_resumed", error=_subject(command.name, command.tenant))
+        state.happened_to_cluster(
+            "limit_resumed", error=PauseSubject(command.name, command.tenant).to_text()
+        )
     return Noted(is_news=bool(ended))
 
 
@@ -87,9 +107,9 @@ def drop_all(state: State, limit: Limit) -> None:
 
 def without_tenant(text: str, tenant: str) -> str:
     """The text of an event about a pause, without the name *tenant*."""
-    name = text.split(" ")[1]
-    is_meant = text == _subject(name, tenant)[:EVENT_ERROR_MAX]
-    return _subject(name, ERASED) if is_meant else text
+    name = PauseSubject.from_text(text).name
+    is_meant = text == PauseSubject(name, tenant).to_text()[:EVENT_ERROR_MAX]
+    return PauseSubject(name, ERASED).to_text() if is_meant else text
 
 
 def _next_ms(state: State) -> int | None:
@@ -102,7 +122,9 @@ def _end_due(state: State) -> bool:
     if first is None or first.until_ms > state.now.wall_ms:
         return False
     _end(state, state.flow.by_key[first.name], first)
-    state.happened_to_cluster("limit_resumed", error=_subject(first.name, first.tenant))
+    state.happened_to_cluster(
+        "limit_resumed", error=PauseSubject(first.name, first.tenant).to_text()
+    )
     return True
 
 
@@ -130,10 +152,6 @@ def _tell_limiter(state: State, limit: Limit, tenant: str | None, until_ms: int 
     if limiter is not None:
         limiter.paused_until_ms = until_ms
         usage.reopen(state, limiter)
-
-
-def _subject(name: str, tenant: str | None) -> str:
-    return f"limit {name} of the tenant {tenant}" if tenant else f"limit {name}"
 
 
 def _bytes_of(pause: Pause) -> int:
