@@ -29,8 +29,6 @@ PAUSED_TENANTS_MAX: Final = 20  # How many paused tenants the view of a limit na
 # In these events of the store, `queue` is the bucket and `error` is the key.
 DEBOUNCE_AHEAD_US: Final = 10_000_000  # How far a submitter's clock may be ahead of the cluster's.
 DEBOUNCE_TAIL: Final = 12  # How many digits the id from an outbox shares with its debounced key.
-# The error of an attempt that a handler has ended with `Retry`. A colon and a reason may follow.
-CHOSEN_RETRY: Final = "Retry"
 
 KEY_EVENT_KINDS: Final = ("key_stored", "key_deleted", "key_expired", "key_evicted")
 EVENT_KINDS: Final = (

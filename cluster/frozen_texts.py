@@ -28,3 +28,17 @@ BY_DEPENDENCY: Final = Prefix("its dependency")
 # The error of a workflow from a backup: until its last part has come, and afterwards.
 INCOMPLETE: Final = Prefix("resubmit_incomplete:")
 RESUBMITTED: Final = Prefix("resubmitted:")
+
+
+class ChosenRetry:
+    """The error of an attempt that a handler has ended with `Retry`."""
+
+    @staticmethod
+    def message(reason: str) -> str:
+        """The error for *reason*, which may be empty."""
+        return f"Retry: {reason}" if reason else "Retry"
+
+    @staticmethod
+    def matches(error: str | None) -> bool:
+        """Whether *error* is of this kind."""
+        return (error or "").partition(":")[0] == "Retry"

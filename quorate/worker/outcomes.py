@@ -11,7 +11,7 @@ from signal import SIGINT, SIGTERM
 from subprocess import CalledProcessError
 from typing import Any, Literal
 
-from quorate.cluster.constants import CHOSEN_RETRY
+from quorate.cluster.frozen_texts import ChosenRetry
 from quorate.cluster.system.signals import STATUS_CONTROL_C_EXIT
 from quorate.worker.context import GiveUp, NotStarted
 from quorate.worker.exceptions import (
@@ -180,7 +180,7 @@ def _chosen(retry: Retry) -> Failed:
         reason = f"{type(cause).__name__}: {message_of(cause)}"
     if not retry.counts:
         return Failed(_bounded(reason), choice=retry.choice)
-    text = f"{CHOSEN_RETRY}: {reason}" if reason else CHOSEN_RETRY
+    text = ChosenRetry.message(reason)
     return Failed(_bounded(text), exception=describe(retry), choice=retry.choice)
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.frozen_texts import BY_DEPENDENCY, INCOMPLETE, RESUBMITTED
+from quorate.cluster.frozen_texts import BY_DEPENDENCY, INCOMPLETE, RESUBMITTED, ChosenRetry
 from quorate.cluster.state_machine.flow_control.pauses import PauseSubject
 from quorate.cluster.state_machine.step_values import StopReason, is_stop
 from quorate.cluster.state_machine.workflows.resuming import AnewAdvice, AnewOptions
@@ -58,3 +58,10 @@ def test_the_advice_to_start_anew_is_read_as_it_was_written():
 def test_the_subject_of_a_pause_is_read_as_it_was_written(tenant, text):
     assert PauseSubject("api", tenant).to_text() == text
     assert PauseSubject.from_text(text) == ("api", tenant)
+
+
+def test_a_retry_that_a_handler_has_chosen_is_recognised_with_and_without_a_reason():
+    errors = [ChosenRetry.message(""), ChosenRetry.message("busy")]
+
+    assert errors == ["Retry", "Retry: busy"]
+    assert list(filter(ChosenRetry.matches, [*errors, "RetryError: busy", None])) == errors

@@ -8,6 +8,7 @@ from __future__ import annotations
 from itertools import accumulate
 from typing import Final
 
+from quorate.cluster.frozen_texts import ChosenRetry
 from quorate.cluster.state_machine.event_history import START
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.problems.census import (
@@ -20,7 +21,6 @@ from quorate.cluster.state_machine.problems.census import (
     chunks,
     tally_of,
 )
-from quorate.cluster.state_machine.problems.retrying import is_chosen
 
 FAILING_WORKER: Final = "failing_worker"
 
@@ -48,7 +48,7 @@ def count(view: Viewpoint, found: Found) -> Work:
                 is_recent
                 and event.worker_id
                 and event.queue
-                and not is_chosen(event.error)
+                and not ChosenRetry.matches(event.error)
                 and view.sees(event.queue)
             ):
                 task = state.tables.tasks.get(event.task_id or "")

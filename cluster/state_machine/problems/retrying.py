@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final, NamedTuple
 
-from quorate.cluster.constants import CHOSEN_RETRY
+from quorate.cluster.frozen_texts import ChosenRetry
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.model import PROCESSING, RETRYING
 from quorate.cluster.state_machine.problems.census import (
@@ -175,7 +175,7 @@ class _Count:
         error = (step.outcome or StepOutcome()).error
         attempts_max = attempts.max_attempts or task.spec.policy.max_attempts
         is_polling = not attempts.has_counted or (
-            is_chosen(error) and 2 * attempts.failed < attempts_max
+            ChosenRetry.matches(error) and 2 * attempts.failed < attempts_max
         )
         if attempts.has_counted:
             group = self.add(
@@ -187,18 +187,13 @@ class _Count:
             self.work += CHUNK
 
 
-def is_chosen(error: str | None) -> bool:
-    """Whether a handler has ended its attempt with `Retry`."""
-    return (error or "").partition(":")[0] == CHOSEN_RETRY
-
-
 def _task_polls(view: Viewpoint, task: Task, run: Run) -> bool:
     """Whether the handler has asked for the retry, and most attempts are left.
 
     Workers in other languages only give a delay. They are then not avoided.
     """
     gave_delays = view.state.machine_version >= OTHER_WORKER_FROM and not run.failed_on
-    is_deliberate = is_chosen(run.error) or (gave_delays and not run.unstarted_by)
+    is_deliberate = ChosenRetry.matches(run.error) or (gave_delays and not run.unstarted_by)
     return is_deliberate and 2 * run.attempts < task.spec.policy.max_attempts
 
 
