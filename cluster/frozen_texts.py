@@ -28,6 +28,8 @@ BY_DEPENDENCY: Final = Prefix("its dependency")
 # The error of a workflow from a backup: until its last part has come, and afterwards.
 INCOMPLETE: Final = Prefix("resubmit_incomplete:")
 RESUBMITTED: Final = Prefix("resubmitted:")
+# The error of an invalid child or sleep.
+REJECTED: Final = Prefix("the cluster rejected a step", ": ")
 
 
 class ChosenRetry:

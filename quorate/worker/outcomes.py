@@ -11,7 +11,7 @@ from signal import SIGINT, SIGTERM
 from subprocess import CalledProcessError
 from typing import Any, Literal
 
-from quorate.cluster.frozen_texts import ChosenRetry
+from quorate.cluster.frozen_texts import REJECTED, ChosenRetry
 from quorate.cluster.system.signals import STATUS_CONTROL_C_EXIT
 from quorate.worker.context import GiveUp, NotStarted
 from quorate.worker.exceptions import (
@@ -25,7 +25,7 @@ from quorate.worker.exceptions import (
 from quorate.worker.other_verbs import advice_for_attribute
 from quorate.worker.outcome_options import is_unlisted
 from quorate.worker.retry import Retry
-from quorate.worker.steps.errors import REJECTED, advice_for, is_saved
+from quorate.worker.steps.errors import advice_for, is_saved
 
 ERROR_CHARACTERS_MAX = 10_000
 _UNLISTED = " (not retried: it is not in retry_on)"
@@ -207,7 +207,7 @@ def unsuspended(code: object, detail: str) -> Failed:
     """What to report if the cluster has refused to suspend or restart a task."""
     if code == "upgrade_pending":
         return failure(Retry(detail, counts=False))
-    return Failed(f"{REJECTED}: {detail}", retry=False)
+    return Failed(REJECTED.message(detail), retry=False)
 
 
 def is_interruption(error: BaseException, *, is_certain: bool = False) -> bool:

@@ -2,7 +2,13 @@
 
 import pytest
 
-from quorate.cluster.frozen_texts import BY_DEPENDENCY, INCOMPLETE, RESUBMITTED, ChosenRetry
+from quorate.cluster.frozen_texts import (
+    BY_DEPENDENCY,
+    INCOMPLETE,
+    REJECTED,
+    RESUBMITTED,
+    ChosenRetry,
+)
 from quorate.cluster.state_machine.flow_control.pauses import PauseSubject
 from quorate.cluster.state_machine.step_values import StopReason, is_stop
 from quorate.cluster.state_machine.workflows.resuming import AnewAdvice, AnewOptions
@@ -14,6 +20,7 @@ from quorate.cluster.state_machine.workflows.resuming import AnewAdvice, AnewOpt
         (BY_DEPENDENCY, "its dependency rest"),
         (INCOMPLETE, "resubmit_incomplete: rest"),
         (RESUBMITTED, "resubmitted: rest"),
+        (REJECTED, "the cluster rejected a step: rest"),
     ],
 )
 def test_a_prefix_recognises_its_own_messages_only(prefix, text):

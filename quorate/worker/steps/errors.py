@@ -8,7 +8,6 @@ from typing import Any
 from quorate.cluster.errors import QuorateError
 
 INVALID_PREFIX = "invalid:"  # Of the failed step that stands for an `InvalidSignal`.
-REJECTED = "the cluster rejected a step"  # The start of the error of an invalid child or sleep.
 
 
 class SavedError(QuorateError):

@@ -12,6 +12,7 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
+from quorate.cluster.frozen_texts import REJECTED
 from quorate.cluster.state_machine.step_values import CLEANUP, SIGNAL_PREFIX, signal_step
 from quorate.conversion.annotations import Misfit
 from quorate.conversion.results import ANYTHING, ResultType
@@ -20,7 +21,6 @@ from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.journal import Saved
 from quorate.worker.steps.errors import (
     INVALID_PREFIX,
-    REJECTED,
     InvalidSignal,
     SignalTimeout,
     StepFailed,
@@ -173,7 +173,7 @@ class Single(Part):
 
     def _was_rejected(self, saved: Saved) -> bool:
         error = saved.failure(self.name).error if saved.status == "failed" else None
-        return (error or "").startswith(REJECTED)
+        return REJECTED.matches(error)
 
     def settle(self, replay: Replay) -> None:
         saved = replay.saved[self.name]

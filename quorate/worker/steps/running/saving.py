@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, Protocol
 
+from quorate.cluster.frozen_texts import REJECTED
 from quorate.cluster.state_machine.step_values import CLEANUP
 from quorate.tracing.active import carried
 from quorate.worker.context import GiveUp
@@ -21,7 +22,6 @@ from quorate.worker.session.actions import Object, OnAnswer
 from quorate.worker.steps.core.journal import JournalCache
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.core.unsaved import Unsaved
-from quorate.worker.steps.errors import REJECTED
 
 if TYPE_CHECKING:
     from quorate.worker.steps.running.engine import Engine
@@ -160,7 +160,7 @@ def _failure(status: int, problem: Object) -> Exception:
     detail = problem.get("detail", f"HTTP status {status}")
     if status == _FULL or problem.get("code") == "upgrade_pending":
         return Retry(detail, after=GIVE_BACK_SECONDS, counts=False)
-    return GiveUp(f"{REJECTED}: {detail}")
+    return GiveUp(REJECTED.message(detail))
 
 
 class Saver:
