@@ -5,6 +5,7 @@ the state machine needs stands there. This module imports nothing of ours, and m
 the state machine.
 """
 
+import re
 from typing import Final, NamedTuple
 
 
@@ -44,3 +45,35 @@ class ChosenRetry:
     def matches(error: str | None) -> bool:
         """Whether *error* is of this kind."""
         return (error or "").partition(":")[0] == "Retry"
+
+
+class StepFailure:
+    """The message of `StepFailed`, and the advice that may follow it in the error of a workflow."""
+
+    # Bulk actions select tasks by this expression, so a change needs a new version of the rules.
+    _STEP = re.compile(r"""\bstep (['"])(.{1,255}?)\1 (?:failed|was cancelled)""", re.ASCII)
+    _WRAPPING = re.compile(
+        r"""^(?:StepFailed: step (?:'[^']*'|"[^"]*") failed: )+|\. To start over, .*"""
+    )
+    MASKED: Final = "step …"  # How the message begins in the pattern of an error.
+
+    @staticmethod
+    def message(step: str, status: str, error: str | None) -> str:
+        """The message for a *step* that has ended with this *status* and *error*."""
+        how = "was cancelled" if status == "cancelled" else status
+        return f"step {step!r} {how}: {error}" if error else f"step {step!r} {how}"
+
+    @staticmethod
+    def advice(start: str) -> str:
+        """The advice to resume from the step that *start* describes."""
+        return f". To start over, use `quorate resume ID --from STEP` with {start}"
+
+    @classmethod
+    def steps_in(cls, line: str) -> list[str]:
+        """The names of the steps in the first *line* of an error, outermost first."""
+        return [name for _, name in cls._STEP.findall(line)]
+
+    @classmethod
+    def error_in(cls, line: str) -> str:
+        """The error of the innermost step, without the advice. Other lines stay as they are."""
+        return cls._WRAPPING.sub("", line)

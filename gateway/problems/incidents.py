@@ -5,10 +5,10 @@ A plain task, a step, a child and the workflow that fails with it all belong to 
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from functools import lru_cache
 
+from quorate.cluster.frozen_texts import StepFailure
 from quorate.cluster.state_machine.problems.census import Tally
 from quorate.cluster.state_machine.problems.retrying import Group, Retrying
 from quorate.cluster.state_machine.records.error_groups import Cause, cause_of
@@ -20,10 +20,6 @@ INCIDENTS_MAX = 20_000  # Further errors are counted as one incident.
 _UNUSUAL_MIN = 3  # With fewer failed attempts, the cause may be chance.
 _RECENT_MS = 600_000
 _KEY_CHARACTERS = 120  # A step's error is cut earlier than a task's.
-# What a worker puts around the error of a step when the workflow fails.
-_WRAPPING = re.compile(
-    r"""^(?:StepFailed: step (?:'[^']*'|"[^"]*") failed: )+|\. To start over, .*"""
-)
 
 
 class Incident(Tally):
@@ -133,7 +129,7 @@ class Incidents:
 
 @lru_cache(maxsize=4_096)
 def _root_of(line: str) -> tuple[str, Cause]:
-    error = _WRAPPING.sub("", line)
+    error = StepFailure.error_in(line)
     group, variant = cause_of(error)
     return error, Cause(group[:_KEY_CHARACTERS], variant)
 

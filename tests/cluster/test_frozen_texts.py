@@ -8,10 +8,13 @@ from quorate.cluster.frozen_texts import (
     REJECTED,
     RESUBMITTED,
     ChosenRetry,
+    StepFailure,
 )
 from quorate.cluster.state_machine.flow_control.pauses import PauseSubject
+from quorate.cluster.state_machine.records.error_groups import cause_of
 from quorate.cluster.state_machine.step_values import StopReason, is_stop
 from quorate.cluster.state_machine.workflows.resuming import AnewAdvice, AnewOptions
+from quorate.worker.steps.errors import StepFailed
 
 
 @pytest.mark.parametrize(
@@ -72,3 +75,20 @@ def test_a_retry_that_a_handler_has_chosen_is_recognised_with_and_without_a_reas
 
     assert errors == ["Retry", "Retry: busy"]
     assert list(filter(ChosenRetry.matches, [*errors, "RetryError: busy", None])) == errors
+
+
+def test_the_steps_and_the_error_of_a_failed_workflow_are_read_as_they_were_written():
+    inner = StepFailed("it's#1", error="OSError: offline")
+    outer = StepFailed("order#1", error=f"StepFailed: {inner}")
+    line = f"StepFailed: {outer}{StepFailure.advice('a step')}"
+
+    assert str(inner) == """step "it's#1" failed: OSError: offline"""
+    assert StepFailure.steps_in(line) == ["order#1", "it's#1"]
+    assert StepFailure.error_in(line) == "OSError: offline"
+    assert StepFailure.MASKED in cause_of(line).group
+
+
+def test_a_cancelled_step_is_read_as_it_was_written():
+    message = StepFailure.message("a#1", "cancelled", None)
+
+    assert (message, StepFailure.steps_in(message)) == ("step 'a#1' was cancelled", ["a#1"])

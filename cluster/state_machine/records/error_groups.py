@@ -16,6 +16,7 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
+from quorate.cluster.frozen_texts import StepFailure
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.records.error_patterns import first_line, masked, shortened
 from quorate.cluster.state_machine.records.tasks import Task
@@ -48,8 +49,6 @@ _NAME: Final = re.compile(
     r"""(['"`])([^'"`]{1,128}+)\1""",
     re.ASCII,
 )
-# As `StepFailed` writes it.
-_STEP: Final = re.compile(r"""\bstep (['"])(.{1,255}?)\1 (?:failed|was cancelled)""", re.ASCII)
 
 
 class Cause(NamedTuple):
@@ -88,7 +87,7 @@ def step_label(name: str) -> str:
 
 def step_in(error: str | None) -> str | None:
     """The label of the step that *error* names. One in a child has a path, as `order/charge`."""
-    return "/".join([step_label(name) for _, name in _STEP.findall(first_line(error))]) or None
+    return "/".join(map(step_label, StepFailure.steps_in(first_line(error)))) or None
 
 
 def _code_in(line: str) -> str | None:

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import ClassVar, Final, NamedTuple
 
+from quorate.cluster.frozen_texts import StepFailure
 from quorate.cluster.state_machine import search_cache
 from quorate.cluster.state_machine.archive import blocks, rows
 from quorate.cluster.state_machine.archive.block_filter import BlockFilter
@@ -243,7 +244,7 @@ def _shares(found: dict[Cause, list[Task]]) -> list[Share]:
     type_names: dict[str, str] = {}
     for cause, failed in found.items():
         parts: dict[tuple[str, str | None], list[Task]] = {}
-        has_step = "step …" in cause.group
+        has_step = StepFailure.MASKED in cause.group
         for task in failed:
             step = step_in(_error_of(task)) if has_step else None
             parts.setdefault((task.spec.queue, step), []).append(task)

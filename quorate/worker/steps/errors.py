@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from quorate.cluster.errors import QuorateError
+from quorate.cluster.frozen_texts import StepFailure
 
 INVALID_PREFIX = "invalid:"  # Of the failed step that stands for an `InvalidSignal`.
 
@@ -17,7 +18,7 @@ class SavedError(QuorateError):
 
     def advise(self, start: str) -> None:
         """Note that only a retry from the step that *start* describes discards this error."""
-        self._advice = f". To start over, use `quorate resume ID --from STEP` with {start}"
+        self._advice = StepFailure.advice(start)
 
 
 class StepFailed(SavedError):
@@ -39,8 +40,7 @@ class StepFailed(SavedError):
         exception_type: str | None = None,
         attributes: Mapping[str, Any] | None = None,
     ) -> None:
-        how = "was cancelled" if status == "cancelled" else status
-        super().__init__(f"step {step!r} {how}: {error}" if error else f"step {step!r} {how}")
+        super().__init__(StepFailure.message(step, status, error))
         self.step = step
         self.status = status
         self.error = error
