@@ -77,3 +77,20 @@ class StepFailure:
     def error_in(cls, line: str) -> str:
         """The error of the innermost step, without the advice. Other lines stay as they are."""
         return cls._WRAPPING.sub("", line)
+
+
+class FieldDetail(NamedTuple):
+    """The detail of a refusal that concerns one field of the request."""
+
+    field: str
+    message: str
+
+    def to_text(self) -> str:
+        """The text for `Refused.detail`."""
+        return f"{self.field}: {self.message}"
+
+    @staticmethod
+    def from_text(detail: str) -> "FieldDetail":
+        """The inverse of `to_text`."""
+        field, _, message = detail.partition(": ")
+        return FieldDetail(field, message)

@@ -26,6 +26,7 @@ from quorate.cluster.errors import (
     Overloaded,
     QuorateError,
 )
+from quorate.cluster.frozen_texts import FieldDetail
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.protocol.validation.fields import ERRORS_MAX, Members, Shape
 
@@ -220,8 +221,7 @@ def raise_errors(members: Members) -> None:
 def of_refusal(refused: Refused, headers: Mapping[str, str]) -> Problem:
     """Convert a refusal from the state machine to a `Problem`, usually with the same code."""
     if refused.refusal in _OF_FIELDS:
-        field, _, message = refused.detail.partition(": ")
-        errors = [FieldError(field, message)]
+        errors = [FieldError(*FieldDetail.from_text(refused.detail))]
         return Problem("invalid", refused.detail, errors=errors, headers=headers)
     return Problem(_code_of(refused.refusal), refused.detail, headers=headers)
 

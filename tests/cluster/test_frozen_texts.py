@@ -8,6 +8,7 @@ from quorate.cluster.frozen_texts import (
     REJECTED,
     RESUBMITTED,
     ChosenRetry,
+    FieldDetail,
     StepFailure,
 )
 from quorate.cluster.state_machine.flow_control.pauses import PauseSubject
@@ -92,3 +93,10 @@ def test_a_cancelled_step_is_read_as_it_was_written():
     message = StepFailure.message("a#1", "cancelled", None)
 
     assert (message, StepFailure.steps_in(message)) == ("step 'a#1' was cancelled", ["a#1"])
+
+
+def test_the_field_of_a_refusal_is_read_as_it_was_written():
+    detail = FieldDetail("from", "task a has no step 'b: c'")
+
+    assert detail.to_text() == "from: task a has no step 'b: c'"
+    assert FieldDetail.from_text(detail.to_text()) == detail

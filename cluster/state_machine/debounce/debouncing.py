@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from quorate.cluster.constants import DEBOUNCE_AHEAD_US
+from quorate.cluster.frozen_texts import FieldDetail
 from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.debounce.records import (
@@ -151,11 +152,11 @@ def _refusal(state: State, debounce: Debounce) -> Refused | None:
     ahead_us = debounce.made_us - _now_us(state)
     if ahead_us <= DEBOUNCE_AHEAD_US:
         return None
-    return Refused(
-        Refusal.CLOCK_AHEAD,
-        f"debounce_at: is {-(-ahead_us // _US_PER_SECOND):,} s ahead of the cluster's clock, the "
-        f"limit is {DEBOUNCE_AHEAD_US // _US_PER_SECOND} s; correct the clocks",
+    message = (
+        f"is {-(-ahead_us // _US_PER_SECOND):,} s ahead of the cluster's clock, the "
+        f"limit is {DEBOUNCE_AHEAD_US // _US_PER_SECOND} s; correct the clocks"
     )
+    return Refused(Refusal.CLOCK_AHEAD, FieldDetail("debounce_at", message).to_text())
 
 
 def _rank_after(state: State, new: NewTask, newest: Rank | None) -> Rank | None:

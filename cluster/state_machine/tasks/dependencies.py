@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from quorate.cluster.frozen_texts import BY_DEPENDENCY
+from quorate.cluster.frozen_texts import BY_DEPENDENCY, FieldDetail
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.records import Archive
@@ -48,11 +48,12 @@ def check(
         for task_id in (new.extras or NO_EXTRAS).depends_on if is_new else ():
             task = lookups.known_task(state, task_id)
             if task_id not in earlier and (task is None or not matches(visible, task.spec.queue)):
-                return Refused(
-                    Refusal.DEPENDENCY_UNKNOWN,
-                    f"depends_on: task {task_id} is not known; a dependency must exist, "
+                detail = FieldDetail(
+                    "depends_on",
+                    f"task {task_id} is not known; a dependency must exist, "
                     "or come earlier in the same batch",
                 )
+                return Refused(Refusal.DEPENDENCY_UNKNOWN, detail.to_text())
         earlier[new.id] = None
     return None
 

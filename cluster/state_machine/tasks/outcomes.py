@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.cluster.frozen_texts import FieldDetail
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.records import Archive
@@ -343,8 +344,8 @@ def fail(state: State, command: Fail) -> Accepted | Refused:
 
     step = None if command.step is None else step_failures.failing_step(run, command.step)
     if command.step is not None and step is None:
-        detail = f"step: task {task.id} has no failed attempt of a step {command.step!r}"
-        return Refused(Refusal.STEP_UNKNOWN, detail)
+        message = f"task {task.id} has no failed attempt of a step {command.step!r}"
+        return Refused(Refusal.STEP_UNKNOWN, FieldDetail("step", message).to_text())
     if command.pause is not None:
         delay_ms = _delay_ms(task, run.attempts + 1, command.retry_after_ms)
         limits: Limits = ()

@@ -5,6 +5,7 @@ A *resume* is a retry with fixed options: see `Retry.resuming`.
 
 from __future__ import annotations
 
+from quorate.cluster.frozen_texts import FieldDetail
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.records import NEVER
@@ -170,8 +171,8 @@ def carry_out(
 
 def unknown_step(task: Task, name: str) -> Refused:
     """The refusal of a `from` that names no step."""
-    detail = f"from: task {task.id} has no step {name!r}{_suggestion(task, name)}"
-    return Refused(Refusal.STEP_UNKNOWN, detail)
+    message = f"task {task.id} has no step {name!r}{_suggestion(task, name)}"
+    return Refused(Refusal.STEP_UNKNOWN, FieldDetail("from", message).to_text())
 
 
 def _suggestion(task: Task, name: str) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.cluster.frozen_texts import FieldDetail
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
@@ -106,7 +107,8 @@ def suspend(state: State, command: Suspend) -> Accepted | Refused:
     for names in command.until:
         for name in names:
             if name not in known and not name.startswith(SIGNAL_PREFIX):
-                return Refused(Refusal.STEP_UNKNOWN, f"until: task {task.id} has no step {name!r}")
+                field = FieldDetail("until", f"task {task.id} has no step {name!r}")
+                return Refused(Refusal.STEP_UNKNOWN, field.to_text())
 
     own = begin(state, task, run, command.replay)
     if not (run.losses and _waits_for_limit(own)):  # The function that crashes may not have run.
