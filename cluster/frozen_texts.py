@@ -31,6 +31,8 @@ INCOMPLETE: Final = Prefix("resubmit_incomplete:")
 RESUBMITTED: Final = Prefix("resubmitted:")
 # The error of an invalid child or sleep.
 REJECTED: Final = Prefix("the cluster rejected a step", ": ")
+# The message of `Undecodable` for a value with too many levels.
+TOO_DEEP: Final = Prefix("nested", " deeper than ")
 
 
 class ChosenRetry:

@@ -7,6 +7,7 @@ from quorate.cluster.frozen_texts import (
     INCOMPLETE,
     REJECTED,
     RESUBMITTED,
+    TOO_DEEP,
     ChosenRetry,
     FieldDetail,
     StepFailure,
@@ -25,6 +26,7 @@ from quorate.worker.steps.errors import StepFailed
         (INCOMPLETE, "resubmit_incomplete: rest"),
         (RESUBMITTED, "resubmitted: rest"),
         (REJECTED, "the cluster rejected a step: rest"),
+        (TOO_DEEP, "nested deeper than rest"),
     ],
 )
 def test_a_prefix_recognises_its_own_messages_only(prefix, text):

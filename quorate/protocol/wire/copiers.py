@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 import msgpack
 
+from quorate.cluster.frozen_texts import TOO_DEEP
 from quorate.protocol.wire.c_encoding import BYTES_MEMBER
 from quorate.protocol.wire.encoding import DEPTH_MAX, Format, Undecodable, decode, encode
 
@@ -123,12 +124,12 @@ class Copier(ABC):
         try:
             return decode(piece, self.format, around=levels - DEPTH_MAX)
         except Undecodable as error:  # Its positions and levels are those within the piece.
-            if str(error).startswith("nested"):
+            if TOO_DEEP.matches(str(error)):
                 raise self._too_deep() from None
             raise self._invalid(re.sub(r" at (line|offset) \d.*", "", str(error))) from None
 
     def _too_deep(self) -> Undecodable:
-        return self._invalid(f"nested deeper than {DEPTH_MAX} levels")
+        return self._invalid(TOO_DEEP.message(f"{DEPTH_MAX} levels"))
 
     def _invalid(self, why: str) -> Undecodable:
         return Undecodable(f"{why}, at or soon after byte {self._dropped + self._start:,}")

@@ -23,6 +23,7 @@ from typing import Any
 import msgpack
 import msgspec
 
+from quorate.cluster.frozen_texts import TOO_DEEP
 from quorate.protocol.wire import c_encoding, pieces
 from quorate.protocol.wire.c_encoding import BYTES_MEMBER, Encoded, Unusual
 from quorate.protocol.wire.offload import INLINE_BYTES_MAX, run_on_thread
@@ -73,7 +74,7 @@ def decode(
             return _from_msgpack(body, levels)
         return _from_msgpack_pieces(body, levels)
     except RecursionError:
-        raise Undecodable(f"nested deeper than {min(levels, DEPTH_MAX)} levels") from None
+        raise Undecodable(TOO_DEEP.message(f"{min(levels, DEPTH_MAX)} levels")) from None
 
 
 def encode(value: object, written_in: Format) -> bytes:
