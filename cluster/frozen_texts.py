@@ -33,6 +33,8 @@ RESUBMITTED: Final = Prefix("resubmitted:")
 REJECTED: Final = Prefix("the cluster rejected a step", ": ")
 # The message of `Undecodable` for a value with too many levels.
 TOO_DEEP: Final = Prefix("nested", " deeper than ")
+# The whole message for such a field. A newer client then repeats its request without its hints.
+UNKNOWN_FIELD: Final = "unknown field"
 
 
 class ChosenRetry:

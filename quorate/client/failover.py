@@ -28,6 +28,7 @@ from quorate.client.rotation import Rotation
 from quorate.client.urls import without_password
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded, QuorateError
+from quorate.cluster.frozen_texts import UNKNOWN_FIELD
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.conversion.refusals import explained
 from quorate.protocol.wire.frames import FRAME_BYTES_MAX
@@ -63,7 +64,7 @@ _OVERLOADED = "overloaded"
 _LEFT_TO_CALLER = ("queue_full", "steps_full")
 # Error codes that concern the whole cluster. If one call gets such an error, others would too.
 _OF_THE_CLUSTER = frozenset({_OVERLOADED, "cluster_full", "in_maintenance"})
-_UNKNOWN_FIELD = ("unknown field", "is not a field that is known here")  # Of 0.2.0 and of 0.1.0.
+_UNKNOWN_FIELD = (UNKNOWN_FIELD, "is not a field that is known here")  # The second is of 0.1.0.
 _HINTS = frozenset({"origin", "origin_tenant", "implicit"})
 _NOTHING: Mapping[str, object] = {}
 _RETRIED = frozenset({UNREACHED, _FULL, 503, LOST})

@@ -8,6 +8,7 @@ from quorate.cluster.frozen_texts import (
     REJECTED,
     RESUBMITTED,
     TOO_DEEP,
+    UNKNOWN_FIELD,
     ChosenRetry,
     FieldDetail,
     StepFailure,
@@ -102,3 +103,7 @@ def test_the_field_of_a_refusal_is_read_as_it_was_written():
 
     assert detail.to_text() == "from: task a has no step 'b: c'"
     assert FieldDetail.from_text(detail.to_text()) == detail
+
+
+def test_the_message_for_an_unknown_field_is_the_one_that_released_nodes_send():
+    assert UNKNOWN_FIELD == "unknown field"

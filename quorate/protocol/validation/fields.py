@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any, Generic, TypeVar
 
+from quorate.cluster.frozen_texts import UNKNOWN_FIELD
 from quorate.protocol.validation.field_types import Check, Invalid, Schema
 
 T = TypeVar("T")
@@ -145,7 +146,7 @@ class Shape:
                 return members
             field = self._by_name.get(name)
             if field is None:
-                members.refuse(name[:_NAME_SHOWN_MAX], self._misplaced.get(name, "unknown field"))
+                members.refuse(name[:_NAME_SHOWN_MAX], self._misplaced.get(name, UNKNOWN_FIELD))
                 continue
             if member is None and name in self._omitted_if_null:
                 return self.read(self.without_nulls(value))
