@@ -90,7 +90,7 @@ async def compare(
     client: Client, state: State, twins: Twins, tasks: Iterator[Task], *, is_dry_run: bool
 ) -> None:
     """Print how the ended *tasks* differ, and copy the keys of those that must not run again."""
-    lines: dict[str, list[str]] = {kind: [] for kind in _KINDS}
+    lines: dict[str, list[tuple[str, str]]] = {kind: [] for kind in _KINDS}
     while some := list(islice(tasks, LOOKUPS_MAX)):
         found = await _look_up(client, [task.id for task in some])
         lacked = [task for task in some if found[task.id] is None]
@@ -107,17 +107,18 @@ async def compare(
                 with suppress(TaskUnknown):  # Its repair here may be under way already.
                     kind = None if _lead(task, await client.steps_page(task.id)) < 0 else kind
             if kind:
-                lines[kind].append(describe(state, task, twin, found.get(twin or task.id)))
+                id_here = twin or task.id
+                lines[kind].append((id_here, describe(state, task, twin, found.get(id_here))))
     for kind, listed in lines.items():
         _print(kind, listed)
 
 
-def _print(kind: str, listed: list[str]) -> None:
-    """Print the lines of `describe`, and the commands that mend their tasks."""
+def _print(kind: str, listed: list[tuple[str, str]]) -> None:
+    """Print the lines of `describe`, each given with its task's id, and the commands that mend."""
     if listed:
-        echo(f"{number_of_tasks(len(listed))} {kind}:", *listed, err=True)
+        echo(f"{number_of_tasks(len(listed))} {kind}:", *(line for _, line in listed), err=True)
     if kind in _REMEDIES:
-        print_commands([line.split()[0] for line in listed], _REMEDIES[kind])
+        print_commands([task_id for task_id, _ in listed], _REMEDIES[kind])
 
 
 def print_commands(ids: list[str], command: str) -> None:
@@ -145,7 +146,7 @@ async def list_stale(client: Client, state: State, tasks: Iterator[Task], source
                 stale.append(task)
                 running += await _with_descendants(client, task.id)
     ids = [task.id for task in stale]
-    _print(_STALE, [describe(state, task) for task in stale])
+    _print(_STALE, [(task.id, describe(state, task)) for task in stale])
     print_commands(running, "cancel --force {ids}")
     print_commands(ids, "delete --yes {ids}")
     resubmit = f"resubmit {shlex.quote(source)} --workflows --removed {{ids}}"
@@ -198,7 +199,7 @@ async def list_ahead(client: Client, state: State, twins: Twins, tasks: list[Tas
         line = describe(state, task, twins.ids.get(task.id))
         goes_on = page["status"] not in FINAL and _lead(task, page) >= 0
         if compensations.ends_with_one(own) and any(map(compensations.is_compensation, ahead)):
-            undone += [line] * goes_on
+            undone += [(twins.ids.get(task.id) or task.id, line)] * goes_on
         elif names := [each.name for each in ahead]:
             named = as_json(names[:_NAMED_MAX]) + " and more" * (len(names) > _NAMED_MAX)
             signals = (_signal(state, task_id, own, e) for e in ahead if e.kind is StepKind.SIGNAL)
