@@ -4,6 +4,7 @@ import { get, part, read, readAll } from "../api.js";
 import { h } from "../dom.js";
 import { rounded } from "../exact.js";
 import { brief, counted, duration, since, time } from "../format.js";
+import { stoppedBy } from "../frozen_texts.js";
 import { may, metaFilters } from "../grants.js";
 import {
 	block,
@@ -27,7 +28,7 @@ import { graphPart } from "./graph.js";
 import { loadLogs, loadOutput, logsPart, outputPart } from "./output.js";
 import { phasesOf, timeOf } from "./phases.js";
 import { failedStep, loadRelatives, loadSteps, stepsPart, undoingFrom } from "./steps.js";
-import { actions, canRetry, resume, retryAnew, stoppedBy } from "./task_actions.js";
+import { actions, canRetry, resume, retryAnew } from "./task_actions.js";
 import { childrenBar, dataOf, progressBar, reasonOf, took, waitOf } from "./task_table.js";
 import { valueBlock } from "./values.js";
 

@@ -67,10 +67,6 @@ export async function resume(one, from) {
 	if (options) await act(() => change("POST", `${path(one)}/resume`, options), RETRIED);
 }
 
-/** The children that the error of a stopped retry names. */
-export const stoppedBy = ({ status, error }) =>
-	status === "failed" && error?.startsWith("retry_stopped") ? error.split(" --anew ").slice(1) : [];
-
 export async function retryAnew(one, anew) {
 	const found = await previewOf(one, { anew: anew.join(",") });
 	if (!found) return;
