@@ -3,3 +3,10 @@
 /** The children that the error of a stopped retry names. `AnewOptions` writes them. */
 export const stoppedBy = ({ status, error }) =>
 	status === "failed" && error?.startsWith("retry_stopped") ? error.split(" --anew ").slice(1) : [];
+
+/** Why a child can only run alone, from a preview's `needs_alone`. `Obstacle` writes that. */
+export const obstacleIn = (refusal) => ({
+	reason: refusal.replace(/^.*?, and |\. To .*$| [0-9a-f-]{36}/g, ""),
+	canResumeAncestor: refusal.includes("retry that ancestor"),
+	mayHaveCompensated: refusal.includes("must start over"),
+});

@@ -48,7 +48,7 @@ class Obstacle(NamedTuple):
     is_resumed: bool = False  # Whether such a retry is under way.
 
     def message(self, task_id: str, rules: int) -> str:
-        """The reason, and what the user can do."""
+        """The reason, and what the user can do. The dashboard reads this text, so it is frozen."""
         text = f"task {task_id} is a child, and {self.reason}"
         if self.instead is not None:
             text += (

@@ -6,6 +6,7 @@ import { dataText, submitLike } from "../copies.js";
 import { h } from "../dom.js";
 import { indented } from "../exact.js";
 import { brief, counted, number, sentence } from "../format.js";
+import { obstacleIn } from "../frozen_texts.js";
 import { KEYS, keysIn, preview, withReach } from "../many.js";
 import { actionButton, DANGER, OPEN, rowButton } from "../parts.js";
 import { agreedResume } from "../resumes.js";
@@ -95,10 +96,10 @@ const FATES = { resume: "is resumed", anew: "starts anew", stop: "stops the retr
 
 function withPreview({ summary, children, others, needs_alone: refusal }, detail) {
 	const more = children.length + others - LISTED_MAX;
-	const reason = refusal?.replace(/^.*?, and |\. To .*$| [0-9a-f-]{36}/g, "");
+	const { reason, canResumeAncestor, mayHaveCompensated } = obstacleIn(refusal ?? "");
 	const remedy = [
-		refusal?.includes("retry that ancestor") && " Resuming that ancestor would resume it too.",
-		refusal?.includes("must start over") && " If it has, resume that ancestor from a step instead.",
+		canResumeAncestor && " Resuming that ancestor would resume it too.",
+		mayHaveCompensated && " If it has, resume that ancestor from a step instead.",
 	];
 	return [
 		refusal && h("b.reach", `This child can only run alone, because ${reason}.`, remedy),
