@@ -10,3 +10,12 @@ export const obstacleIn = (refusal) => ({
 	canResumeAncestor: refusal.includes("retry that ancestor"),
 	mayHaveCompensated: refusal.includes("must start over"),
 });
+
+/** A task's `waiting_detail` without its subject. `searches/waiting.py` writes it. */
+export const withoutSubject = (detail) => detail.replace("the task ", "");
+
+/** The pieces of a `waiting_detail`. Every second one is the id of a task. */
+export const piecesOf = (detail, wordForStatus = String) =>
+	detail
+		.replace(/(?<=^task \S+, which is )\w+/, wordForStatus)
+		.split(/(?<=task |dependency )([0-9a-f-]{36})/);

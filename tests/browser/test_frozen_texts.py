@@ -56,3 +56,13 @@ def test_a_parent_that_may_have_compensated_is_recognised(read, client):
 
     assert parent in refusal
     assert read("obstacleIn", refusal)["mayHaveCompensated"]
+
+
+def test_the_tasks_that_a_task_waits_for_are_read_as_they_were_written(read, client):
+    client.register(types=["mail"])
+    first, second = client.submit("mail", key="k"), client.submit("mail", key="k")
+    for_dependency = client.submit("mail", depends_on=[first]).task()["waiting_detail"]
+
+    assert read("piecesOf", second.task()["waiting_detail"])[:2] == ["task ", first.id]
+    assert read("piecesOf", for_dependency)[1] == first.id
+    assert read("withoutSubject", for_dependency) == f"waits for the dependency {first.id}"

@@ -132,7 +132,7 @@ def _for_steps(task: Task) -> Waiting:
     last = named.pop()
     word = "and" if len(own.wait.missing) == 1 else "or"
     listed = f"{', '.join(named)} {word} {last}" if named else last
-    return Waiting(None, f"the task waits for {listed}")
+    return Waiting(None, f"the task waits for {listed}")  # Frozen: see `frozen_texts.js`.
 
 
 def _step_text(own: Steps, name: str) -> str:
@@ -176,6 +176,7 @@ def _for_key(task: Task) -> Waiting | None:
         return None
     owner = task.spec.queue_record.keys[key].owner
     assert owner is not None, "a key that a task waits for must have an owner"
+    # The dashboard finds the id and the status in this text, so its start is frozen.
     detail = f"task {owner.id}, which is {owner.status}, has the key {key!r}"
     if owner.status is TaskStatus.FAILED:
         detail += " until it is retried or deleted"

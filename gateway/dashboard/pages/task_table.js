@@ -14,6 +14,7 @@ import {
 	since,
 	time,
 } from "../format.js";
+import { piecesOf, withoutSubject } from "../frozen_texts.js";
 import { may } from "../grants.js";
 import { icon } from "../icons.js";
 import { button, link, none, rowLink, status, table, wordFor } from "../parts.js";
@@ -119,7 +120,7 @@ function detail(task) {
 export function waitOf(task) {
 	const others = task.blocked_on.filter((name) => !/^(timeout|timer):/.test(name));
 	const signal = others.length === 1 && awaited(task);
-	const text = task.waiting_detail.replace("the task ", "");
+	const text = withoutSubject(task.waiting_detail);
 	return [
 		signal ? ["waits for the signal ", h("b", signal)] : reasonOf({ waiting_detail: text }),
 		task.blocked_until && [" until ", time(task.blocked_until)],
@@ -128,10 +129,9 @@ export function waitOf(task) {
 
 /** Why a task waits, with a link to each task that the reason names. */
 export const reasonOf = ({ waiting_detail: text }) =>
-	text
-		.replace(/(?<=^task \S+, which is )\w+/, wordFor)
-		.split(/(?<=task |dependency )([0-9a-f-]{36})/)
-		.map((piece, at) => (at % 2 ? link(["tasks", piece], `…${piece.slice(-6)}`) : piece));
+	piecesOf(text, wordFor).map((piece, at) =>
+		at % 2 ? link(["tasks", piece], `…${piece.slice(-6)}`) : piece,
+	);
 
 /** A bar for the children that have ended, while others have not. */
 export const childrenBar = ({ children: total, child_counts: counts }) =>
