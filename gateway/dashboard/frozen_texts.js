@@ -19,3 +19,7 @@ export const piecesOf = (detail, wordForStatus = String) =>
 	detail
 		.replace(/(?<=^task \S+, which is )\w+/, wordForStatus)
 		.split(/(?<=task |dependency )([0-9a-f-]{36})/);
+
+/** `Retry` or `Ignore` if Celery has gone on in another task. `celery/requests.py` writes that. */
+export const celeryEnding = ({ data, result }) =>
+	data?.celery?.envelope && typeof result === "string" && /^(Retry|Ignore)\b/.exec(result)?.[1];

@@ -228,6 +228,7 @@ def _outcome_of(
     name = type(error).__name__
     text = encodable(scrubbed(f"{name}: {error}".removesuffix(": ")))[:TEXT_CHARACTERS_MAX]
     # A retry or a replacement is another task. And nobody should retry an expected error.
+    # The dashboard recognises the first two by the start of this text, so that is frozen.
     if is_expected or isinstance(error, Retry | Ignore):
         return Completed(text, 4 * len(text))
     shown = encodable(scrubbed(traceback or text))

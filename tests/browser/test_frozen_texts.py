@@ -6,7 +6,9 @@ from urllib.parse import quote
 from uuid import uuid4
 
 import pytest
+from celery.exceptions import Ignore, Retry
 
+from quorate.celery.requests import _outcome_of
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.step_values import STOPPED
 from quorate.cluster.state_machine.tasks.child_retries import Obstacle
@@ -66,3 +68,10 @@ def test_the_tasks_that_a_task_waits_for_are_read_as_they_were_written(read, cli
     assert read("piecesOf", second.task()["waiting_detail"])[:2] == ["task ", first.id]
     assert read("piecesOf", for_dependency)[1] == first.id
     assert read("withoutSubject", for_dependency) == f"waits for the dependency {first.id}"
+
+
+@pytest.mark.parametrize("error", [Retry("later"), Ignore()])
+def test_the_way_in_which_celery_has_gone_on_is_read_as_it_was_written(read, error):
+    task = {"data": {"celery": {"envelope": "e"}}, "result": _outcome_of(error).result}
+
+    assert read("celeryEnding", task) == type(error).__name__

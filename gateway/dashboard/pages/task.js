@@ -4,7 +4,7 @@ import { get, part, read, readAll } from "../api.js";
 import { h } from "../dom.js";
 import { rounded } from "../exact.js";
 import { brief, counted, duration, since, time } from "../format.js";
-import { stoppedBy } from "../frozen_texts.js";
+import { celeryEnding, stoppedBy } from "../frozen_texts.js";
 import { may, metaFilters } from "../grants.js";
 import {
 	block,
@@ -201,10 +201,6 @@ function values(one) {
 	];
 }
 
-/** Celery retries and replaces a task by submitting another one. */
-const hasGoneOn = ({ data, result }) =>
-	data?.celery?.envelope && typeof result === "string" && /^(Retry|Ignore)\b/.test(result);
-
 const searchLink = ({ queue }, filter, value) =>
 	may("read", queue) || metaFilters().includes(filter)
 		? link(["tasks"], value, { [filter]: value })
@@ -216,7 +212,7 @@ const facts = (one, workers, failing) =>
 		fact("Id", h("code", one.id)),
 		fact("Queue", link(["queues", one.queue], one.queue)),
 		one.schedule && fact("Schedule", link(["schedules", one.schedule], one.schedule)),
-		hasGoneOn(one) &&
+		celeryEnding(one) &&
 			fact(
 				"Went on as",
 				link(["tasks"], "Later attempts", { "meta.celery_id": one.meta.celery_id ?? one.id }),
@@ -324,7 +320,7 @@ function why(one, queue, workers) {
 				? `It was cancelled, and its worker was asked to stop it.`
 				: `It ${one.deliveries > 1 ? "started again, and " : ""}has run${on} for ${duration(since(one.started_at))}.`;
 		case "completed":
-			return hasGoneOn(one) && one.result.startsWith("Retry")
+			return celeryEnding(one) === "Retry"
 				? `This attempt ended${on}. Celery retries it as a new task.`
 				: `It completed${on}.`;
 		case "failed":
