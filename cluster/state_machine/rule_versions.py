@@ -286,6 +286,9 @@ CHILD_IDS_FROM: Final = 10
 # compensation, and by filters it takes one run of a schedule that allows no overlap
 # (`operations/resumes.py`). An action can select tasks by the step that their error names.
 FORWARD_RESUME_FROM: Final = 10
+# A resume that finishes a compensation keeps the request to cancel, and no resume by filters
+# withdraws that of a failed workflow (`step_retries.py`, `operations/resumes.py`).
+KEPT_CANCEL_FROM: Final = 10
 # A retry prefers a worker on which its task has not failed (`scheduling/assignments.py`).
 OTHER_WORKER_FROM: Final = 10
 # A task fails once workers have dropped many of its leases in a row (`dropped_leases.py`).

@@ -59,6 +59,11 @@ _CANCELLED = (
     "A cancelled workflow goes on from where it was. If one of its steps was undone elsewhere, such"
     " as by hand or before a restore, resume it from that step instead."
 )
+_OVERRIDES = (
+    "THIS WORKFLOW WAS CANCELLED before it failed, and this resume may do its work after all. Go on"
+    " only if whoever cancelled it wants that."
+)
+_AFTER_CANCEL = "cancelled before failing, and"
 _DISCARDED_SIGNALS = (
     "The workflow WAITS AGAIN for each discarded signal, and times out if none comes. If these"
     " signals still hold, keep them (--signals keep). "
@@ -109,6 +114,7 @@ class Survey:
         self._groups: dict[tuple[object, ...], _Group] = {}
         self._reason: str | None = None
         self._warning = _WARNING if retry.from_step and not retry.goes_forward else None
+        self._overrides_cancel = False
         self._oldest_runs: dict[str, str] = {}  # This and the next: by schedule.
         self._waiting_runs: dict[str, dict[str, None]] = {}
         self._revived: set[str] = set()  # The tasks that become unfinished.
@@ -161,13 +167,14 @@ class Survey:
         resumed = [each for each in shown if each["resumed"] and (each["again"] or each["stay"])]
         discards = any(each["discarded_signals"] or each["signalled"] for each in resumed)
         advice = _DISCARDED_SIGNALS * discards + _REFUSED_SIGNALS
+        warning = " ".join(filter(None, (_OVERRIDES * self._overrides_cancel, self._warning)))
         return {
             "summary": "; ".join([*self._summary(), *remarks]),
             "matching": counts[None],
             "compensated": counts["compensated"],
             "skipped": counts["skipped"],
             "reason": self._reason,
-            "warning": self._warning if counts[None] else None,
+            "warning": warning if warning and counts[None] else None,
             "signals_advice": advice if resumed and self._warning != _OVERDUE else None,
             "groups": shown[:GROUPS_MAX],
             "other_groups": len(groups[GROUPS_MAX:]),
@@ -187,6 +194,7 @@ class Survey:
         self._oldest_number = min(task.root_number, self._oldest_number or task.root_number)
         if task.has_children:
             self.parents[task.id] = None
+        self._overrides_cancel |= task.overrides_cancel
         if task.is_from_backup:
             self._warning = _OVERDUE
         elif task.steps.unfinished and self._retry.goes_forward:
@@ -200,6 +208,7 @@ class Survey:
         counts, step, hidden = self._counts, self._retry.from_step, len(self.excluded)
         left_out = (
             (counts["compensated"], "has compensated, and is", "have compensated, and are"),
+            (counts["cancelled"], f"was {_AFTER_CANCEL} is", f"were {_AFTER_CANCEL} are"),
             (counts["skipped"] - hidden, "cannot go on, and is", "cannot go on, and are"),
             (hidden, f"{_REACHES_HIDDEN}, and is", f"{_REACHES_HIDDEN}, and are"),
             (

@@ -164,7 +164,7 @@ def _resume(state: State, operation: Operation, relatives: Relatives, task: Task
         return True
     if isinstance(path, str):
         operation.compensated += path == "compensated"
-        operation.skipped += path == "skipped"
+        operation.skipped += path in ("skipped", "cancelled")
         return True
     if run := resumes.exclusive_run(state, task, path):
         is_oldest = run.schedule not in operation.schedules

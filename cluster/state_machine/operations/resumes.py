@@ -12,7 +12,7 @@ from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import Operation
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import FORWARD_RESUME_FROM
+from quorate.cluster.state_machine.rule_versions import FORWARD_RESUME_FROM, KEPT_CANCEL_FROM
 from quorate.cluster.state_machine.schedules.records import Overlap, Schedules
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import child_retries, compensations, retries
@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.tasks.commands import Retry
 
 LeftOut = Literal[
     "compensated",
+    "cancelled",  # It has failed after a cancel, so only a resume by its id does its work.
     "skipped",  # A resume by its id would be refused, for example for a child.
     "unselected",  # It is not among those that `from_step` and the group select.
     "reached",  # The resume of an ancestor takes care of it.
@@ -50,8 +51,12 @@ def plan(
     state: State, relatives: Relatives, task: Task, retry: Retry, group: str | None
 ) -> Path | LeftOut:
     """Decide about *task*, which *retry* names. A *group* counts only with a step."""
+    has_rule = state.machine_version >= KEPT_CANCEL_FROM
     if retry.from_step is None and compensations.has_compensated(task):
-        return "compensated"
+        is_settled = has_rule and compensations.has_failed_after_cancel(task)
+        return "cancelled" if is_settled else "compensated"
+    if has_rule and compensations.overrides_cancel(task, retry.from_step):
+        return "cancelled"
     if retry.from_step is not None and not _is_selected(state, task, retry, group):
         return "unselected"
     path = retries.check(state, relatives, task, retry)

@@ -66,6 +66,7 @@ class Candidate(NamedTuple):
     has_children: bool
     is_from_backup: bool
     is_cancelled: bool
+    overrides_cancel: bool  # See `compensations.overrides_cancel`.
     steps: StepLists
     causes: tuple[str, ...]
     forward_from: str | None  # See `compensations.forward_step`.
@@ -90,8 +91,8 @@ def preview_resume(state: State, query: PreviewResume) -> Candidate | None:
     found = _candidate(state, Relatives(state, lookups.read_task), task, query.retry, None)
     if found.refused is None:
         return found._replace(left_out=None)
-    is_next_step_due = found.left_out == "compensated" and task.status in retries.RETRYABLE
-    return found if is_next_step_due else found._replace(left_out="skipped")
+    is_next_step_due = _is_undone(task, query.retry) and task.status in retries.RETRYABLE
+    return found._replace(left_out="compensated" if is_next_step_due else "skipped")
 
 
 class Candidates(NamedTuple):
@@ -187,13 +188,18 @@ def _candidate(
         bool(own.children or own.resumable),
         own.dormant_at is not None,
         task.status is TaskStatus.CANCELLED,
-        _lists(own, retries.start_of(task, retry), retry, goes_on=path != "compensated"),
+        compensations.overrides_cancel(task, retry.from_step),
+        _lists(own, retries.start_of(task, retry), retry, goes_on=not _is_undone(task, retry)),
         tuple(compensations.causes_of(task)[: NAMES_MAX + 1]),
         forward.name if forward and state.machine_version >= FORWARD_RESUME_FROM else None,
         None if isinstance(path, str) else resumes.exclusive_run(state, task, path),
         task.number,
         lineage[-1].number,
     )
+
+
+def _is_undone(task: Task, retry: Retry) -> bool:
+    return retry.from_step is None and compensations.has_compensated(task)
 
 
 def _lists(own: Steps, start: Step | None, retry: Retry, *, goes_on: bool) -> StepLists:

@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
+from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.payloads import digest_of
 from quorate.cluster.state_machine.records.error_groups import step_label
 from quorate.cluster.state_machine.records.steps import Step, Steps
@@ -46,6 +47,20 @@ def has_compensated(task: Task) -> bool:
     if own is None or not has_begun(task):
         return False
     return not any(map(is_compensation, step_retries.lost_steps(own, None)))
+
+
+def has_failed_after_cancel(task: Task) -> bool:
+    """Whether *task* is a dead letter although the cluster has accepted a request to cancel it."""
+    return task.status is FAILED and CANCEL in (steps_of(task) or Steps(0)).by_name
+
+
+def overrides_cancel(task: Task, from_step: str | None) -> bool:
+    """Whether a resume may do the work of a failed workflow that somebody has cancelled."""
+    own = steps_of(task)
+    if own is None or not has_failed_after_cancel(task):
+        return False
+    # A child is also cancelled when its parent fails, and must then go on.
+    return from_step is not None or (not task.spec.is_child and step_retries.withdraws_cancel(own))
 
 
 def against_forward(task: Task, start: Step) -> str | None:

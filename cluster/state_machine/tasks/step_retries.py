@@ -23,6 +23,7 @@ from quorate.cluster.state_machine.rule_versions import (
     CHILD_IDS_FROM,
     CHILD_RETRIES_FROM,
     FORWARD_RESUME_FROM,
+    KEPT_CANCEL_FROM,
     KEPT_KEYS_FROM,
     KEPT_TRACES_FROM,
     UNSEEN_ENDS_FROM,
@@ -68,6 +69,8 @@ def discard(state: State, task: Task, own: Steps, start: Step | None) -> dict[st
         lost, start = _give_up_compensations(state, task, own, start), None
     else:
         lost = lost_steps(own, start, is_resume=own.is_resume)
+        if own.is_resume and start is None and state.machine_version >= KEPT_CANCEL_FROM:
+            lost = _spare_cancel(lost)
     if task.spec.plain.replay >= THIRD_REPLAY:
         if start is not None:
             _warn_of_undone_steps(state, task, own, start)
@@ -93,6 +96,11 @@ def lost_steps(own: Steps, start: Step | None, *, is_resume: bool = False) -> li
     if is_resume:
         return [e for e in lost if e.fate != WITHDRAWN or (start and e.added >= start.added)]
     return lost
+
+
+def withdraws_cancel(own: Steps) -> bool:
+    """Whether a plain resume discards the request to cancel, so that the workflow goes on."""
+    return own.by_name.get(CANCEL) in _spare_cancel(lost_steps(own, None))
 
 
 def unfinished_steps(own: Steps, start: Step) -> list[Step]:
@@ -256,6 +264,11 @@ def warn_of_kept_key(state: State, task: Task, own: Steps, step: Step) -> None:
             "for another item, check its effect, and give each item a step name of its own"
         )
         warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
+
+
+def _spare_cancel(lost: list[Step]) -> list[Step]:
+    """A resume that repeats a compensation does not go forward, so the request still holds."""
+    return [step for step in lost if step.name != CANCEL] if any(map(_undoes, lost)) else lost
 
 
 def _horizon_of(own: Steps, start: Step | None) -> int:

@@ -7,7 +7,7 @@ import pytest
 from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.queries import EXAMINED_MAX
-from quorate.cluster.state_machine.rule_versions import FORWARD_RESUME_FROM
+from quorate.cluster.state_machine.rule_versions import FORWARD_RESUME_FROM, KEPT_CANCEL_FROM
 from quorate.cluster.state_machine.schedules.commands import PutSchedule, RunSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Overlap, Timing
 from quorate.cluster.state_machine.searches import resume_preview
@@ -313,3 +313,43 @@ def test_the_tasks_that_dependencies_have_cancelled_are_found(
         found += tasks
 
     assert found == [("b", "a"), ("c", "b")]
+
+
+def cancel_during_refund(driver):
+    driver.start("a")
+    driver.add("a", RAISED)
+    driver.add("a", FAILED_REFUND)
+    driver.do(Cancel("a"))
+    driver.fail("a", retry=False)
+
+
+@pytest.mark.parametrize("rules", [KEPT_CANCEL_FROM - 1, KEPT_CANCEL_FROM])
+def test_a_resume_that_finishes_a_compensation_keeps_the_cancel(rules):
+    driver = Shop(rules)
+    cancel_during_refund(driver)
+
+    driver.operate(ALL)
+
+    is_kept = rules == KEPT_CANCEL_FROM
+    assert (driver.status("a"), "refund#1" in driver.steps("a")) == ("pending", False)
+    assert ("cancel" in driver.steps("a"), driver.task("a").cancel_requested) == (is_kept, is_kept)
+
+
+@pytest.mark.parametrize(
+    ("later", "options"),
+    [
+        ([], {}),  # The handler has raised before its first compensation.
+        ([REFUND], {}),
+        ([REFUND], {"from_step": "wait"}),
+        ([FAILED_REFUND], {"from_step": "wait", "keeps_keys": True}),
+    ],
+)
+def test_filters_leave_out_what_has_failed_after_a_cancel(driver, later, options):
+    driver.block("a", sleep("wait#1"))
+    driver.do(Cancel("a"))
+    driver.break_down("a", *later) if later else driver.give_up("a")
+
+    operation = driver.operate(replace(ALL, **options))
+
+    assert (operation.done, operation.skipped, driver.status("a")) == (0, 1, "failed")
+    assert driver.candidate("a", "wait").overrides_cancel

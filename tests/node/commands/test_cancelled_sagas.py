@@ -1,0 +1,82 @@
+"""What the commands do and advise when a saga is cancelled, or cannot finish its refund."""
+
+import asyncio
+import shlex
+from datetime import timedelta
+
+import pytest
+
+from quorate import Context, StepFailed, task
+
+pytestmark = pytest.mark.slow
+
+
+class Rental:
+    def __init__(self, cluster):
+        self.broken, self.calls, self.cluster = set(), [], cluster
+
+        @task("book", max_attempts=2, backoff={"initial": 600, "max": 600})
+        async def book(context: Context) -> None:
+            try:
+                await context.step("reserve", self.call, "reserve")
+                await context.step("charge", self.call, "charge")
+                await context.signal("host", timeout=timedelta(days=30))
+            except (StepFailed, asyncio.CancelledError):
+                await context.step("refund", self.call, "refund")
+                await context.step("release", self.call, "release")
+                raise
+            await context.sleep("stay", timedelta(days=1))
+            await context.step("payout", self.call, "payout")
+
+        self.book = book
+        cluster.serve(book)
+
+    def call(self, name):
+        if name in self.broken:
+            raise ConnectionError
+        self.calls.append(name)
+
+    def wait(self, **time):
+        self.cluster.advance(timedelta(**time))
+
+    def fail_to_refund(self, *, cancels):
+        """The charge and the refund fail in an outage, which then ends."""
+        self.broken = {"charge", "refund"}
+        handle = self.book.submit()
+        while "refund#1" not in [step["name"] for step in handle.steps()]:
+            self.wait(minutes=1)
+        if cancels:
+            handle.cancel()
+        self.wait(hours=1)
+        assert handle.status() == "failed"
+        self.broken = set()
+        return handle
+
+
+@pytest.fixture
+def rental(quorate_cluster):
+    return Rental(quorate_cluster)
+
+
+@pytest.fixture
+def run(quorate_cluster, command_line):
+    def run(line):
+        done = command_line.run(*shlex.split(line), "--url", quorate_cluster.url)
+        return done.stdout + done.stderr
+
+    return run
+
+
+def test_a_cancelled_booking_is_refunded_and_not_started_over(rental, run):
+    handle = rental.fail_to_refund(cancels=True)
+
+    run("resume --type book")
+    rental.wait(minutes=1)
+
+    assert rental.calls == ["reserve", "refund", "release"]
+    assert handle.task()["cancel_requested"]
+    assert "--from" not in run("resume --type book --dry-run")
+    assert "1 was cancelled before failing" in run("resume --type book --from reserve")
+    rental.wait(minutes=1)
+    assert rental.calls == ["reserve", "refund", "release"]
+    assert "WAS CANCELLED" in run(f"resume {handle.id} --from reserve --dry-run")
