@@ -138,7 +138,13 @@ async def test_a_follower_that_is_too_far_behind_is_sent_a_snapshot(cluster: Mak
     index = (await leader.propose(a_task())).index
     await back.read(GetCounts(), consistency=Consistency.STALE, min_index=index)
     assert snapshot_files(nodes, away)
-    assert back.machine.state_hash == leader.machine.state_hash
+
+    async def hashes_at_one_index():  # The leader may have logged some upkeep meanwhile.
+        statuses = [node.status() for node in (back, leader)]
+        is_level = statuses[0].applied_index == statuses[1].applied_index
+        return is_level and {status.state_hash for status in statuses}
+
+    assert len(await wait_until(hashes_at_one_index)) == 1
 
 
 @pytest.mark.slow
