@@ -84,12 +84,12 @@ def test_the_timeout_of_a_charge_goes_to_the_library_that_can_stop_it(page, serv
 @all_faults
 def test_the_saga_does_everything_or_nothing(quorate_cluster, page, services, finish):
     handle, bank, stock = finish(page.fulfil, 7), services.bank, services.stock
-    if stock.shipped and handle.status() != "completed":  # It has ended after the pivot.
+    if stock.shipped and handle.status() == "failed":  # A cancel after the pivot needs no repair.
         handle.resume()
         quorate_cluster.run_until_idle(raise_failures=False)
 
     # If all responses to the payout are lost, the order is a dead letter with balanced books.
-    done = [7] if "payout#1" in {step["name"] for step in handle.steps()} else []
+    done = [7] if any(step["name"].startswith("payout#") for step in handle.steps()) else []
     assert bank.charges == bank.sellers == [*stock.reserved] == [*stock.shipped] == done
 
 
@@ -114,6 +114,38 @@ def test_the_saga_waits_out_an_outage_of_an_hour(quorate_cluster, page, services
 
     expected = ("cancelled", [], []) if name == "refund" else ("completed", [7], [7])
     assert (handle.status(), bank.charges, bank.sellers) == expected
+
+
+def test_a_cancel_after_the_pivot_still_pays_once(quorate_cluster, page, services):
+    bank, working = services.bank, services.bank.pay_out
+    bank.pay_out = lambda order_id, key: (working(order_id, key), {}["iban"])
+    quorate_cluster.serve(page.fulfil)
+    handle = page.fulfil.submit(7)
+    quorate_cluster.advance(timedelta(minutes=61))
+
+    bank.pay_out = working
+    handle.cancel()
+
+    assert (handle.result(timeout=60), bank.charges, bank.sellers) == ("shipped", [7], [7])
+
+
+@pytest.mark.parametrize("cancels", [False, True])
+def test_a_no_is_refunded_by_one_resume(quorate_cluster, page, services, cancels):
+    bank, working = services.bank, services.bank.refund
+    bank.refund = lambda _order_id: {}["iban"]
+    quorate_cluster.serve(page.offer)
+    handle = page.offer.submit(7)
+    handle.signal("seller", False)
+    quorate_cluster.advance(timedelta(minutes=1))
+    if cancels:
+        handle.cancel()
+    quorate_cluster.advance(timedelta(hours=4))
+    assert (handle.status(), bank.charges) == ("failed", [7])
+
+    bank.refund = working
+    handle.resume()
+
+    assert (handle.result(timeout=60), bank.charges) == (False, [])
 
 
 def test_a_bug_after_the_pivot_needs_one_resume_within_a_day(quorate_cluster, page, services):
