@@ -47,6 +47,7 @@ _NOT_RETRIED = (
     "in another queue is not retried, so its workflow cannot go on",
     "in other queues are not retried, so their workflows cannot go on",
 )
+_HALF_UNDONE = "an unfinished compensation, which a resume finishes and a deletion gives up"
 _check_ids = field_types.list_of(field_types.uuid, items_min=1, items_max=IDS_MAX)
 _UUID = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}"
 
@@ -111,7 +112,7 @@ async def preview(service: Service, query: CountReach, matching: int = 0) -> typ
     tasks = max(matching + figures["named"] - figures["not_own"], figures["workflows"])
     is_deletion, is_whole = query.action is OperationKind.DELETE, answered.value.next is None
     answer: types.Matching = {"matching": tasks + figures["children"] * is_deletion}
-    others = figures["skipped"] + figures["of_hidden"] + figures["failed"]
+    others = figures["skipped"] + figures["of_hidden"] + figures["failed"] + figures["half_undone"]
     if figures["workflows"] or others or spared or not is_whole:
         answer["reach"] = {
             "summary": _summary(tasks, figures, query.action, is_whole=is_whole),
@@ -162,6 +163,7 @@ def _summary(tasks: int, figures: Counter[Figure], action: OperationKind, *, is_
         (figures["compensating"], "is compensating", "are compensating"),
         (figures["unfinished"] * is_deletion, f"is {cancelled}", f"are {cancelled}"),
         (figures["failed"], "failed child is not undone", "failed children are not undone"),
+        (figures["half_undone"], f"has {_HALF_UNDONE}", f"have {_HALF_UNDONE}"),
         (figures["hidden"], f"more child {one}", f"more children {many}"),
         (figures["of_hidden"], f"is the child of {other}", f"are children of {other}"),
         (figures["skipped"], "matching child is skipped", "matching children are skipped"),

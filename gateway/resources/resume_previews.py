@@ -44,11 +44,12 @@ _FORWARD = (
     " for example if only its response was lost. Check that nothing was undone."
 )
 _REACHES_HIDDEN = "would reach a queue that the token may not use"
-_FINISHES = "A workflow that has begun to compensate finishes its compensations, and fails again."
+_FINISHES = "A workflow that has begun to compensate finishes that, and does not go forward."
 _REFUSED_SIGNALS = (
     "A failed workflow refuses signals and cancellations. If a customer has cancelled since the"
-    " failure, do not resume that workflow. If signals were sent, send them again right after the"
-    " resume, before the workflow's wait times out."
+    " failure, do not let that workflow go forward: try to cancel it, and follow the advice that"
+    " you get. If signals were sent, send them again right after the resume, before the workflow's"
+    " wait times out."
 )
 _OVERDUE = (
     "A workflow from a backup keeps its deadlines, so AN OVERDUE TIMEOUT FIRES AT ONCE. If it has"
@@ -165,6 +166,8 @@ class Survey:
         groups, counts = sorted(self._groups.values(), key=lambda e: -e.count), self._counts
         shown = [group.shown(discards_signals=self._retry.discards_signals) for group in groups]
         resumed = [each for each in shown if each["resumed"] and (each["again"] or each["stay"])]
+        if self._retry.from_step is None:  # The others only finish their compensations.
+            resumed = [each for each in resumed if each["group"] is None]
         discards = any(each["discarded_signals"] or each["signalled"] for each in resumed)
         advice = _DISCARDED_SIGNALS * discards + _REFUSED_SIGNALS
         warning = " ".join(filter(None, (_OVERRIDES * self._overrides_cancel, self._warning)))

@@ -394,7 +394,10 @@ async def _warn_of_ended(client: Client, filters: Any) -> None:
     with suppress(RequestRefused):  # The token may lack the role `read`.
         if task := await _first_match(client, filters, status="failed"):
             told = f"failed tasks match, and are not cancelled. One is {task['id']}"
-            echo(f"quorate: {told}. {advice_for_failed(task.get('parent'))}", err=True)
+            advice = advice_for_failed(task.get("parent"))
+            if task.get("step_counts") and not task.get("parent"):
+                advice = f"It may have steps to undo: `quorate cancel {task['id']}` says how"
+            echo(f"quorate: {told}. {advice}", err=True)
         if task := await _first_match(client, filters, status="cancelled", error=DORMANT):
             echo(
                 f"quorate: children from a backup match, such as {task['id']}. They go on when"
@@ -437,5 +440,6 @@ async def each(
             echo(f"quorate: these compensations go on: {spared}; {advice}", err=True)
         elif told.get("step_counts") and told["cancel_requested"] and not told["finished_at"]:
             advice = "`quorate cancel --force` ends it now"
-            echo(f"quorate: {task_id} ends after its compensation; {advice}", err=True)
+            effect = "its handler decides what is undone, which may be nothing"
+            echo(f"quorate: {task_id} is being cancelled: {effect}; {advice}", err=True)
     return status

@@ -12,7 +12,7 @@ from quorate.client.calls import PAGE_LIMIT
 from quorate.client.client import Client
 from quorate.client.failover import Object
 from quorate.client.submissions import Submission
-from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX
+from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, DEPENDENCY_PREFIX
 from quorate.node.commands.calls import LOOKUPS_MAX, task_if_known, with_client
 from quorate.node.commands.listings import limit_options, note_more_groups
 from quorate.node.commands.options import client_options, json_value
@@ -209,6 +209,8 @@ def _branch_of(row: Object) -> str:
 
 def _detail_of(row: Row) -> str:
     """What a step or a task waits for, or the start of what it has ended with."""
+    if (name := row.get("name", "")).startswith(BEGUN_PREFIX):
+        return f"a note: {name.removeprefix(BEGUN_PREFIX)} had begun before a resume or retry"
     if row.get("until") and row["kind"] == "sleep":
         return f"until {row['until']}"
     if row.get("until") and "limits" in row:

@@ -13,7 +13,7 @@ from typing import ClassVar, Final, Literal, NamedTuple
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.records import NEVER, Archive
 from quorate.cluster.state_machine.archive.search import BLOCK_WORK, Search
-from quorate.cluster.state_machine.model import COMPLETED
+from quorate.cluster.state_machine.model import COMPLETED, FAILED
 from quorate.cluster.state_machine.operations import ancestors, filtered_actions
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind
 from quorate.cluster.state_machine.payloads import Stored
@@ -32,6 +32,7 @@ from quorate.cluster.state_machine.step_values import THIRD_REPLAY, StepStatus
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     child_retries,
+    compensations,
     retries,
     step_retries,
     steps,
@@ -53,6 +54,7 @@ Figure = Literal[
     "of_hidden",  # Matches whose parent is in a hidden queue.
     "skipped",
     "failed",  # Children with saved steps, which a cancel leaves as they are.
+    "half_undone",  # Deleted workflows that have failed in a compensation.
 ]
 
 
@@ -162,7 +164,7 @@ class _Count:
             for at, task_id in enumerate(self._query.ids[cursor:], start=cursor + 1):
                 task = lookups.read_task(state, task_id)
                 yield Look(at, BLOCK_WORK, task if task and self._sees(task) else None)
-        elif state.machine_version >= TREES_FROM and _has_children(state):
+        elif state.machine_version >= TREES_FROM and (wanted := self._worth_a_search(wanted)):
             among, lost = self._action.applies_to_archived, self._query.lost()
             search = Search(state, wanted, among=among, lost=lost)
             yield from with_content(search.oldest_first(cursor), wanted, state.read)
@@ -184,6 +186,13 @@ class _Count:
     def descend(self) -> None:
         while self.parents and not self.is_tired:
             self._count_children(self.parents.pop())
+
+    def _worth_a_search(self, wanted: TaskFilter) -> TaskFilter | None:
+        """Without children, there is only `half_undone` to count."""
+        if _has_children(self._state):
+            return wanted
+        has_use = self._query.action is OperationKind.DELETE and wanted.status in (None, FAILED)
+        return wanted._replace(status=FAILED) if has_use else None
 
     def _add_match(self, task: Task) -> None:
         parent = None if self._query.sees is None else self._relatives.parent_of(task)
@@ -226,6 +235,8 @@ class _Count:
         if self._query.action is OperationKind.CANCEL and not is_compensating:
             self.spared |= dict.fromkeys(cancellation.spared_steps(own))
             self.figures["failed"] += sum(map(_has_failed_midway, own.by_name.values()))
+        if self._query.action is OperationKind.DELETE:
+            self.figures["half_undone"] += compensations.is_unfinished(task)
         undoing = [step for step in own.open_steps() if ancestors.is_compensation(task, step)]
         retried: list[str] = []
         if self._query.action in _RETRIES:

@@ -40,6 +40,7 @@ from quorate.cluster.state_machine.tasks.commands import Retry
 NAMES_MAX: Final = 50  # In each list that a user sees.
 _TASK_WORK: Final = 50
 _STEP_WORK: Final = 2
+_TIMEOUT_PREFIX: Final = "timeout:"
 _COMPLETED: Final = StepStatus.COMPLETED
 
 
@@ -225,5 +226,7 @@ def _of_handler(own: Steps) -> Iterator[Step]:
     """The steps that a user can name in `from_step`, without signals and Quorate's notes."""
     for step in own.by_name.values():
         is_wait = step.kind is StepKind.SLEEP and not step.name.startswith(TIMER_PREFIX)
+        if step.name.startswith(_TIMEOUT_PREFIX):  # It matters only if it has passed.
+            is_wait = step.status is _COMPLETED
         if is_wait or step_retries.is_work(step):
             yield step

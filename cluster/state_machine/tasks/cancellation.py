@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
     CHILD_RETRIES_FROM,
+    KEPT_CANCEL_FROM,
     OWN_QUEUES_FROM,
     SPARED_FROM,
     STEPS_FROM,
@@ -38,6 +39,7 @@ from quorate.cluster.state_machine.step_values import (
     advice_for_failed,
 )
 from quorate.cluster.state_machine.tasks import (
+    compensations,
     family,
     leases,
     overruns,
@@ -91,8 +93,21 @@ def _of_dormant(state: State, task: Task) -> str:
 
 
 def _advice(state: State, task: Task) -> str:
-    advice = advice_for_failed((task.extras or NO_EXTRAS).parent, state.machine_version)
-    return f". {advice}" if task.status is TaskStatus.FAILED else ""
+    if task.status is not TaskStatus.FAILED:
+        return ""
+    parent, rules = (task.extras or NO_EXTRAS).parent, state.machine_version
+    if rules < KEPT_CANCEL_FROM or not task.spec.has_steps:
+        return f". {advice_for_failed(parent, rules)}"
+    if compensations.is_unfinished(task):
+        return f". Its compensation has not finished. To finish it: quorate resume {task.id}"
+    if compensations.has_compensated(task):
+        return ". It has compensated, and runs again only if you start it over from a step"
+    if parent is not None:
+        return f". {advice_for_failed(parent, rules)}"
+    return (
+        ". A resume would still run it, and deleting it undoes none of its steps. To let it "
+        "compensate, pause its queue, resume it by its id, cancel it, and resume the queue"
+    )
 
 
 def is_cancellable(task: Task) -> bool:

@@ -49,6 +49,11 @@ def has_compensated(task: Task) -> bool:
     return not any(map(is_compensation, step_retries.lost_steps(own, None)))
 
 
+def is_unfinished(task: Task) -> bool:
+    """Whether *task* has failed in a compensation, which a resume would finish."""
+    return task.status is FAILED and has_begun(task) and not has_compensated(task)
+
+
 def has_failed_after_cancel(task: Task) -> bool:
     """Whether *task* is a dead letter although the cluster has accepted a request to cancel it."""
     return task.status is FAILED and CANCEL in (steps_of(task) or Steps(0)).by_name

@@ -80,3 +80,56 @@ def test_a_cancelled_booking_is_refunded_and_not_started_over(rental, run):
     rental.wait(minutes=1)
     assert rental.calls == ["reserve", "refund", "release"]
     assert "WAS CANCELLED" in run(f"resume {handle.id} --from reserve --dry-run")
+
+
+def test_all_advice_for_an_unfinished_refund_is_to_resume(rental, run):
+    handle = rental.fail_to_refund(cancels=False)
+
+    assert f"To finish it: quorate resume {handle.id}" in run(f"cancel {handle.id}")
+    assert "delete it" not in run("cancel --type book --dry-run")
+    for selection in (handle.id, "--type book"):
+        assert "1 has an unfinished compensation" in run(f"delete {selection} --dry-run")
+    assert "If a customer has cancelled" not in run(f"resume {handle.id}")
+
+
+def test_a_failed_payout_shows_no_timeout_and_explains_its_note(rental, run):
+    rental.broken, handle = {"payout"}, rental.book.submit()
+    rental.wait(minutes=1)
+    handle.signal("host")
+    rental.wait(days=2)
+
+    assert "timeout:" not in run(f"resume {handle.id}")
+    assert "a note: payout#1 had begun" in run(f"task {handle.id} --steps")
+
+
+def test_a_cancel_promises_no_compensation(rental, run):
+    handle = rental.book.submit()
+    handle.signal("host")
+    rental.wait(minutes=1)
+
+    assert "what is undone, which may be nothing" in run(f"cancel {handle.id}")
+
+
+def test_the_advice_for_a_dead_letter_lets_it_compensate(quorate_cluster, run):
+    calls = []
+
+    @task("order", max_attempts=1)
+    async def order(context: Context) -> None:
+        try:
+            await context.step("charge", calls.append, "charge")
+            await context.step("ship", lambda: (calls.append("ship"), {}["street"]))
+        except asyncio.CancelledError:
+            await context.step("refund", calls.append, "refund")
+            raise
+
+    quorate_cluster.serve(order)
+    handle = order.submit()
+    handle.ended()
+    assert "pause its queue, resume it by its id, cancel it" in run(f"cancel {handle.id}")
+
+    run("queues pause default")
+    handle.resume()
+    handle.cancel()
+    run("queues resume default")
+
+    assert (handle.ended()["status"], calls) == ("cancelled", ["charge", "ship", "refund"])

@@ -6,12 +6,15 @@ import pytest
 
 from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.operations.queries import GetOperation
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import EXAMINED_MAX
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.rule_versions import FORWARD_RESUME_FROM, KEPT_CANCEL_FROM
 from quorate.cluster.state_machine.schedules.commands import PutSchedule, RunSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Overlap, Timing
 from quorate.cluster.state_machine.searches import resume_preview
 from quorate.cluster.state_machine.searches.causes import ListCauses
+from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.cluster.state_machine.searches.resume_preview import (
     ListResumable,
     ListStranded,
@@ -353,3 +356,38 @@ def test_filters_leave_out_what_has_failed_after_a_cancel(driver, later, options
 
     assert (operation.done, operation.skipped, driver.status("a")) == (0, 1, "failed")
     assert driver.candidate("a", "wait").overrides_cancel
+
+
+@pytest.mark.parametrize(
+    ("later", "advice", "half_undone"),
+    [
+        ([], "deleting it undoes none of its steps", 0),
+        ([FAILED_REFUND], "To finish it: quorate resume a", 1),
+        ([REFUND], "It has compensated", 0),
+    ],
+)
+@archived_or_not
+def test_a_cancel_and_a_deletion_tell_what_is_left_to_undo(
+    driver, block_rows, later, advice, half_undone
+):
+    driver.undo("a", *later)
+    driver.archive(block_rows)
+
+    reach = driver.machine.answer(CountReach(OperationKind.DELETE, TaskFilter()))
+
+    assert reach.figures["half_undone"] == half_undone
+    assert advice in driver.do(Cancel("a")).detail
+
+
+def test_a_failed_child_is_not_to_be_deleted(driver):
+    driver.fail_both()
+
+    assert "Resuming its parent would still run it" in driver.do(Cancel("b")).detail
+
+
+def test_a_preview_lists_only_the_timeouts_that_have_passed(driver):
+    end_with(driver, "a", sleep("timeout:late#1", 0), sleep("timeout:host#1"), RAISED)
+
+    lists = driver.candidate("a").steps
+
+    assert lists.again + lists.stay == ("ship", "timeout:late#1")
