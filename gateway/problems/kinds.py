@@ -7,7 +7,12 @@ from typing import NamedTuple
 
 from quorate.protocol import types
 
-_ERRORS = "`quorate errors` groups them, and shows how to retry or resume them."
+_ERRORS = "`quorate errors` groups the dead letters, and shows how to retry or resume them."
+_CHILDREN = "`quorate errors --children` groups the failed children, and shows how to resume them."
+_RUN_NOW = (
+    "Tasks that are retrying go on by themselves. `quorate run-now --all` ends the backoff of all"
+    " tasks, whatever their error; --type in place of --all selects fewer."
+)
 
 
 class Kind(NamedTuple):
@@ -44,7 +49,8 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         "task waits",
         "tasks wait",
         "Find out what the running tasks wait for. Cancel them with `quorate cancel --force` or"
-        " restart their workers, and give the type a timeout.",
+        " restart their workers, and give the type a timeout. A handler that waits for another"
+        " task's result() keeps its slot: run that task as a child, with context.step().",
         "pending",
     ),
     "failing_worker": Kind(
@@ -59,8 +65,7 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         "error",
         "task has failed permanently",
         "tasks have failed permanently",
-        "Mend the cause. Then use Repair on the overview, or `quorate run-now` and the commands"
-        " that `quorate errors` prints.",
+        "Mend the cause. Then use Repair on the overview.",
     ),
     "long_runs": Kind(
         "warning",
@@ -140,7 +145,7 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         "warning",
         "child of an uncompleted workflow has failed",
         "children of uncompleted workflows have failed",
-        _ERRORS,
+        _CHILDREN,
         "failed",
     ),
     "dead_letters": Kind(
@@ -176,6 +181,12 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
         name_filter="schedule",
     ),
 }
+
+
+def incident_advice(retrying: int, failed: int, children: int) -> str:
+    """It names only the commands that find some of the incident's tasks."""
+    parts = ((_RUN_NOW, retrying), (_ERRORS, failed), (_CHILDREN, children))
+    return " ".join([KINDS["failing_tasks"].advice, *(text for text, count in parts if count)])
 
 
 def counted(kind: types.WorkProblemKind, count: int) -> str:

@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.statistics.symptoms import Symptoms
 from quorate.gateway import time_slices
 from quorate.gateway.problems import wording
 from quorate.gateway.problems.incidents import Incident, Incidents
-from quorate.gateway.problems.kinds import KINDS, counted
+from quorate.gateway.problems.kinds import KINDS, counted, incident_advice
 from quorate.protocol import types
 from quorate.protocol.wire import timestamps
 
@@ -180,6 +180,7 @@ def _add_incident(problem: types.WorkProblem, incident: Incident, counts: Counts
         children and counted("failed_children", children),
     )
     problem["summary"] = ", and ".join(each for each in parts if isinstance(each, str))
+    problem["advice"] = incident_advice(retrying, failed, children)
     problem["error"], problem["queues"] = incident.error, sorted(incident.queues)
     problem["retrying"], problem["failed"], problem["failed_children"] = retrying, failed, children
     problem["filters"] = incident.filters(counts.calendar_offset_ms)[:FILTERS_MAX]

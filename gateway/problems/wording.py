@@ -89,7 +89,7 @@ def add_backlog(problem: types.WorkProblem, backlog: Backlog) -> None:
         problem["summary"] += f", and that usually takes {_duration(backlog.usual_wait_ms)}"
         problem["advice"] = "If that is too late, start more workers."
     else:
-        problem["summary"] += f", and no end is in sight yet; {_rates(backlog.flow)}"
+        problem["summary"] += f"; {_rates(backlog.flow)}"
 
 
 def named(names: Iterable[str], count: int | None = None) -> str:
@@ -113,7 +113,13 @@ def _holders(obstacle: Obstacle, held: str) -> str:
 
 def _rates(flow: Flow) -> str:
     came, ended = max(0, flow.ended + flow.growth) / TREND_MINUTES, flow.ended / TREND_MINUTES
-    return f"the queue gets {_figure(came)} tasks a minute, and ends {_figure(ended)}"
+    tasks = "1 task" if _figure(came) == "1" else f"{_figure(came)} tasks"
+    has_just_stopped = flow.ended and flow.has_stopped
+    stop = f", but none in the last {_duration(flow.quiet_ms)}" if has_just_stopped else ""
+    return (
+        f"in the last {TREND_MINUTES} min, the queue got {tasks} a minute, and ended"
+        f" {_figure(ended)}{stop}"
+    )
 
 
 def _figure(value: float) -> str:

@@ -49,26 +49,29 @@ def doctor(
 ) -> int:
     """Check the cluster, and say what to do. The exit status is 1 if the cluster has an error.
 
+    Errors of tasks and workers count only with --strict.
+
     It needs no leader. Give --url all nodes, in case some of them are down.
     """
     found = asyncio.run(survey(parse_urls(url), timeout_seconds=timeout, with_log=bool(path)))
     findings = examine(found)
+    levels = {finding.exit_level or finding.level for finding in findings}
+    has_failed = Level.ERROR in levels or (is_strict and Level.WARNING in levels)
     if wants_json:
         for finding in findings:
             echo(as_json({"check": finding.check, **finding.as_object()}))
     else:
-        _show(findings)
+        _show(findings, only_strict_fails=Level.WARNING in levels and not has_failed)
     if path is not None:
         try:
             path.write_text(json.dumps(bundle(found, findings), indent=1) + "\n")
         except OSError as error:
             raise StorageError(f"cannot write --bundle {path}: {describe_error(error)}") from None
         echo(f"wrote {path}", err=True)
-    failing = {Level.ERROR, Level.WARNING} if is_strict else {Level.ERROR}
-    return int(any((finding.exit_level or finding.level) in failing for finding in findings))
+    return int(has_failed)
 
 
-def _show(findings: Sequence[Finding]) -> None:
+def _show(findings: Sequence[Finding], *, only_strict_fails: bool) -> None:
     for level, message, advice, nodes, detail, check, _ in findings:
         said = ": ".join(filter(None, (", ".join(nodes), message, detail)))
         head = f"{level:<{_LEVEL_WIDTH}}{check:<{_CHECK_WIDTH}}"
@@ -80,7 +83,8 @@ def _show(findings: Sequence[Finding]) -> None:
     for level, name in ((Level.NOTICE, "notices"), (Level.UNKNOWN, "unknown")):
         if counts[level]:
             totals.append(f"{name}: {counts[level]}")
-    echo("", ", ".join(totals))
+    note = "; the exit status is 0, but would be 1 with --strict" if only_strict_fails else ""
+    echo("", ", ".join(totals) + note)
 
 
 def _wrapped(text: str) -> list[str]:

@@ -84,6 +84,7 @@ class Flow:
         # And at the end of each earlier period, by its age. A paused queue has no samples.
         self.samples: dict[int, int] = {}
         self.ended = 0  # Attempts.
+        self.quiet_ms = TREND_MINUTES * MINUTE_MS  # For at least so long, none has ended.
         self.last_active_ms = 0  # The wall time at which it last had a running task.
 
     def waiting_before(self, minutes: int) -> int:
@@ -97,6 +98,11 @@ class Flow:
         return self.waiting - self.waiting_before(TREND_MINUTES)
 
     @property
+    def has_stopped(self) -> bool:
+        """Whether no attempt has ended for a minute, so that the earlier pace says nothing."""
+        return self.quiet_ms >= MINUTE_MS
+
+    @property
     def has_grown(self) -> bool:
         """Whether they grew in each minute, and by more than random arrivals would explain."""
         counts = [self.waiting_before(minutes) for minutes in range(TREND_MINUTES, 0, -1)]
@@ -107,7 +113,8 @@ class Flow:
         """When no task will be pending, if they go on shrinking as since the end of their peak."""
         peak = max(self.samples.values(), default=0)
         age_ms = min([age for age, count in self.samples.items() if count == peak], default=0)
-        return self.waiting * age_ms // (peak - self.waiting) if peak > self.waiting else None
+        is_draining = peak > self.waiting and not self.has_stopped
+        return self.waiting * age_ms // (peak - self.waiting) if is_draining else None
 
 
 def read_runs(view: Viewpoint, running: list[Key]) -> Generator[int, None, dict[Key, Runs]]:
@@ -147,6 +154,8 @@ def read_flows(view: Viewpoint, waiting: dict[str, int]) -> Generator[int, None,
                 row = Figures()
                 row.add_counts(plain)
                 flow.ended += row.attempts if age_ms < TREND_MINUTES * MINUTE_MS else 0
+                if row.attempts:
+                    flow.quiet_ms = min(flow.quiet_ms, age_ms)
                 if row.oldest_ms:
                     flow.samples[age_ms] = row.waiting
                 if row.attempts or row.running:

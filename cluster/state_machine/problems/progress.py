@@ -308,7 +308,7 @@ class Judge:
         slots = self._slots_used[queue]
         histories = [self._runs.get((queue, type_), Runs()) for type_ in backlog.types]
         usual_ms = max(runs.percentile_ms(50) or 0 for runs in histories)
-        if usual_ms and slots and not flow.ended:
+        if usual_ms > waited_ms and slots and not flow.ended:  # A longer wait refutes the history.
             backlog.usual_wait_ms = usual_ms * -(-backlog.count // slots)
         return waited_ms >= (_GROWING_MS if backlog.is_growing else BACKLOG_MS)
 

@@ -121,10 +121,12 @@ async def test_warnings_fail_only_a_strict_check(doctor, command_line, tmp_path)
 
         status, found = await doctor([url])
         strict = await asyncio.to_thread(command_line.run, "doctor", "--url", url, "--strict")
+        plain = await asyncio.to_thread(command_line.run, "doctor", "--url", url)
 
     warned = {check for check, (first, *_) in found.items() if first["level"] == "warning"}
     assert (status, warned) == (0, {"quorum", "maintenance", "backups", "protection"})
-    assert strict.returncode == 1
+    assert plain.stdout.endswith("; the exit status is 0, but would be 1 with --strict\n")
+    assert (strict.returncode, "--strict" in strict.stdout) == (1, False)
     assert "warning  protection    node1: needs no token" in strict.stdout
 
 

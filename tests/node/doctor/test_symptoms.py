@@ -1,16 +1,18 @@
 """`quorate doctor` says `ok` only about what it has seen."""
 
 import asyncio
+import re
 
 import pytest
 
-from quorate import Client
+from quorate import BlockingClient, Client, Context, task
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
 from quorate.node.doctor.checks import examine
 from quorate.node.doctor.survey import survey
 from quorate.testing.cluster import MemoryCluster
 from tests.served_nodes import ServedNodes
+from tests.waiting import until
 
 
 async def findings(url, *checks):
@@ -76,6 +78,39 @@ async def test_work_has_the_level_of_its_problem_but_counts_less_for_the_exit_st
     found = examine(await survey([quorate_cluster.url], timeout_seconds=30, with_log=False))
 
     assert [(e.level, e.exit_level) for e in found if e.check == "tasks"] == [(level, exit_level)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "attempts", "printed"),
+    [("mail", 2, "3 tasks"), ("mail", 1, "no address"), ("order", 1, "no address")],
+)
+def test_the_advised_commands_find_the_failing_tasks(
+    quorate_cluster, command_line, name, attempts, printed
+):
+    @task("mail", max_attempts=attempts, backoff={"initial": 600, "max": 600})
+    def mail() -> None:
+        raise ValueError("no address")
+
+    @task("order")
+    async def order(context: Context) -> None:
+        try:
+            await context.step("mail", mail)
+        finally:
+            await context.signal("confirmed")
+
+    quorate_cluster.serve(mail, order)
+    for _ in range(3):
+        {"mail": mail, "order": order}[name].submit()
+    with BlockingClient() as client:
+        status = "retrying" if attempts > 1 else "failed"
+        until(lambda: len(list(client.tasks(status=status, type="mail"))) == 3)
+    found = examine(asyncio.run(survey([quorate_cluster.url], timeout_seconds=30, with_log=False)))
+
+    (advice,) = [each.advice for each in found if each.check == "tasks"]
+    (command,) = re.findall("`quorate (.*?)`", advice)
+    done = command_line.run(*command.split(), "--url", quorate_cluster.url)
+    assert (done.returncode, printed in done.stdout + done.stderr) == (0, True)
 
 
 @pytest.mark.slow

@@ -72,6 +72,7 @@ def test_hung_tasks_are_named_with_what_they_hold(site, settings, options, held)
     assert "ended or reported progress for 2 min, while a run usually takes 992 ms" in warning
     assert warning.endswith(held)
     assert (error["level"], error["task_id"], error["key"]) == ("error", "t120", options.get("key"))
+    assert "run that task as a child" in error["advice"]
     assert not alarms(site.watch(MINUTE))
 
 
@@ -205,7 +206,9 @@ def test_a_type_that_has_become_far_slower_is_named_until_it_is_quick_again(site
     takes(site, 1)
     site.run(2 * MINUTE, per_minute=per_minute)
 
-    assert "runs took about 59 s each, instead of 992 ms; the queue gets" in texts[0]
+    assert (
+        "runs took about 59 s each, instead of 992 ms; in the last 3 min, the queue got" in texts[0]
+    )
     assert site.texts() == []
 
 
@@ -233,7 +236,7 @@ def test_a_queue_that_grows_is_a_warning_with_its_rates(site):
     site.run(MINUTE, step=5, per_minute=60)
 
     assert growing.startswith("warning backlog: ")
-    assert "has grown for minutes; the queue gets 62 tasks a minute, and ends 31" in growing
+    assert "minutes; in the last 3 min, the queue got 62 tasks a minute, and ended 31:" in growing
     assert not [each for each in site.problems() if each["kind"] == "backlog"]
 
 
@@ -276,6 +279,29 @@ def test_the_expected_end_leaves_out_the_time_before_the_workers_came():
     assert (
         "895 tasks wait for a free slot, and at this pace all will start within 2 min"
         in site.texts()[0]
+    )
+
+
+def test_a_queue_that_has_stopped_says_since_when_and_has_no_expected_end(site):
+    site.submit(300)
+    site.run(20)
+    takes(site, HANGS)
+    site.run(90, step=10)
+
+    assert site.problems()[0]["summary"].endswith(", but none in the last 81 s")
+
+
+def test_a_wait_that_is_longer_than_usual_has_no_estimate(site):
+    takes(site, HANGS)
+    running = site.submit(7)[:5]
+    for number in range(4):
+        site.do(*(Report(each, site.token(each), b"%d" % number, "json") for each in running))
+        site.watch(MINUTE, step=20)
+    site.submit(3)
+
+    assert site.problems()[0]["summary"] == (
+        "5 tasks wait for a free slot; in the last 3 min, the queue got 1 task a minute, and"
+        " ended 0"
     )
 
 
