@@ -149,6 +149,8 @@ def test_the_books_balance_and_nothing_ships_unpaid(quorate_cluster, numbers):
 )
 def test_the_books_show_a_planted_bug(quorate_cluster, monkeypatch, bug, wrong):
     resuming = Retry.resuming
-    monkeypatch.setattr(Retry, "resuming", lambda *given: replace(resuming(*given), **bug))
+    monkeypatch.setattr(
+        Retry, "resuming", lambda *given, **options: replace(resuming(*given, **options), **bug)
+    )
 
     assert any(wrong in each for each in wrongs_of(quorate_cluster, range(40)))
