@@ -101,7 +101,7 @@ def _advice(state: State, task: Task) -> str:
     if compensations.is_unfinished(task):
         return f". Its compensation has not finished. To finish it: quorate resume {task.id}"
     if compensations.has_compensated(task):
-        return ". It has compensated, and runs again only if you start it over from a step"
+        return ". It has compensated, so only a resume from a step would start it over"
     if parent is not None:
         return f". {advice_for_failed(parent, rules)}"
     return (
