@@ -36,13 +36,13 @@ from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.protocol.wire.timestamps import Duration, in_seconds, seconds_to_wait
 from quorate.runtime.once import forget_marks
 from quorate.testing.clock import Clock
-from quorate.testing.crashes.node import Node
 from quorate.testing.crashes.runs import WatchedReplay
 from quorate.testing.crashes.trial import Trial
 from quorate.testing.declared import create_queues, create_schedules, require_encryption
 from quorate.testing.history import History, SubmittedTask
 from quorate.testing.idleness import Idleness
 from quorate.testing.memory_host import MemoryHost
+from quorate.testing.node import Node
 from quorate.testing.raised import keep_exception, raised
 from quorate.worker.handler import Handler
 from quorate.worker.loading.declared import declarations_in, limits_in

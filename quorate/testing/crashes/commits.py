@@ -30,7 +30,8 @@ def _watch_django(trial: Trial, stack: ExitStack, module: Any) -> None:
         try:
             runs.on_commit(trial, Moment.COMMIT)
             original(connection)
-            runs.on_commit(trial, Moment.COMMITTED)
+            moment = Moment.CALLBACKS if connection.run_on_commit else Moment.COMMITTED
+            runs.on_commit(trial, moment)
         except runs.WorkerDied:
             connection.rollback()  # This also drops the callbacks, which `atomic` would call.
             raise

@@ -154,11 +154,10 @@ def _try_all(item: pytest.Item, scope: Scope, points_max: int) -> _Plan:
     if (error_text := _try(item, first)) is not None:
         return _Plan(scope, f"{_NOT_REPEATABLE}\n\n{error_text}", is_first_failure=True)
     report = Report.planned(first.visits, points_max)
-    report.dead_letter = first.dead_letter
+    report.dead_letter, report.untried = first.dead_letter, first.untried
     for point in report.points:
         error_text = _try(item, trial := Trial(scope, point))
-        report.cleanup |= trial.cleanup
-        report.locks |= trial.locks
+        report.untried |= trial.untried
         if error_text is None and trial.dead and trial.dead_letter and not first.dead_letter:
             error_text = f"a task has become a dead letter: {trial.dead_letter!r}"
         if error_text is not None:

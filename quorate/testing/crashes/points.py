@@ -18,9 +18,15 @@ from typing import NamedTuple
 POINTS_MAX = 100
 _NAMES_SHOWN = 8
 _LINES_SHOWN = 6
-_CLEANUP = "cleanup ran after a crash, but a kill would skip it, as skip_cleanup=True does"
-_LOCKS = "a library may have freed a lock after a crash, which a kill would leave taken"
 _KINDS = ("step", "task", "checkpoint", "cancel", "lost")  # Other places begin with a file.
+
+
+class Untried(Enum):
+    """Why a line may behave differently in a real kill, in the words of the summary."""
+
+    CLEANUP = "cleanup ran after a crash, but a kill would skip it, as skip_cleanup=True does"
+    LOCK = "a library may have freed a lock after a crash, which a kill would leave taken"
+    WRITE = "not tried: a kill before a file is written and closed, which leaves it incomplete"
 
 
 class Moment(Enum):
@@ -29,7 +35,10 @@ class Moment(Enum):
     STATEMENT = "", "before"
     END = ":end", "at the end of the block that begins at"
     COMMIT = ":commit", "just before a commit in"
-    COMMITTED = ":committed", "just after a commit, and before its callbacks, in"
+    COMMITTED = ":committed", "just after a commit in"
+    CALLBACKS = ":committed", "just after a commit, and before its callbacks, in"
+    ROUND = ":round", "before a round of the comprehension at"
+    WRITE = "", "before a file is written at"
     EXIT = "", "after an exception has left the `with` block at"
     FINALLY = "", "before the `finally` block at"
     CLEANUP = "", "in the `finally` block, before"
@@ -92,6 +101,8 @@ class Fault(NamedTuple):
         is_near = 0 < before.number - after.number < _LINES_SHOWN
         numbers = range(after.number, before.number) if is_near else [after.number]
         lines = [after._replace(number=each).quoted() for each in numbers]
+        if before.number < after.number:
+            lines.append("        and from there back to")
         return "\n".join([self.what, "", *lines, before.quoted(">")])
 
 
@@ -112,8 +123,7 @@ class Report:
     repeated: Sequence[Point]  # The last visits to the places that have more than three.
     broken: list[Broken] = field(default_factory=list)
     unreached: list[Point] = field(default_factory=list)
-    cleanup: set[Line] = field(default_factory=set)  # The lines that have run after a crash.
-    locks: set[Line] = field(default_factory=set)  # The `with` blocks of locks, likewise.
+    untried: set[tuple[Untried, Line]] = field(default_factory=set)
     dead_letter: Exception | None = None  # The error of one without a fault, if the test hides it.
 
     @classmethod
@@ -145,9 +155,10 @@ class Report:
             parts.append(f"{len(self.left_out)} left out by {limit}: {_named(self.left_out)}")
         if loops := [point for point in self.repeated if point in self.points]:
             parts.append(f"not tried between the second and the last visit: {_places(loops)}")
-        for text, lines in ((_CLEANUP, self.cleanup), (_LOCKS, self.locks)):
+        for kind in Untried:
+            lines = [Point(str(line)) for why, line in self.untried if why is kind]
             if lines:
-                parts.append(f"{text}: {_places([Point(str(line)) for line in lines])}")
+                parts.append(f"{kind.value}: {_places(lines)}")
         if self.dead_letter is not None:
             parts.append(f"even without a crash, a task fails: {self.dead_letter!r}")
         return "\n  ".join(parts)

@@ -22,9 +22,9 @@ from typing import TYPE_CHECKING, Any, NoReturn, cast
 from quorate.client.current_run import pooled_origin
 from quorate.client.locks import LOCK_WAIT
 from quorate.cluster.system.clocks import monotonic_seconds
-from quorate.testing.crashes.node import Node
-from quorate.testing.crashes.points import Fault, Line, Moment
+from quorate.testing.crashes.points import Fault, Line, Moment, Untried
 from quorate.testing.crashes.statements import OBSERVER
+from quorate.testing.node import Node
 from quorate.worker.context import Context, ignore
 from quorate.worker.executor import ENDED
 from quorate.worker.outcomes import GivenBack
@@ -133,7 +133,10 @@ class Run:
         """Crash here, or end a part of the run that has outlived its crash."""
         if moment is Moment.EXIT:
             if self.is_dead and re.search("(?<!b)lock|mutex", line.quoted().lower()):
-                self.trial.locks.add(line)
+                self.trial.untried.add((Untried.LOCK, line))
+            return
+        if moment is Moment.WRITE:
+            self.trial.untried.add((Untried.WRITE, line))
             return
         step = running_step.get()
         if step is not None and step is not _called.get() and step.name in self.watched:
@@ -161,7 +164,7 @@ class Run:
         if self.trial.skip_cleanup or (error is None and moment is not Moment.CLEANUP):
             raise error if isinstance(error, GeneratorExit) else WorkerDied
         if moment in (Moment.STATEMENT, Moment.CLEANUP):
-            self.trial.cleanup.add(line)
+            self.trial.untried.add((Untried.CLEANUP, line))
 
     def on_call(self, name: str, body: Mapping[str, Any]) -> None:
         """Refuse the call of a dead run. Spare a live one the wait for a dead one's lock."""

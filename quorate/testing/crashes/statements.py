@@ -1,4 +1,4 @@
-"""Makes the functions of the project call an observer before each of their statements.
+"""Makes the functions of the project call an observer before each statement and each round.
 
 It compiles their source again with these calls, and swaps the functions' code until `restore`.
 A trace function would not do: coverage and debuggers need it, Python 3.11 cannot give it to threads
@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import ast
 import linecache
+import re
 import warnings
 import weakref
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 from types import CodeType, FunctionType
 from typing import NamedTuple, TypeVar
@@ -23,6 +24,16 @@ _WITHOUT_EFFECT = (
     ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef, ast.Import, ast.ImportFrom, ast.Global,
     ast.Nonlocal, ast.Pass, ast.Break, ast.Continue, ast.Try, ast.TryStar,
 )  # fmt: skip
+_COMPREHENSIONS = ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp
+# The ends of the names of functions that write a file, and of those that do so in some modes.
+_WRITES = re.compile(
+    r"(write_(text|bytes)|shutil\.(copy|move)|copy(2|file|fileobj|tree)|(make|unpack)_archive"
+    r"|extractall|urlretrieve|NamedTemporaryFile|to_(csv|excel|parquet|pickle))$"
+)
+_OPENS = re.compile(r"(open|File)$")
+_WRITING_MODE = re.compile(
+    r"(mode=)?'[rbt]*[wax+][bt+]*([:|]\w*)?'|mode=[^'].*|.*mode", re.IGNORECASE
+)
 
 N = TypeVar("N", bound=ast.AST)
 
@@ -128,10 +139,43 @@ def _observed(statement: ast.stmt, path: str, moment: Moment) -> list[ast.stmt]:
     is_docstring = isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant)
     if is_docstring or isinstance(statement, _WITHOUT_EFFECT):
         return [statement]
-    return [_call("at", path, statement, moment.name), statement]
+    calls = [_call("at", path, statement, moment.name)]
+    for node in list(_parts(statement)):
+        if isinstance(node, ast.Call) and _writes_file(node):
+            calls.append(_call("at", path, node, Moment.WRITE.name))
+        elif isinstance(node, _COMPREHENSIONS):
+            _observe_rounds(node, path, Moment.ROUND if moment is Moment.STATEMENT else moment)
+    return [*calls, statement]
 
 
-def _call(method: str, path: str, at: ast.stmt, *more: str) -> ast.Expr:
+def _parts(node: ast.AST) -> Iterator[ast.AST]:
+    """All nodes within *node*, without the statements of its blocks. Inner ones come first."""
+    for child in ast.iter_child_nodes(node):
+        if not isinstance(child, ast.stmt):
+            yield from _parts(child)
+            yield child
+
+
+def _writes_file(call: ast.Call) -> bool:
+    name = ast.unparse(call.func)
+    arguments = map(ast.unparse, [*call.args, *call.keywords])
+    if _OPENS.search(name) and any(map(_WRITING_MODE.fullmatch, arguments)):
+        return True
+    return _WRITES.search(name) is not None
+
+
+def _observe_rounds(
+    node: ast.ListComp | ast.SetComp | ast.DictComp | ast.GeneratorExp, path: str, moment: Moment
+) -> None:
+    """Announce each round, as in a `for` loop, unless no round calls or awaits anything."""
+    once = set(ast.walk(node.generators[0].iter))
+    if any(isinstance(each, ast.Call | ast.Await) for each in set(ast.walk(node)) - once):
+        for loop in node.generators:
+            call = _call("at", path, node, moment.name).value  # It returns None.
+            loop.ifs.insert(0, _placed(ast.UnaryOp(ast.Not(), call), node))
+
+
+def _call(method: str, path: str, at: ast.stmt | ast.expr, *more: str) -> ast.Expr:
     observer = _placed(ast.Name(OBSERVER, ast.Load()), at)
     function = _placed(ast.Attribute(observer, method, ast.Load()), at)
     values: tuple[str | int, ...] = (path, at.lineno, *more)
@@ -139,7 +183,7 @@ def _call(method: str, path: str, at: ast.stmt, *more: str) -> ast.Expr:
     return _placed(ast.Expr(_placed(ast.Call(function, arguments, []), at)), at)
 
 
-def _placed(new: N, at: ast.stmt) -> N:
+def _placed(new: N, at: ast.stmt | ast.expr) -> N:
     line, column = at.lineno, at.col_offset
     vars(new).update(lineno=line, end_lineno=line, col_offset=column, end_col_offset=column)
     return new

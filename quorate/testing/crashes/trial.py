@@ -20,10 +20,10 @@ from quorate.client.errors import TaskFailed
 from quorate.client.read_only import checking
 from quorate.testing.crashes import runs
 from quorate.testing.crashes.commits import WATCHERS
-from quorate.testing.crashes.node import Node
-from quorate.testing.crashes.points import Fault, Line, Point
+from quorate.testing.crashes.points import Fault, Line, Point, Untried
 from quorate.testing.crashes.sources import Sources
 from quorate.testing.crashes.statements import Observer, Statements
+from quorate.testing.node import Node
 from quorate.worker.context import Context, GiveUp
 from quorate.worker.handler import Handler
 from quorate.worker.middleware import RunMiddleware, middleware
@@ -50,8 +50,7 @@ class Trial:
         self.fault: Fault | None = None  # What has happened at the point.
         self.runs: dict[str, runs.Run] = {}  # The newest of each task.
         self.dead: runs.Run | None = None
-        self.cleanup: set[Line] = set()  # The lines that the dead run has run after its crash.
-        self.locks: set[Line] = set()  # Its `with` blocks that name a lock, and have ended since.
+        self.untried: set[tuple[Untried, Line]] = set()  # Where a real kill may differ.
         self.dead_letter: Exception | None = None  # The error of one that the test has not seen.
         self.losing: object = None  # The step or the child whose answers are lost.
         self.compensating: set[str] = set()  # The ids of the workflows that undo their steps.

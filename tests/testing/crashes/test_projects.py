@@ -130,16 +130,60 @@ class Format(logging.Formatter):
     def format(self, record):
         return super().format(record)
 """,
+    "shop/rounds.py": """
+from shop.fakes import charges
+
+def as_list():
+    return charges or [charges.append(n) for n in range(3)]  # List.
+
+def as_dict():
+    return charges or {n: charges.append(n) for n in range(3)}  # Dict.
+
+def as_filter():
+    return charges or {n for n in range(3) if charges.append(n)}  # Filter.
+
+def as_generator():
+    return charges or any(charges.append(n) for _ in "a" for n in range(3))  # Lazy.
+
+def right():
+    missing = [n for n in range(3) if n not in charges]
+    [charges.append(n) for n in missing]
+
+def backwards():
+    for n in range(0 if charges else 3):
+        number = n
+        charges.append(number)
+""",
+    "shop/files.py": """
+import os
+import shutil
+
+def write(path):
+    path.write_text("a")  # Text.
+    size = (
+        path.write_bytes(b"a")  # Bytes.
+    )
+    shutil.copy(path, f"{path}.copy")  # Copy.
+    with open(f"{path}.new", "w") as file:  # Open.
+        os.replace(file.name, path)
+    with path.open(mode="ab"):  # Append.
+        pass
+    with open(path), path.open("rb"):
+        size = {"w": size}.copy()
+    if not size:
+        path.write_text("never")
+""",
     "shop/tasks.py": """
 import importlib
 import sqlite3
 from contextlib import closing
+from pathlib import Path
 
 import editable
 import tracing
 from payments import Order
 from quorate import Context, StepFailed, task
-from shop import events, fakes, locks
+from shop import events, fakes, files, locks, rounds
 from shop.migrations import first
 from shop.tests import factories
 from shop.values import Declined, Receipt
@@ -193,6 +237,14 @@ def with_generator():
 def with_library():
     with tracing.lock():  # Library.
         fakes.charge("key")
+
+@task
+def fill(name: str):
+    getattr(rounds, name)()
+
+@task
+def write(path: Path):
+    files.write(path)
 
 @task
 def chatty(context: Context):
@@ -339,6 +391,15 @@ def test_logged(quorate_cluster, caplog, monkeypatch):
 def test_library_lock(run):
     run(tasks.with_library)
 
+@crashes(exclude=fakes)
+@pytest.mark.parametrize("name", "as_list as_dict as_filter as_generator right backwards".split())
+def test_rounds(run, name):
+    assert run(tasks.fill, name) == [0, 1, 2]
+
+@crashes
+def test_files(run, tmp_path):
+    run(tasks.write, tmp_path / "file")
+
 @crashes
 def test_hidden_error(quorate_cluster):
     quorate_cluster.serve(tasks.broken)
@@ -429,6 +490,36 @@ def test_the_summary_names_a_lock_that_a_library_has_freed(results):
         "test_library_lock"
     )
     assert "lock" not in results.summary("test_rollback")
+
+
+@pytest.mark.parametrize(
+    ("name", "comment"),
+    [("list", "List"), ("dict", "Dict"), ("filter", "Filter"), ("generator", "Lazy")],
+)
+def test_a_crash_comes_between_the_rounds_of_a_comprehension(results, name, comment):
+    error = results.errors[f"test_shop.test_rounds[as_{name}]"]
+
+    assert f"before a round of the comprehension at {place_of(FILES, comment)} " in error
+
+
+def test_only_a_comprehension_that_calls_something_has_points(results):
+    assert results.errors["test_shop.test_rounds[right]"] is None
+    # Three statements, three rounds, and the end of the task.
+    assert results.summary("test_rounds[right]") == "7 crashes in shop/rounds.py, shop/tasks.py"
+
+
+def test_an_excerpt_says_that_it_goes_back_to_an_earlier_line(results):
+    error = results.errors["test_shop.test_rounds[backwards]"]
+
+    assert "charges.append(number)\n        and from there back to\n >" in error
+
+
+def test_the_summary_names_the_writes_that_a_kill_could_cut_short(results):
+    places = [place_of(FILES, each) for each in ("Text", "Bytes", "Copy", "Open", "Append")]
+    numbers = ",".join(place.partition(":")[2] for place in places)
+
+    assert results.errors["test_shop.test_files"] is None
+    assert results.summary("test_files").endswith(f"incomplete: shop/files.py:{numbers}")
 
 
 def test_a_transaction_rolls_back_although_the_cleanup_is_skipped(results):

@@ -49,6 +49,7 @@ def mails_by_point(handler, engine, mails):
             fault = run(Point(place)).fault
             found[place.rpartition(":")[2]] = (count, len(mails))
             assert "# Nearest." in str(fault)
+            assert "callbacks" not in fault.what
     return found
 
 

@@ -1,4 +1,4 @@
-"""What a fault does to the cluster of a crash test. It adds no rule to the state machine.
+"""Changes the node of a `MemoryCluster` as time or a user would. It adds no rule of its own.
 
 Any thread but the node's own may call these methods, which block until the cluster has changed.
 """
