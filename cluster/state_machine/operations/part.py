@@ -39,7 +39,7 @@ _OPERATIONS = Layout(
 
 
 def _dump(state: State) -> Contents:
-    return batches(_OPERATIONS.rows(state, state.of(Operations), filter=_stored, schedules=tuple))
+    return batches(_OPERATIONS.rows(state, state.of(Operations), filter=_stored, schedules=dict))
 
 
 def _stored(wanted: TaskFilter | None) -> Row | None:
@@ -49,7 +49,6 @@ def _stored(wanted: TaskFilter | None) -> Row | None:
 def _load(loading: Loading, *rows: Row) -> None:
     for id_, _, kind, *rest in rows:
         operation = Operation(id_, OperationKind(kind), *rest)
-        operation.schedules = dict.fromkeys(operation.schedules)
         if operation.filter is not None:
             operation.filter = TaskFilter.of_plain(operation.filter)
         loading.state.of(Operations).add(operation)
