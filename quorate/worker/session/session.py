@@ -180,7 +180,8 @@ class Session:
             self.leases.cancel(frozenset(orders["cancel"]))
         if orders["drain"]:
             self.drain()
-        if self._lacks_batches or (self._ahead.wanted and not self._may_ask_for_timeouts):
+        is_served = self._may_ask_for_timeouts or (self.leases.takes_batches and self.is_idle)
+        if self._lacks_batches or (self._ahead.wanted and not is_served):
             # A cluster that has not enabled the current version's features ignores requests to
             # prefetch or batch tasks. Send the request again, because the cluster may have been
             # upgraded in the meantime.
