@@ -35,6 +35,8 @@ RUNS_MAX = 100  # Under the earlier versions, some programs never end.
 _OF_OUTCOMES = ("result", "error", "retry", "started", "exception", "choice", "cause", "fields")
 _TRACEBACK = re.compile(r'"traceback": "(\\.|[^"\\])*"')  # It has the paths of files.
 _RESUMABLE = re.compile(r'"resumable": \{[^}]*\}, ')  # The pages of 0.5.0 lack this field.
+# The cluster of 0.5.0 chooses a child's id itself, and ignores the one that a worker proposes.
+_PROPOSED_ID = re.compile(r'(?<=\}), "task_id": "[0-9a-f-]{14}8[0-9a-f-]{21}"')
 # Tasks store the modules of the programs' exceptions, and the digests have the second name.
 _TESTS, _RECORDED_TESTS = "tests.worker.", "tests.node.worker."
 # The advice in errors is no behaviour. These patterns lead to the recorded words.
@@ -122,6 +124,7 @@ class _Play:
     def _note(self, text, *values):
         shown = (_TRACEBACK.sub("", json.dumps(as_sent(each), sort_keys=True)) for each in values)
         shown = (_RESUMABLE.sub("", each).replace(_TESTS, _RECORDED_TESTS) for each in shown)
+        shown = (_PROPOSED_ID.sub("", each) for each in shown)
         for pattern, recorded in _RECORDED_ADVICE.items():
             shown = [re.sub(pattern, recorded, each) for each in shown]
         self._lines.append(" ".join([f"{self._loop.time():.4f}", text, *shown]))
