@@ -112,8 +112,8 @@ def confirm(question: str, *, cluster: str | None) -> None:
 SKIPPED = {
     "retry_children": "their parents cannot wait for them again; `quorate resume ID --dry-run` "
     "says why",
-    "resume": "they cannot go on yet, or not with this token; the same command with --dry-run "
-    "says why",
+    "resume": "they are in another group, cannot go on yet, or not with this token; the same "
+    "command with --dry-run says why",
     "cancel": "a compensation is not cancelled by a filter; to stop it, cancel it by its id",
     "delete": "a task that is running is not deleted, nor are its children or a compensation; "
     "cancel it or wait, and delete again",
