@@ -10,6 +10,7 @@ import contextlib
 import contextvars
 import io
 import os
+import re
 import threading
 from collections.abc import Callable, Iterator
 from typing import Any, Self
@@ -21,6 +22,8 @@ from quorate.worker.context import TaskLog
 LINE_BYTES_MAX = 7_000  # A longer line is logged in parts, each of which `--keep-logs` keeps whole.
 TAIL_BYTES_MAX = 2_000  # How much of the output's end becomes a part of an error.
 _CHUNK_BYTES = 1 << 16
+# The lines that follow an exception's message in PHP, Ruby, Java and Node.js.
+_STACK_TRACE = re.compile(r"$|\s|#\d+ |Stack trace:$|Node\.js v\d")
 
 
 class ProgramOutput:
@@ -57,12 +60,14 @@ class ProgramOutput:
     def explanation(self) -> str:
         """The end of the standard error, to continue a sentence about the program's failure.
 
-        Errors are grouped by their first line, so the last line goes first. Some programs, such as
-        PHP, write their errors to the standard output, which is used if there is nothing else.
+        Errors are grouped by their first line, so the last line before any stack trace goes first.
+        Some programs, such as PHP, write their errors to the standard output, which is used if
+        there is nothing else.
         """
         tail = (self._stderr_tail.strip() or self._stdout_tail.strip()).decode(errors="replace")
-        earlier, _, last = tail.rpartition("\n")
-        return (f": {last.strip()}" if last else "") + (f"\n\n{tail}" if earlier else "")
+        lines = tail.splitlines()
+        last = next((line for line in reversed(lines) if not _STACK_TRACE.match(line)), "")
+        return (f": {last.strip()}" if last else "") + (f"\n\n{tail}" if tail != last else "")
 
     @contextlib.contextmanager
     def _pipe(self, read: Callable[[io.BufferedReader], None]) -> Iterator[int]:

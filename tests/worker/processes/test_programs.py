@@ -102,6 +102,22 @@ def test_the_standard_error_is_the_log_and_its_end_the_error(shared):
 
 @slow
 @pytest.mark.parametrize(
+    "trace",
+    [
+        pytest.param("Stack trace:\n#0 {main}\n  thrown in /e.php on line 1", id="php"),
+        pytest.param("\tfrom e.rb:3:in main", id="ruby"),
+        pytest.param("    at main (/e.js:1:7)\n\nNode.js v20.1.0", id="node"),
+    ],
+)
+def test_an_error_begins_with_the_exception_and_not_with_its_stack_trace(shared, trace):
+    task = failure_of(shared, f"echo 'starting\nError: db down\n{trace}' >&2; exit 1")
+
+    assert task["error"].splitlines()[0].endswith("exited with status 1: Error: db down")
+    assert task["error"].endswith(trace)
+
+
+@slow
+@pytest.mark.parametrize(
     ("script", "attempts", "ending"),
     [
         ("echo no such month >&2; exit 65", 1, "exited with status 65: no such month"),
