@@ -155,7 +155,8 @@ async def sender(name, http, url, monkeypatch):
             original = getattr(owner, method)
 
             def recording(*arguments, **options):
-                sender.recorded.append(arguments[place])
+                if not getattr(arguments[place], "only_observes", False):  # A timer reads this.
+                    sender.recorded.append(arguments[place])
                 return original(*arguments, **options)
 
             monkeypatch.setattr(owner, method, recording)
