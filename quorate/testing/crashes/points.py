@@ -38,6 +38,7 @@ class Moment(Enum):
     COMMITTED = ":committed", "just after a commit in"
     CALLBACKS = ":committed", "just after a commit, and before its callbacks, in"
     ROUND = ":round", "before a round of the comprehension at"
+    ARGUMENT = ":argument", "between a call and the call that takes its result, in"
     WRITE = "", "before a file is written at"
     EXIT = "", "after an exception has left the `with` block at"
     FINALLY = "", "before the `finally` block at"

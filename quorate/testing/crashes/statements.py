@@ -8,6 +8,7 @@ that already run, and an exception from it can skip the `__exit__` of a `with` b
 from __future__ import annotations
 
 import ast
+import builtins
 import linecache
 import re
 import warnings
@@ -25,6 +26,7 @@ _WITHOUT_EFFECT = (
     ast.Nonlocal, ast.Pass, ast.Break, ast.Continue, ast.Try, ast.TryStar,
 )  # fmt: skip
 _COMPREHENSIONS = ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp
+_LAZY = ast.Lambda, ast.GeneratorExp
 # The ends of the names of functions that write a file, and of those that do so in some modes.
 _WRITES = re.compile(
     r"(write_(text|bytes)|shutil\.(copy|move)|copy(2|file|fileobj|tree)|(make|unpack)_archive"
@@ -36,6 +38,7 @@ _WRITING_MODE = re.compile(
 )
 
 N = TypeVar("N", bound=ast.AST)
+T = TypeVar("T")
 
 
 class Observer(NamedTuple):
@@ -46,6 +49,15 @@ class Observer(NamedTuple):
     def at(self, path: str, line: int, moment: str) -> None:
         """The code has come to the `Moment` with this name."""
         self.on_line(path, line, Moment[moment])
+
+    def passing(self, path: str, line: int) -> Callable[[T], T]:
+        """An identity function for an argument that has come from another call."""
+
+        def announced(argument: T) -> T:
+            self.on_line(path, line, Moment.ARGUMENT)
+            return argument
+
+        return announced
 
     def inside(self, path: str, line: int) -> _Block:
         """The body of a `with` block is about to run. A transaction would commit at its end."""
@@ -145,6 +157,10 @@ def _observed(statement: ast.stmt, path: str, moment: Moment) -> list[ast.stmt]:
             calls.append(_call("at", path, node, Moment.WRITE.name))
         elif isinstance(node, _COMPREHENSIONS):
             _observe_rounds(node, path, Moment.ROUND if moment is Moment.STATEMENT else moment)
+        if isinstance(node, ast.Call) and moment is Moment.STATEMENT and _may_have_effect(node):
+            node.args = [_observed_argument(argument, path) for argument in node.args]
+            for keyword in node.keywords:
+                keyword.value = _observed_argument(keyword.value, path)
     return [*calls, statement]
 
 
@@ -154,6 +170,23 @@ def _parts(node: ast.AST) -> Iterator[ast.AST]:
         if not isinstance(child, ast.stmt):
             yield from _parts(child)
             yield child
+
+
+def _may_have_effect(node: ast.AST) -> bool:
+    """Whether it is a call, other than one of a class or a built-in function."""
+    if not isinstance(node, ast.Call):
+        return False
+    name = ast.unparse(node.func)
+    return not (hasattr(builtins, name) or name.rpartition(".")[2][:1].isupper())
+
+
+def _observed_argument(value: ast.expr, path: str) -> ast.expr:
+    """Announce the place between two effects, as in `save(receipt=charge())`."""
+    if isinstance(value, ast.Starred):
+        value.value = _observed_argument(value.value, path)
+    elif not isinstance(value, _LAZY) and any(map(_may_have_effect, ast.walk(value))):
+        return _placed(ast.Call(_call("passing", path, value).value, [value], []), value)
+    return value
 
 
 def _writes_file(call: ast.Call) -> bool:

@@ -149,6 +149,21 @@ def right():
     missing = [n for n in range(3) if n not in charges]
     [charges.append(n) for n in missing]
 
+def save(*receipts, receipt=None):
+    charges.append("saved")
+
+def as_argument():
+    if "saved" not in charges:
+        save(str(charges.append(0)))  # Argument.
+
+def as_keyword():
+    if "saved" not in charges:
+        save(receipt=charges.append(0))  # Keyword.
+
+def as_starred():
+    if "saved" not in charges:
+        save(*[charges.append(0)])  # Starred.
+
 def backwards():
     for n in range(0 if charges else 3):
         number = n
@@ -396,6 +411,11 @@ def test_library_lock(run):
 def test_rounds(run, name):
     assert run(tasks.fill, name) == [0, 1, 2]
 
+@crashes(exclude=fakes)
+@pytest.mark.parametrize("name", ["as_argument", "as_keyword", "as_starred"])
+def test_arguments(run, name):
+    assert run(tasks.fill, name).count(0) == 1
+
 @crashes
 def test_files(run, tmp_path):
     run(tasks.write, tmp_path / "file")
@@ -500,6 +520,13 @@ def test_a_crash_comes_between_the_rounds_of_a_comprehension(results, name, comm
     error = results.errors[f"test_shop.test_rounds[as_{name}]"]
 
     assert f"before a round of the comprehension at {place_of(FILES, comment)} " in error
+
+
+@pytest.mark.parametrize("comment", ["Argument", "Keyword", "Starred"])
+def test_a_crash_comes_between_two_calls_of_one_statement(results, comment):
+    error = results.errors[f"test_shop.test_arguments[as_{comment.lower()}]"]
+
+    assert f"the call that takes its result, in {place_of(FILES, comment)}\n" in error
 
 
 def test_only_a_comprehension_that_calls_something_has_points(results):
