@@ -191,7 +191,7 @@ SHORT_SEARCHES_FROM: Final = 4
 STORED_FROM: Final = 4
 # Tenants take turns at a limit even if their workers differ.
 TENANT_TURNS_FROM: Final = 4
-# The events of a schedule have the queue of its task's type (`due_occurrences.happened`).
+# The events of a schedule have the queue of its task's type (`due_occurrences.emit_event`).
 TYPE_QUEUES_FROM: Final = 4
 
 # Blocks of the archive are bounded by their encoded size, and sealing slows down or waits on a full

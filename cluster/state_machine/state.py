@@ -259,7 +259,7 @@ class State:
                 )
             )
 
-    def happened(
+    def emit_event(
         self,
         kind: str,
         task: Task,
@@ -310,11 +310,11 @@ class State:
             self.bytes_used += sizes.timeline_bytes(run.timeline)
             self.bytes_used -= sizes.timeline_bytes(timeline)
 
-    def happened_to_worker(self, kind: str, worker: Worker) -> None:
+    def emit_worker_event(self, kind: str, worker: Worker) -> None:
         """Add an event for a worker's transition. Call this after the worker has changed."""
-        self.happened_to_cluster(kind, worker_id=worker.id, status=worker.status, node=worker.node)
+        self.emit_cluster_event(kind, worker_id=worker.id, status=worker.status, node=worker.node)
 
-    def happened_to_cluster(
+    def emit_cluster_event(
         self,
         kind: str,
         *,

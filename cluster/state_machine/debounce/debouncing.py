@@ -128,7 +128,7 @@ def merge(state: State, new: NewTask) -> str:
         record = record._replace(rank=rank, replaced_arrival=state.newest_arrival)
     elif new.id != record.rank.submission_id:
         why = f"task {record.task_id} has newer data than submission {new.id}"
-        state.happened_to_cluster("submission_outdated", queue=new.spec.queue, error=why)
+        state.emit_cluster_event("submission_outdated", queue=new.spec.queue, error=why)
     _remember(state, new, record)
     return record.task_id
 
@@ -210,14 +210,14 @@ def _replace(state: State, task: Task, new: NewTask) -> None:
     task.expires_at_ms = None if ttl_ms is None else max(now_ms, due_ms) + ttl_ms
     if task.status is PENDING and due_ms > now_ms:
         transitions.move(state, task, SCHEDULED)
-        state.happened("scheduled", task)
+        state.emit_event("scheduled", task)
         if task.has_key:
             transitions.release_key(state, task)
     if new.spec != task.spec.plain:
         _replace_spec(state, task, new)
     _replace_data(state, task, new)
     transitions.set_timer(state, task)
-    state.happened("debounced", task)
+    state.emit_event("debounced", task)
 
 
 def _replace_spec(state: State, task: Task, new: NewTask) -> None:

@@ -81,7 +81,7 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
     if had_weights != (queues.turns.weighted > 0):
         _line_up_anew(state)
     limit_queue(state, queue)
-    state.happened_to_cluster("queue_changed", queue=queue.name)
+    state.emit_cluster_event("queue_changed", queue=queue.name)
     if command.settings == NO_SETTINGS:
         queue.owners = ()  # There is nothing left to own.
     else:
@@ -134,9 +134,9 @@ def set_owners(state: State, item: Limit | Queue, owners: Owners) -> None:
     item.owners = owners
     if isinstance(item, Queue):
         text = described(f"queue {item.name}", owners)
-        state.happened_to_cluster("owners_changed", queue=item.name, error=text)
+        state.emit_cluster_event("owners_changed", queue=item.name, error=text)
     else:
-        state.happened_to_cluster("owners_changed", error=described(f"limit {item.name}", owners))
+        state.emit_cluster_event("owners_changed", error=described(f"limit {item.name}", owners))
 
 
 def _replace_limit(
@@ -168,7 +168,7 @@ def _replace_limit(
             if name == command.name:
                 _count(state, limit.limiter(spec.tenant), units)
     _ask_again(state, key)
-    state.happened_to_cluster("limit_changed", error=f"limit {command.name}")
+    state.emit_cluster_event("limit_changed", error=f"limit {command.name}")
     return SettingsChanged(command.name, is_new=known is None)
 
 
@@ -189,7 +189,7 @@ def delete_limit(state: State, command: DeleteLimit) -> SettingsChanged | Refuse
     state.flow.remove(limit)
     pauses.drop_all(state, limit)
     _ask_again(state, key)
-    state.happened_to_cluster("limit_deleted", error=f"limit {command.name}")
+    state.emit_cluster_event("limit_deleted", error=f"limit {command.name}")
     return SettingsChanged(command.name)
 
 

@@ -74,7 +74,7 @@ def begin(state: State, task: Task, name: str, duration_ms: int, of_step: Limits
     pause = Pause(until_ms, name, tenant or "")
     state.bytes_used += _bytes_of(pause)
     _enter(state, pause)
-    state.happened_to_cluster("limit_paused", error=PauseSubject(name, tenant).to_text())
+    state.emit_cluster_event("limit_paused", error=PauseSubject(name, tenant).to_text())
     return None
 
 
@@ -93,7 +93,7 @@ def resume_limit(state: State, command: ResumeLimit) -> Noted | Refused:
         limit.limiter(pause.tenant or None).line_until = 0  # Its turns were after the pause.
         _end(state, limit, pause)
     if ended:
-        state.happened_to_cluster(
+        state.emit_cluster_event(
             "limit_resumed", error=PauseSubject(command.name, command.tenant).to_text()
         )
     return Noted(is_news=bool(ended))
@@ -122,7 +122,7 @@ def _end_due(state: State) -> bool:
     if first is None or first.until_ms > state.now.wall_ms:
         return False
     _end(state, state.flow.by_key[first.name], first)
-    state.happened_to_cluster(
+    state.emit_cluster_event(
         "limit_resumed", error=PauseSubject(first.name, first.tenant).to_text()
     )
     return True

@@ -51,7 +51,7 @@ def begin(state: State, command: BeginMaintenance) -> Noted:
         return Noted(is_news=False)
     state.of(Maintenance).mode = stop_now(state, command.reason)
     state.of(Operations).set_held(is_held=True)
-    state.happened_to_cluster("maintenance_began", error=command.reason)
+    state.emit_cluster_event("maintenance_began", error=command.reason)
     return Noted(is_news=True)
 
 
@@ -72,7 +72,7 @@ def end(state: State, _command: EndMaintenance) -> Noted:
     _extend_sessions(state)
     _restart_timeouts(state)
     state.groups.look_again(state.groups.by_profile.values())
-    state.happened_to_cluster("maintenance_ended")
+    state.emit_cluster_event("maintenance_ended")
     return Noted(is_news=True)
 
 

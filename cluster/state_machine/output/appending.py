@@ -72,7 +72,7 @@ def emit(state: State, command: Emit) -> Appended | Refused:
     news = _news(output, command, run)
     appended = _append(state, output, news, OUTPUT_BYTES_MAX, quota.left_for_output(state))
     if appended.added:
-        state.happened("output", task, worker_id=run.worker_id, attempt=run.attempts + 1)
+        state.emit_event("output", task, worker_id=run.worker_id, attempt=run.attempts + 1)
         if output.sources is not None:
             _forward(state, task, output.sources, news)
     return appended

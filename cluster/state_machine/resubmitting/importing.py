@@ -248,7 +248,7 @@ def _add_task(state: State, news: Resubmit, new: NewTask, run: Run, status: Task
     quota.count_in(state, task)
     restoring.put_in(state, task)
     before = state.bytes_used
-    state.happened(status, task, error="resubmitted from a backup")
+    state.emit_event(status, task, error="resubmitted from a backup")
     state.bytes_ended += state.bytes_used - before
 
 

@@ -101,7 +101,7 @@ def set_owners(state: State, schedule: Schedule, owners: Owners) -> None:
     schedule.owners = owners
     state.bytes_used += schedule_bytes(schedule)
     text = described(f"schedule {schedule.name}", owners)
-    due_occurrences.happened(state, "owners_changed", schedule, text)
+    due_occurrences.emit_event(state, "owners_changed", schedule, text)
 
 
 def _define(
@@ -136,7 +136,7 @@ def _define(
         schedules.add(schedule)
     else:
         _redefine(state, schedule, definition, now_ms)
-    due_occurrences.happened(state, "schedule_changed", schedule)
+    due_occurrences.emit_event(state, "schedule_changed", schedule)
     return ScheduleChanged(schedule.name, is_new=known is None)
 
 
@@ -169,7 +169,7 @@ def delete(state: State, command: DeleteSchedule) -> ScheduleChanged | Refused:
         return unknown(command.name)
     state.bytes_used -= schedule_bytes(schedule)
     state.of(Schedules).remove(schedule)
-    due_occurrences.happened(state, "schedule_deleted", schedule)
+    due_occurrences.emit_event(state, "schedule_deleted", schedule)
     return ScheduleChanged(schedule.name)
 
 
@@ -189,7 +189,7 @@ def pause(state: State, command: PauseSchedule) -> ScheduleChanged | Refused:
     if schedule.is_paused and schedule.note == command.note:
         return ScheduleChanged(schedule.name, is_duplicate=True)
     _set_paused(state, schedule, command.note, is_paused=True)
-    due_occurrences.happened(state, "schedule_paused", schedule, command.note)
+    due_occurrences.emit_event(state, "schedule_paused", schedule, command.note)
     return ScheduleChanged(schedule.name)
 
 
@@ -209,7 +209,7 @@ def resume(state: State, command: ResumeSchedule) -> ScheduleChanged | Refused:
     if not schedule.is_paused:
         return ScheduleChanged(schedule.name, is_duplicate=True)
     _set_paused(state, schedule, None, is_paused=False)
-    due_occurrences.happened(state, "schedule_resumed", schedule)
+    due_occurrences.emit_event(state, "schedule_resumed", schedule)
     return ScheduleChanged(schedule.name)
 
 

@@ -196,7 +196,7 @@ def _skip(state: State, schedule: Schedule, why: str) -> None:
     schedule.skipped += 1
     state.of(Schedules).skipped_ever += 1
     _count_lapses(state, lapses.SKIPPED, schedule, 1)
-    happened(state, "schedule_skipped", schedule, why)
+    emit_event(state, "schedule_skipped", schedule, why)
 
 
 def _cancel_open(state: State, schedule: Schedule) -> None:
@@ -252,7 +252,7 @@ def _miss(state: State, schedule: Schedule, count: int) -> None:
     state.of(Schedules).missed_ever += count
     _count_lapses(state, lapses.MISSED, schedule, count)
     occurrences = "1 moment" if count == 1 else f"{count} moments"
-    happened(
+    emit_event(
         state, "schedule_missed", schedule, f"{occurrences} passed during an outage or a pause"
     )
 
@@ -263,9 +263,9 @@ def _count_lapses(state: State, kind: str, schedule: Schedule, count: int) -> No
     counting.lapsed(state, lapses.Group(kind, queue, spec.type, schedule.name), count)
 
 
-def happened(state: State, kind: str, schedule: Schedule, why: str | None = None) -> None:
+def emit_event(state: State, kind: str, schedule: Schedule, why: str | None = None) -> None:
     """Add an event about *schedule*. Its queue decides which tokens may read the event."""
     task_spec = schedule.definition.spec
     is_resolved = state.machine_version >= TYPE_QUEUES_FROM
     queue = state.of(OptionsByType).queue_of(task_spec) if is_resolved else task_spec.queue
-    state.happened_to_cluster(kind, schedule=schedule.name, queue=queue, error=why)
+    state.emit_cluster_event(kind, schedule=schedule.name, queue=queue, error=why)

@@ -36,7 +36,7 @@ def pause(state: State, command: PauseQueue) -> PauseChanged | Refused:
     queue = tables.queues.open(command.queue)
     tables.queues.set_paused(queue, is_paused=True)
     state.ready.set_paused(queue.name, is_paused=True)
-    state.happened_to_cluster("queue_paused", queue=queue.name)
+    state.emit_cluster_event("queue_paused", queue=queue.name)
     return PauseChanged(queue.name, is_paused=True, is_duplicate=False)
 
 
@@ -52,6 +52,6 @@ def resume(state: State, command: ResumeQueue) -> PauseChanged | Refused:
     queues.set_paused(queue, is_paused=False)
     state.ready.set_paused(key, is_paused=False)
     state.groups.look_again(state.groups.by_queue.get(key, ()))
-    state.happened_to_cluster("queue_resumed", queue=queue.name)
+    state.emit_cluster_event("queue_resumed", queue=queue.name)
     queues.close_if_idle(queue)
     return PauseChanged(command.queue, is_paused=False, is_duplicate=False)

@@ -155,7 +155,7 @@ def _add(state: State, worker: Worker) -> None:
     state.sessions[worker.number] = worker
     state.groups.enlist(worker, state.ready)
     round_robin.count(state, worker, 1)
-    state.happened_to_worker("worker_joined", worker)
+    state.emit_worker_event("worker_joined", worker)
 
 
 @handles(
@@ -246,7 +246,7 @@ def drain(state: State, command: Drain) -> Draining | Refused:
         return worker
     if worker.status is WorkerStatus.ACTIVE:
         _retire(state, worker, WorkerStatus.DRAINING)
-        state.happened_to_worker("worker_draining", worker)
+        state.emit_worker_event("worker_draining", worker)
     if command.is_stopping and state.machine_version >= STOPPING_FROM:
         worker.is_stopping = True
     return Draining(tuple(worker.leases.values()))
@@ -263,7 +263,7 @@ def leave(state: State, command: Leave) -> Left | Refused:
     tables = state.tables
     if worker.status is WorkerStatus.ACTIVE:
         _retire(state, worker, WorkerStatus.DRAINING)
-    state.happened_to_worker("worker_left", worker)
+    state.emit_worker_event("worker_left", worker)
     task_ids = tuple(worker.leases.values())
     for task_id in task_ids:
         leases.give_back(state, tables.tasks[task_id], why="worker left")
@@ -284,7 +284,7 @@ def begin_term(state: State, command: BeginTerm) -> Ticked:
     state.lease_ms = command.lease_ms or state.lease_ms
     state.heartbeat_ms = command.heartbeat_ms or state.heartbeat_ms
     state.memory_bytes_max = command.memory_bytes_max or state.memory_bytes_max
-    state.happened_to_cluster("leader_changed", node=command.node)
+    state.emit_cluster_event("leader_changed", node=command.node)
     return Ticked(0)
 
 
@@ -375,7 +375,7 @@ def lose(state: State, worker: Worker) -> None:
     state.groups.suspects_of.pop(worker.number, None)
     if not worker.is_stopping:
         _charge(state, worker)
-    state.happened_to_worker("worker_lost", worker)
+    state.emit_worker_event("worker_lost", worker)
 
 
 def _charge(state: State, worker: Worker) -> None:
@@ -497,7 +497,7 @@ def suspend(state: State, command: SuspendNode) -> Noted:
     if node is None or node.is_suspended:
         return Noted(is_news=False)
     node.is_suspended = True
-    state.happened_to_cluster("node_suspended", node=node.id)
+    state.emit_cluster_event("node_suspended", node=node.id)
     return Noted(is_news=True)
 
 
@@ -508,6 +508,6 @@ def resume(state: State, command: ResumeNode) -> Noted:
     if node is None or not node.is_suspended:
         return Noted(is_news=False)
     node.is_suspended = False
-    state.happened_to_cluster("node_resumed", node=node.id)
+    state.emit_cluster_event("node_resumed", node=node.id)
     state.groups.look_again(node.groups.values())
     return Noted(is_news=True)

@@ -88,7 +88,7 @@ def _put(state: State, command: PutKey) -> int | Refused:
         command.is_final,
     )
     space.add(state, item)
-    state.happened_to_cluster("key_stored", queue=item.bucket, error=item.key)
+    state.emit_cluster_event("key_stored", queue=item.bucket, error=item.key)
     return item.version
 
 
@@ -124,4 +124,4 @@ def _clear(state: State, command: ClearBucket) -> int | Refused:
 
 def _remove(state: State, item: Item, kind: str) -> None:
     space.remove(state, item)
-    state.happened_to_cluster(kind, queue=item.bucket, error=item.key)
+    state.emit_cluster_event(kind, queue=item.bucket, error=item.key)

@@ -122,7 +122,7 @@ def request(state: State, task: Task) -> None:
         return
     run = transitions.run_of(state, task)
     run.cancel_requested = True
-    state.happened("cancel_requested", task, worker_id=run.worker_id)
+    state.emit_event("cancel_requested", task, worker_id=run.worker_id)
     if task.spec.has_steps:
         add_cancel_step(state, task, run)
 

@@ -52,7 +52,7 @@ def objection(state: State, task: Task, from_step: str | None = None) -> str | N
 def revive(state: State, task: Task, own: Steps) -> None:
     """Let a dormant task go on. The caller has counted it as unfinished."""
     transitions.move(state, task, BLOCKED)
-    state.happened(BLOCKED, task)
+    state.emit_event(BLOCKED, task)
     awaited = _reopen_steps(state, task, own)
     cancel = own.by_name.get(CANCEL)
     if ends_cancelled(task, transitions.run_of(state, task)):

@@ -68,4 +68,4 @@ def after_change(state: State, receiver: Task) -> None:
         state.bytes_ended += sizes.task_bytes(receiver)
         state.disk.count_ended(receiver, 1)
     else:
-        state.happened("output", receiver)
+        state.emit_event("output", receiver)

@@ -108,7 +108,7 @@ def grant(
     worker.newest_token = token
     if worker.free_slots and not is_rider:
         state.groups.set_free_slots(worker, worker.free_slots - 1)
-    state.happened("leased", task, worker.id, run.attempts + 1)
+    state.emit_event("leased", task, worker.id, run.attempts + 1)
 
 
 def count_item(state: State, task: Task, worker: Worker, change: int) -> None:
@@ -269,7 +269,7 @@ def give_back(
     run.worker_id = None
     run.started_at_ms = None
     transitions.move(state, task, PENDING, sort_key)
-    state.happened("released", task, worker_id=worker.id, error=why)
+    state.emit_event("released", task, worker_id=worker.id, error=why)
 
 
 def free_slots_of(worker: Worker) -> int:

@@ -103,7 +103,7 @@ def fail_attempt(
 
     transitions.set_error(state, run, error)
     _retry_after(state, task, _delay_ms(task, run.attempts, chosen_ms))
-    state.happened("retrying", task, worker_id, run.attempts, error)
+    state.emit_event("retrying", task, worker_id, run.attempts, error)
 
 
 def fail_with_batch(
@@ -123,7 +123,7 @@ def fail_with_batch(
     error = f"its batch of {item.size} failed: {error}"
     transitions.set_error(state, run, error)
     _retry_after(state, task, _delay_ms(task, item.failures + 1, chosen_ms))
-    state.happened("retrying", task, worker_id, run.attempts + 1, error)
+    state.emit_event("retrying", task, worker_id, run.attempts + 1, error)
     return True
 
 
@@ -164,7 +164,7 @@ def _fail_functions(
     attempt, run.attempts = run.attempts, min(run.attempts, task.spec.policy.max_attempts - 1)
     transitions.set_error(state, run, error)
     step_failures.wait(state, task, run, delay_ms)
-    state.happened("retrying", task, worker_id, attempt, error)
+    state.emit_event("retrying", task, worker_id, attempt, error)
 
 
 def snooze(
@@ -182,7 +182,7 @@ def snooze(
         return
     forget_unstarted(state, run)
     _retry_after(state, task, _delay_ms(task, run.attempts + 1, chosen_ms))
-    state.happened("snoozed", task, worker_id, run.attempts + 1, why)
+    state.emit_event("snoozed", task, worker_id, run.attempts + 1, why)
 
 
 def _delay_ms(task: Task, attempt: int, chosen_ms: int | None) -> int:
@@ -221,7 +221,7 @@ def fail_unstarted(
     transitions.set_error(state, run, error)
     delay_ms = backoff_ms(UNSTARTED_BACKOFF, task_id=task.id, attempt=times)
     _retry_after(state, task, delay_ms if chosen_ms is None else chosen_ms)
-    state.happened("retrying", task, worker_id, attempt, error)
+    state.emit_event("retrying", task, worker_id, attempt, error)
 
 
 def forget_unstarted(state: State, run: Run) -> None:
@@ -373,7 +373,7 @@ def _accept_step_failure(state: State, task: Task, run: Run, step: Step, command
         return
     suspects.forget_losses(run)
     step_failures.wait(state, task, run, delay_ms)
-    state.happened("snoozed", task, worker_id, run.attempts + 1, command.error)
+    state.emit_event("snoozed", task, worker_id, run.attempts + 1, command.error)
 
 
 def _accept_failure(state: State, task: Task, run: Run, command: Fail) -> None:
@@ -455,7 +455,7 @@ def report(state: State, command: Report) -> Accepted | Refused:
     state.disk.bytes_used += payloads.stored_size(run.progress) - before
     run.progress_content_type = command.content_type
     hear_owner(state, task, run)
-    state.happened("progress", task, worker_id=run.worker_id, attempt=run.attempts + 1)
+    state.emit_event("progress", task, worker_id=run.worker_id, attempt=run.attempts + 1)
     return Accepted(task.id, task.status)
 
 

@@ -46,7 +46,7 @@ def reopen(state: State, parent: Task, step: Step, cancelled: list[Step]) -> Non
 def tell(state: State, parent: Task, step: Step) -> None:
     """Keep an unfinished *parent* from acting on the former outcome of *step*."""
     own = steps.of(state, parent)
-    state.happened("step", parent, None, None, step.name)
+    state.emit_event("step", parent, None, None, step.name)
     transitions.run_of(state, parent).late_token = None
     if parent.status is PROCESSING:
         cancellation.let_overrun(state, parent)

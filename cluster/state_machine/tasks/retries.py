@@ -232,7 +232,7 @@ def begin_anew(
     if task.has_key:  # A dependency may need the key that the dead letter has held.
         transitions.release_key(state, task)
     transitions.move(state, task, BLOCKED)
-    state.happened(BLOCKED, task)
+    state.emit_event(BLOCKED, task)
     if awaited:
         dependencies.begin(state, task, awaited)
     else:
@@ -252,7 +252,7 @@ def _await_again(state: State, relatives: Relatives, parent: Task, child: Task) 
     reopening.hide_stops(state, parent, own)
     _open(state, parent, transitions.run_of(state, parent))
     transitions.move(state, parent, BLOCKED)
-    state.happened(BLOCKED, parent)
+    state.emit_event(BLOCKED, parent)
     steps.block(state, parent, [[step.name]])
     if key is not None:
         keys.claim(parent.spec.queue_record, parent, key)

@@ -146,7 +146,9 @@ def announce(state: State, task: Task, step: Step) -> None:
     if task.status in FINAL:
         return
     attempts = step.attempts if step.status is OPEN else None
-    state.happened("step", task, None, None if attempts is None else attempts.failed + 1, step.name)
+    state.emit_event(
+        "step", task, None, None if attempts is None else attempts.failed + 1, step.name
+    )
     own, is_urgent = of(state, task), urgency.is_urgent(step)
     if is_urgent:  # The task may be pending already, because a child has ended.
         urgency.mark(state, task, is_urgent=True)
@@ -234,7 +236,7 @@ def wake(state: State, task: Task) -> None:
             task.expires_at_ms = due_ms + ttl_ms
     if due_ms > now_ms:
         transitions.move(state, task, SCHEDULED)
-        state.happened(SCHEDULED, task)
+        state.emit_event(SCHEDULED, task)
     else:
         transitions.make_ready(state, task)
 

@@ -220,7 +220,7 @@ def make_ready(state: State, task: Task) -> None:
     # `move` needs a `Run` record, and `run_of` creates one if the task has none.
     run_of(state, task).retry_at_ms = None
     move(state, task, PENDING, sort_key=next_sort_key(state, task.spec.priority))
-    state.happened("ready", task)
+    state.emit_event("ready", task)
 
 
 def finish(
@@ -245,7 +245,7 @@ def finish(
     run.is_suspect = False
     run.item = run.drops = None
     run.failed_on = ()
-    state.happened(status, task, worker_id, attempt, error)
+    state.emit_event(status, task, worker_id, attempt, error)
     state.bytes_ended += sizes.task_bytes(task)
     state.disk.count_ended(task, 1)
     if status is FAILED:
@@ -350,7 +350,7 @@ def _remove(state: State, task: Task, why: str | None) -> None:
     tables = task.spec.tables
     tables.tally.removed_ever += 1
     tables.queues.close_if_idle(task.spec.queue_record)
-    state.happened("removed", task, error=why)
+    state.emit_event("removed", task, error=why)
 
 
 def _take_out(state: State, task: Task) -> None:

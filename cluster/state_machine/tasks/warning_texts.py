@@ -19,4 +19,4 @@ def keep(state: State, task: Task, texts: tuple[str, ...]) -> None:
         if text not in own.warnings and len(own.warnings) < WARNINGS_MAX:
             own.warnings = (*own.warnings, text)
             steps.grow(state, task, own, sizes.name_bytes(text))
-            state.happened("warning", task, error=text)
+            state.emit_event("warning", task, error=text)

@@ -40,7 +40,7 @@ def submit(state: State, task: Task, notify: Notify) -> None:
         if is_erased
         else state.of(Maintenance).refuse_type(notify.type)
     ):
-        state.happened("notification_refused", task, error=refused.detail)
+        state.emit_event("notification_refused", task, error=refused.detail)
         return
     run, extras = transitions.run_of(state, task), task.extras or NO_EXTRAS
     meta = extras.meta or task.spec.meta

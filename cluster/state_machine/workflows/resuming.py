@@ -208,7 +208,7 @@ def stop(state: State, task: Task, stops: list[Stop]) -> None:
         run = transitions.run_of(state, task)
         worker, run.worker_id = leases.take_back(state, task), None
         transitions.move(state, task, BLOCKED)
-        state.happened(BLOCKED, task, worker.id, run.attempts + 1, STOPPED)
+        state.emit_event(BLOCKED, task, worker.id, run.attempts + 1, STOPPED)
         steps.block(state, task, [others])
         return
     for each in stops if shows_all else stops[:_NAMED_MAX]:

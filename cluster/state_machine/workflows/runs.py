@@ -120,7 +120,7 @@ def suspend(state: State, command: Suspend) -> Accepted | Refused:
     worker_id = outcomes.end_run(state, task, run)
     run.worker_id = None
     transitions.move(state, task, BLOCKED)
-    state.happened(BLOCKED, task, worker_id, run.attempts + 1)
+    state.emit_event(BLOCKED, task, worker_id, run.attempts + 1)
     _note_reader(state, task, own, worker_id or "", command.cursor)
     if own.cancel_token == command.lease_token and own.horizon < own.by_name[CANCEL].position:
         cancellation.wait_for_children(state, task)  # The handler has not reacted to it yet.
@@ -171,7 +171,7 @@ def restart(state: State, command: Restart) -> Accepted | Refused:
     reset_attempts(state, run)
     run.worker_id = None
     transitions.move(state, task, PENDING, transitions.next_sort_key(state, task.spec.priority))
-    state.happened("restarted", task, worker_id, attempt)
+    state.emit_event("restarted", task, worker_id, attempt)
     return Accepted(task.id, task.status)
 
 
