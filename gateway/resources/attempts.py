@@ -39,7 +39,7 @@ from quorate.gateway.resources import diagnostics, polls
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.steps import CURSOR, check_signal_name, check_step_name, cursor_of
 from quorate.gateway.routing.calls import Body, BodyParser, Call
-from quorate.gateway.routing.resource import CALL, OWN_QUEUES, Feature, Resource, members_of
+from quorate.gateway.routing.resource import CALL, OWN_QUEUES, Feature, Resource, fields_of
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import write_headers
 from quorate.gateway.schema.responses import Reply, stored
@@ -48,7 +48,7 @@ from quorate.gateway.server.uploads import owner
 from quorate.gateway.submitting.submissions import bounded, check_null
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.validation.task_options import check_name, check_seconds
 from quorate.protocol.validation.tickets import UPLOAD, replacing
 from quorate.protocol.wire.encoding import encode, pack
@@ -329,10 +329,10 @@ async def fail(call: Call, task_id: str, failure: _Failure) -> Reply[types.Settl
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=False,
-    body=members_of(HAND_BACK),
+    body=fields_of(HAND_BACK),
     problems=LEASE_PROBLEMS,
 )
-async def release(call: Call, task_id: str, body: Members) -> Reply[types.Settled]:
+async def release(call: Call, task_id: str, body: FieldValues) -> Reply[types.Settled]:
     """Return an unfinished task to its queue; the attempt does not count."""
     return settled(await call.service.propose(Release(task_id, body[LEASE_TOKEN])))
 

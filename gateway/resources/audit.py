@@ -20,7 +20,7 @@ from quorate.gateway.routing.resource import (
     AUDITED_ACTIONS,
     Feature,
     Resource,
-    members_of,
+    fields_of,
 )
 from quorate.gateway.schema import metrics, queries
 from quorate.gateway.schema.outcomes import read_headers, succeeded
@@ -30,7 +30,7 @@ from quorate.gateway.server.recorded_reads import READ_ACTIONS
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.retry_safety import RetrySafety
 
@@ -71,7 +71,7 @@ DAYS = Field("days", field_types.integer(7, 3_660), "How long records are kept."
 
 
 @resource.get("", roles=READ, scope=ALL_QUEUES, query=QUERY, problems=["upgrade_pending"])
-async def get_audit(call: Call, query: Members) -> Reply[types.AuditPage]:
+async def get_audit(call: Call, query: FieldValues) -> Reply[types.AuditPage]:
     """List the records of the audit trail, newest first."""
     await call.service.check_rules(AUDIT_FROM, resource.since.name)
     page = PAGING.request_of(query)
@@ -106,9 +106,9 @@ async def get_audit(call: Call, query: Members) -> Reply[types.AuditPage]:
     scope=ALL_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=True,
-    body=members_of(Shape("AuditRetention", DAYS)),
+    body=fields_of(Shape("AuditRetention", DAYS)),
 )
-async def set_audit_retention(call: Call, body: Members) -> Reply[types.Success]:
+async def set_audit_retention(call: Call, body: FieldValues) -> Reply[types.Success]:
     """Set how long the audit trail keeps its records. Older ones are deleted at once."""
     return succeeded(await call.service.propose(SetAuditRetention(body[DAYS] * DAY_MS)))
 

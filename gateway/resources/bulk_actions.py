@@ -43,7 +43,7 @@ from quorate.gateway.server.service import Service
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Schema
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.validation.task_options import OPTIONS
 from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.retry_safety import RetrySafety
@@ -117,7 +117,7 @@ def action_shape(
     )
 
 
-def selection_of(members: Members) -> TaskFilter:
+def selection_of(members: FieldValues) -> TaskFilter:
     """Check the members of an `action_shape`, and return its filters."""
     wanted = filter_of(members)
     if members[ALL] and wanted._replace(queue=None) != ANY_TASK:
@@ -128,7 +128,7 @@ def selection_of(members: Members) -> TaskFilter:
     return wanted
 
 
-def _action_of(members: Members, kind: OperationKind) -> _Action:
+def _action_of(members: FieldValues, kind: OperationKind) -> _Action:
     """A retry without a `status` applies to failed tasks only."""
     wanted = selection_of(members)
     if kind is OperationKind.RETRY and wanted.status is None:

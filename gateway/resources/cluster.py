@@ -30,7 +30,7 @@ from quorate.gateway.routing.resource import (
     OWN_QUEUES,
     PathParameter,
     Resource,
-    members_of,
+    fields_of,
 )
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import succeeded
@@ -45,7 +45,7 @@ from quorate.gateway.server.service import Service
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import number
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.ids import wall_ms
 from quorate.protocol.wire.offload import run_on_thread
@@ -252,7 +252,7 @@ LOG_QUERY = queries.query_of(
 @resource.get(
     "/cluster/log", roles=READ, scope=ALL_QUEUES, query=LOG_QUERY, problems=["entries_gone"]
 )
-async def get_cluster_log(call: Call, query: Members) -> Reply[types.LogPage]:
+async def get_cluster_log(call: Call, query: FieldValues) -> Reply[types.LogPage]:
     """Read the replicated log, with payloads truncated.
 
     It has only applied entries, and no values of `meta`.
@@ -341,10 +341,10 @@ _CHANGE_PROBLEMS = ("member_unknown", "change_refused")
     scope=ALL_QUEUES,
     retry=RetrySafety.NEVER,
     is_audited=True,
-    body=members_of(MEMBER),
+    body=fields_of(MEMBER),
     problems=["change_refused"],
 )
-async def add_member(call: Call, body: Members) -> Reply[types.Success]:
+async def add_member(call: Call, body: FieldValues) -> Reply[types.Success]:
     """Add a running node to the cluster.
 
     It becomes a voter once it has caught up. If that takes longer than a request may wait, repeat
@@ -381,10 +381,10 @@ async def remove_member(call: Call, node_id: str) -> Reply[types.Success]:
     scope=ALL_QUEUES,
     retry=RetrySafety.NEVER,
     is_audited=True,
-    body=members_of(LEADER),
+    body=fields_of(LEADER),
     problems=_CHANGE_PROBLEMS,
 )
-async def change_leader(call: Call, body: Members) -> Reply[types.Success]:
+async def change_leader(call: Call, body: FieldValues) -> Reply[types.Success]:
     """Transfer leadership to another node."""
     await call.service.announce_repair()
     await call.service.replica.change_leader(body.get(TO, None))
@@ -416,10 +416,10 @@ async def upgrade_cluster(call: Call) -> Reply[types.Success]:
     scope=ALL_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=True,
-    body=members_of(MISSING),
+    body=fields_of(MISSING),
     problems=_CHANGE_PROBLEMS,
 )
-async def continue_without(call: Call, body: Members) -> Reply[types.Success]:
+async def continue_without(call: Call, body: FieldValues) -> Reply[types.Success]:
     """Let nodes whose disks are older copies vote without a member that will never return. Tasks
     that only this member has are lost.
 

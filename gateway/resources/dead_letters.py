@@ -18,14 +18,14 @@ from quorate.gateway.resources.previews import deleted
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.tasks import shown_task
 from quorate.gateway.routing.calls import Call
-from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, members_of
+from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, fields_of
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import read_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import FRESH, Reading
 from quorate.gateway.schema.responses import Reply
 from quorate.protocol import types
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.validation.task_options import check_name, check_type
 from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.retry_safety import RetrySafety
@@ -39,7 +39,7 @@ TYPE = Field("type", check_type, "Only dead letters of this type.")
 FILTER = Shape("DeadFilter", QUEUE, TYPE, retries.KEEP_KEYS, OVER, never_null=(QUEUE, TYPE))
 
 
-def _listing_of(members: Members) -> tuple[ListDead, Reading]:
+def _listing_of(members: FieldValues) -> tuple[ListDead, Reading]:
     limit, cursor, reading = PAGING.request_of(members)
     queue, type_ = members.get(task_filters.QUEUE, None), members.get(task_filters.TYPE, None)
     return ListDead(queue=queue, type=type_, limit=limit, cursor=cursor), reading
@@ -72,11 +72,13 @@ async def list_dead_letters(
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
     is_audited=True,
-    body=members_of(Shape("DeadLetterRetry", retries.KEEP_KEYS)),
+    body=fields_of(Shape("DeadLetterRetry", retries.KEEP_KEYS)),
     statuses=[202],
     problems=["task_unknown", "not_retryable", "upgrade_pending"],
 )
-async def retry_dead_letter(call: Call, task_id: str, body: Members) -> Reply[types.RetriedTask]:
+async def retry_dead_letter(
+    call: Call, task_id: str, body: FieldValues
+) -> Reply[types.RetriedTask]:
     """Retry a dead letter."""
     task = (await call.service.read(GetStatus(task_id), FRESH)).value
     if task is not None and task.status is not TaskStatus.FAILED:
@@ -109,12 +111,12 @@ async def delete_dead_letter(call: Call, task_id: str) -> Reply[types.Deleted]:
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
     is_audited=True,
-    body=members_of(FILTER),
+    body=fields_of(FILTER),
     statuses=[202],
     problems=["operations_full", "upgrade_pending"],
     response_headers=LOCATION,
 )
-async def retry_dead_letters(call: Call, body: Members) -> Reply[types.Started]:
+async def retry_dead_letters(call: Call, body: FieldValues) -> Reply[types.Started]:
     """Retry all dead letters, or those of one queue or type."""
     queue, type_ = body.get(QUEUE, None), body.get(TYPE, None)
     command = RetryDead(new_id(), queue, type_, keeps_keys=body[retries.KEEP_KEYS])

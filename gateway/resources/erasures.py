@@ -21,7 +21,7 @@ from quorate.gateway.routing.resource import (
     LOCATION,
     Feature,
     Resource,
-    members_of,
+    fields_of,
     path_id,
 )
 from quorate.gateway.schema import metrics
@@ -31,7 +31,7 @@ from quorate.gateway.schema.queries import READING, Reading
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.validation.task_options import check_tenant
 from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.retry_safety import RetrySafety
@@ -61,12 +61,12 @@ NOT_REACHED = (
     scope=ALL_QUEUES,
     retry=RetrySafety.IF_NAMED,
     is_audited=True,
-    body=members_of(Shape("ErasureRequest", TENANT, OPERATION_ID)),
+    body=fields_of(Shape("ErasureRequest", TENANT, OPERATION_ID)),
     statuses=[202],
     problems=["operation_conflict", "operations_full"],
     response_headers=LOCATION,
 )
-async def erase_tenant(call: Call, body: Members) -> Reply[types.Started]:
+async def erase_tenant(call: Call, body: FieldValues) -> Reply[types.Started]:
     """End and delete all tasks of a tenant and all that is derived from them, also on the disks."""
     return await started(call, EraseTenant(body.get(OPERATION_ID, "") or new_id(), body[TENANT]))
 

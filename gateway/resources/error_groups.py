@@ -33,7 +33,7 @@ from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
-from quorate.protocol.validation.fields import Field, Members
+from quorate.protocol.validation.fields import Field, FieldValues
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.ids import wall_ms
 
@@ -160,7 +160,7 @@ class _Period(NamedTuple):
 
 
 @resource.get("/errors", roles=MONITOR, scope=OWN_QUEUES, query=_LISTING)
-async def list_error_groups(call: Call, members: Members) -> Reply[types.ErrorGroups]:
+async def list_error_groups(call: Call, members: FieldValues) -> Reply[types.ErrorGroups]:
     """Group failed tasks of all types by error, and each group by step, status code or name."""
     service, reading, caller = call.service, queries.reading_of(members), current_caller()
     query = ListCauses(filter_of(members), of_children=members.get(FAILED_CHILDREN, False))

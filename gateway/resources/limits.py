@@ -25,7 +25,7 @@ from quorate.gateway.routing.resource import (
     PATH_NAME,
     Feature,
     Resource,
-    members_of,
+    fields_of,
 )
 from quorate.gateway.schema import metrics, problems, queries
 from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
@@ -36,7 +36,7 @@ from quorate.gateway.server.service import Service
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Schema
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.validation.task_options import check_tenant
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.retry_safety import RetrySafety
@@ -169,10 +169,10 @@ async def delete_limit(call: Call, name: str) -> Reply[types.Success]:
     scope=ALL_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=True,
-    body=members_of(Shape("LimitResumption", TENANT)),
+    body=fields_of(Shape("LimitResumption", TENANT)),
     problems=["limit_unknown"],
 )
-async def resume_limit(call: Call, name: str, body: Members) -> Reply[types.Limit]:
+async def resume_limit(call: Call, name: str, body: FieldValues) -> Reply[types.Limit]:
     """End the pauses of a limit now. Tasks that wait for their own retry keep their time."""
     committed = await call.service.propose(ResumeLimit(name, body.get(TENANT, None)))
     view = (await call.service.read_after(GetLimit(name), committed.index)).value
@@ -191,7 +191,7 @@ async def resume_limit(call: Call, name: str, body: Members) -> Reply[types.Limi
     since=owners.FEATURE,
     problems=["limit_unknown"],
 )
-async def disown_limit(call: Call, name: str, body: Members) -> Reply[types.Disowned]:
+async def disown_limit(call: Call, name: str, body: FieldValues) -> Reply[types.Disowned]:
     """Remove owners from a limit. If they were its last, the limit is deleted."""
     return await owners.disown(call, Kind.LIMIT, name, body)
 

@@ -10,11 +10,11 @@ from collections.abc import Mapping
 
 from quorate.gateway.access.roles import OPEN
 from quorate.gateway.routing.calls import Call
-from quorate.gateway.routing.resource import OWN_QUEUES, PATH_NAME, Resource, members_of
+from quorate.gateway.routing.resource import OWN_QUEUES, PATH_NAME, Resource, fields_of
 from quorate.gateway.schema.responses import Reply
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/login", key=PATH_NAME)
@@ -56,10 +56,10 @@ async def get_issuer(call: Call, name: str) -> Reply[types.Issuer]:
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
     is_audited=False,
-    body=members_of(Shape("LoginCode", CODE, VERIFIER, REDIRECT, NONCE)),
+    body=fields_of(Shape("LoginCode", CODE, VERIFIER, REDIRECT, NONCE)),
     problems=_PROBLEMS,
 )
-async def log_in(call: Call, name: str, body: Members) -> Reply[types.LoggedIn]:
+async def log_in(call: Call, name: str, body: FieldValues) -> Reply[types.LoggedIn]:
     """Exchange the code of a login for a token."""
     form = {field.name: body[field] for field in (CODE, VERIFIER, REDIRECT)}
     return await _token(call, name, {"grant_type": "authorization_code", **form}, body[NONCE])
@@ -72,10 +72,10 @@ async def log_in(call: Call, name: str, body: Members) -> Reply[types.LoggedIn]:
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
     is_audited=False,
-    body=members_of(Shape("LoginRenewal", REFRESH)),
+    body=fields_of(Shape("LoginRenewal", REFRESH)),
     problems=_PROBLEMS,
 )
-async def renew_login(call: Call, name: str, body: Members) -> Reply[types.LoggedIn]:
+async def renew_login(call: Call, name: str, body: FieldValues) -> Reply[types.LoggedIn]:
     """Exchange a refresh token for a new token."""
     form = {"grant_type": "refresh_token", REFRESH.name: body[REFRESH]}
     return await _token(call, name, form, None)

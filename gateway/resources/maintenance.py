@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, 
 from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
 from quorate.gateway.access.roles import ADMIN, MONITOR
 from quorate.gateway.routing.calls import Call
-from quorate.gateway.routing.resource import ALL_QUEUES, EMPTY_BODY, Feature, Resource, members_of
+from quorate.gateway.routing.resource import ALL_QUEUES, EMPTY_BODY, Feature, Resource, fields_of
 from quorate.gateway.schema import metrics
 from quorate.gateway.schema.outcomes import after_step, read_headers, write_headers
 from quorate.gateway.schema.queries import READING, Reading
@@ -23,7 +23,7 @@ from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.validation.task_options import check_type
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.retry_safety import RetrySafety
@@ -52,9 +52,9 @@ async def get_maintenance(call: Call, reading: Reading) -> Reply[types.Maintenan
     scope=ALL_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=True,
-    body=members_of(Shape("MaintenanceReason", REASON)),
+    body=fields_of(Shape("MaintenanceReason", REASON)),
 )
-async def begin_maintenance(call: Call, body: Members) -> Reply[types.Maintenance]:
+async def begin_maintenance(call: Call, body: FieldValues) -> Reply[types.Maintenance]:
     """Turn the maintenance mode on: hold timers, leases, upkeep and submissions."""
     return await _changed(call, BeginMaintenance(body.get(REASON, None)))
 
@@ -80,10 +80,10 @@ async def end_maintenance(call: Call) -> Reply[types.Maintenance]:
     scope=ALL_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=True,
-    body=members_of(Shape("TypeRefusal", TYPE, REASON)),
+    body=fields_of(Shape("TypeRefusal", TYPE, REASON)),
     problems=["types_full"],
 )
-async def refuse_type(call: Call, body: Members) -> Reply[types.Maintenance]:
+async def refuse_type(call: Call, body: FieldValues) -> Reply[types.Maintenance]:
     """Refuse new tasks of a type, with or without the maintenance mode."""
     return await _changed(call, RefuseType(body[TYPE], body.get(REASON, None)))
 
@@ -95,9 +95,9 @@ async def refuse_type(call: Call, body: Members) -> Reply[types.Maintenance]:
     scope=ALL_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=True,
-    body=members_of(Shape("TypeAcceptance", TYPE)),
+    body=fields_of(Shape("TypeAcceptance", TYPE)),
 )
-async def accept_type(call: Call, body: Members) -> Reply[types.Maintenance]:
+async def accept_type(call: Call, body: FieldValues) -> Reply[types.Maintenance]:
     """Accept new tasks of a refused type again."""
     return await _changed(call, AcceptType(body[TYPE]))
 

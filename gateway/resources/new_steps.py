@@ -50,7 +50,7 @@ from quorate.gateway.submitting import submissions
 from quorate.gateway.submitting.submissions import bounded
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check, Invalid
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.validation.task_options import (
     ATTEMPTS_MAX,
     CHILD_TASK,
@@ -179,7 +179,7 @@ _STEP = Shape(
 )
 
 
-def _step(value: object) -> Members:
+def _step(value: object) -> FieldValues:
     step = _STEP.read(value)
     step.end()
     given = step.values
@@ -300,7 +300,7 @@ def _adding_of(body: Body) -> Adding:
     )
 
 
-def _outcome(step: Members, place: int, body: Body) -> dict[str, Any]:
+def _outcome(step: FieldValues, place: int, body: Body) -> dict[str, Any]:
     """The fields of `NewStep` that say what has become of a function or a sleep."""
     if step.has(UPLOAD):
         return {"result": step[UPLOAD], "uploaded_by": owner()}
@@ -316,7 +316,7 @@ def _outcome(step: Members, place: int, body: Body) -> dict[str, Any]:
     return {"sleep_ms": step[SLEEP], "cancel": step.has(CANCELS), "attempt": attempt}
 
 
-def _attempt(members: Members, body: Body) -> NewAttempt:
+def _attempt(members: FieldValues, body: Body) -> NewAttempt:
     default = body.call.service.defaults.backoff
     backoff = default._replace(**members[BACKOFF]) if members.has(BACKOFF) else None
     options = members.get(MAX_ATTEMPTS, 0), backoff, members[_AFTER], members[_COUNTS]

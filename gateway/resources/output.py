@@ -50,7 +50,7 @@ from quorate.gateway.server.service import Service
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Invalid
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.encoding import Format, Stored, decode_stored, pack, written
 from quorate.protocol.wire.retry_safety import RetrySafety
@@ -128,7 +128,7 @@ def _logged_of(body: Body) -> _Batch:
     return _batch_of(members, tuple(lines), LINES.name)
 
 
-def _batch_of(members: Members, values: tuple[bytes, ...], name: str) -> _Batch:
+def _batch_of(members: FieldValues, values: tuple[bytes, ...], name: str) -> _Batch:
     size = size_of(values)
     if size > OUTPUT_BYTES_MAX:
         detail = f"the {name} take {size:,} bytes, the limit is {OUTPUT_BYTES_MAX:,}"

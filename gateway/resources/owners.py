@@ -6,13 +6,13 @@ from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.owners.records import OWNERS_MAX, Owners
 from quorate.cluster.state_machine.rule_versions import OWNERS_FROM
 from quorate.gateway.routing.calls import Call
-from quorate.gateway.routing.resource import Feature, members_of
+from quorate.gateway.routing.resource import Feature, fields_of
 from quorate.gateway.schema.outcomes import write_headers
 from quorate.gateway.schema.response_sizes import HEADER_BYTES_MAX, text_bytes_max
 from quorate.gateway.schema.responses import Reply
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 
 FEATURE = Feature("owners", OWNERS_FROM)
 PROBLEMS = ("owned_by_others", "too_large")  # Of a request that names owners.
@@ -27,7 +27,7 @@ OWNERS = Field(
     default=[],
 )
 LEAVING = Field("owners", _check_owners, "The owners to remove.", is_required=True)
-DISOWNING = members_of(Shape("Disowning", LEAVING))
+DISOWNING = fields_of(Shape("Disowning", LEAVING))
 
 
 async def check_rules(call: Call, owners: Owners) -> None:
@@ -36,7 +36,7 @@ async def check_rules(call: Call, owners: Owners) -> None:
         await call.service.check_rules(FEATURE.first_version, FEATURE.name)
 
 
-async def disown(call: Call, kind: Kind, name: str, body: Members) -> Reply[types.Disowned]:
+async def disown(call: Call, kind: Kind, name: str, body: FieldValues) -> Reply[types.Disowned]:
     """Remove the owners that *body* names from an item."""
     committed = await call.service.propose(Disown(kind, name, body[LEAVING]))
     left, is_deleted = committed.reply

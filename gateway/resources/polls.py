@@ -15,7 +15,7 @@ from quorate.gateway.schema.queries import WAIT_SECONDS_MAX, Reading
 from quorate.gateway.server.service import Service
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check
-from quorate.protocol.validation.fields import Field, Members
+from quorate.protocol.validation.fields import Field, FieldValues
 
 A = TypeVar("A")
 
@@ -55,7 +55,7 @@ def polling(cursor: Field[str]) -> queries.QueryParser[Poll]:
     )
 
 
-def poll_of(members: Members, cursor: Field[str]) -> Poll:
+def poll_of(members: FieldValues, cursor: Field[str]) -> Poll:
     seconds = min(members[WAIT] / 1000, WAIT_SECONDS_MAX)
     return Poll(members.get(cursor, None), seconds, queries.reading_of(members))
 

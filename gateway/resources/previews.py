@@ -26,7 +26,7 @@ from quorate.gateway.server.service import Service
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check
-from quorate.protocol.validation.fields import Field, Members
+from quorate.protocol.validation.fields import Field, FieldValues
 
 resource = Resource("/tasks")
 
@@ -74,7 +74,7 @@ IDS = Field(
     scope=OWN_QUEUES,
     query=queries.query_of(lambda members: members, ACTION, IDS),
 )
-async def get_preview(call: Call, query: Members) -> Reply[types.Matching]:
+async def get_preview(call: Call, query: FieldValues) -> Reply[types.Matching]:
     """Count what an action on the tasks with these ids would reach."""
     caller, count = renewed_caller(), CountReach(query[ACTION], ids=query[IDS])
     roles = OPERATE + SUBMIT if count.action is OperationKind.CANCEL else OPERATE

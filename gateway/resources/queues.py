@@ -62,7 +62,7 @@ from quorate.gateway.server.service import Service
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check, number
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.validation.task_options import check_tenant
 from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.retry_safety import RetrySafety
@@ -232,7 +232,7 @@ async def purge_queue(call: Call, name: str) -> Reply[types.Started]:
     body=owners.DISOWNING,
     since=owners.FEATURE,
 )
-async def disown_queue(call: Call, name: str, body: Members) -> Reply[types.Disowned]:
+async def disown_queue(call: Call, name: str, body: FieldValues) -> Reply[types.Disowned]:
     """Remove owners from a queue. If they were its last, the queue's settings are removed."""
     return await owners.disown(call, Kind.QUEUE, name, body)
 

@@ -11,12 +11,12 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.gateway.access.roles import READ, SUBMIT
 from quorate.gateway.routing.calls import Call
-from quorate.gateway.routing.resource import OWN_QUEUES, Resource, members_of
+from quorate.gateway.routing.resource import OWN_QUEUES, Resource, fields_of
 from quorate.gateway.schema.queries import FRESH, Reading
 from quorate.gateway.schema.responses import Reply, stored
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/tasks")
@@ -36,9 +36,9 @@ IDS = Field(
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=False,
-    body=members_of(Shape("WantedResults", IDS)),
+    body=fields_of(Shape("WantedResults", IDS)),
 )
-async def read_results(call: Call, body: Members) -> Reply[types.TaskResults]:
+async def read_results(call: Call, body: FieldValues) -> Reply[types.TaskResults]:
     """Get the results of those tasks that have completed. It does not wait."""
     found: types.TaskResults = {"results": [], "left_out": []}
     reading, room_bytes = FRESH, PAYLOAD_BYTES_MAX

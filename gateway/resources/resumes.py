@@ -18,13 +18,13 @@ from quorate.gateway.resources.operations import OVER, started
 from quorate.gateway.resources.tasks import FORCE, TASK_ID
 from quorate.gateway.responses.steps import check_step_name
 from quorate.gateway.routing.calls import BodyParser, Call
-from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Feature, Resource, members_of
+from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Feature, Resource, fields_of
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.problems import FieldError, Problem, invalid
 from quorate.gateway.schema.responses import Reply
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.retry_safety import RetrySafety
 
@@ -67,11 +67,11 @@ _MANY = bulk_actions.action_shape(
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
     is_audited=True,
-    body=members_of(Shape("Resume", *_OPTIONS)),
+    body=fields_of(Shape("Resume", *_OPTIONS)),
     statuses=[202],
     problems=["task_unknown", "not_retryable"],
 )
-async def resume(call: Call, task_id: str, body: Members) -> Reply[types.RetriedTask]:
+async def resume(call: Call, task_id: str, body: FieldValues) -> Reply[types.RetriedTask]:
     """Continue a failed workflow or child with its old step keys. No completed step runs again.
 
     A workflow that has compensated needs `from`. A child that somebody has cancelled stays
@@ -89,7 +89,7 @@ async def resume(call: Call, task_id: str, body: Members) -> Reply[types.Retried
     problems=["task_unknown", "not_retryable"],
 )
 async def get_resume_preview(
-    call: Call, task_id: str, query: Members
+    call: Call, task_id: str, query: FieldValues
 ) -> Reply[types.ResumePreview]:
     """List the steps that a resume runs again, those that stay, and the compensations."""
     with await retries.as_operator(call, task_id):
@@ -98,7 +98,7 @@ async def get_resume_preview(
         return Reply(await resume_previews.of_task(call.service, retry))
 
 
-def _choices_of(members: Members) -> dict[str, bool]:
+def _choices_of(members: FieldValues) -> dict[str, bool]:
     """The keywords of `Retry.resuming`. Without a step, a resume keeps keys and signals anyway."""
     keeps_keys, signals = members.values.get(KEEP_KEYS.name, False), members.get(SIGNALS, None)
     has_step = members.has(FROM_STEP)
@@ -107,14 +107,14 @@ def _choices_of(members: Members) -> dict[str, bool]:
     return {"keeps_keys": has_step and keeps_keys, "keeps_signals": has_step and signals == "keep"}
 
 
-async def _retry_of(call: Call, task_id: str, members: Members) -> Retry:
+async def _retry_of(call: Call, task_id: str, members: FieldValues) -> Retry:
     retry = Retry.resuming(task_id, members.get(FROM_STEP, None), None, **_choices_of(members))
     if retry.goes_forward:
         await call.service.check_rules(FORWARD_RESUME_FROM, "a resume with keep_keys")
     return retry
 
 
-def _request_of(members: Members) -> tuple[ActOnTasks, bool]:
+def _request_of(members: FieldValues) -> tuple[ActOnTasks, bool]:
     wanted = bulk_actions.selection_of(members)._replace(status=FAILED)
     choices = _choices_of(members)
     command = ActOnTasks(

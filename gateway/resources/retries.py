@@ -30,7 +30,7 @@ from quorate.gateway.resources.retry_previews import Bulk
 from quorate.gateway.resources.tasks import TASK_ID, moved
 from quorate.gateway.responses.steps import check_step_name
 from quorate.gateway.routing.calls import Call
-from quorate.gateway.routing.resource import OWN_QUEUES, Resource, members_of
+from quorate.gateway.routing.resource import OWN_QUEUES, Resource, fields_of
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import known, read_headers
 from quorate.gateway.schema.problems import FieldError, Problem, invalid, of_refusal
@@ -38,7 +38,7 @@ from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/tasks", key=TASK_ID)
@@ -85,13 +85,13 @@ AFTER_STEP = Field("from", check_step_name, "The step, as in a retry.", is_requi
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
     is_audited=True,
-    body=members_of(
+    body=fields_of(
         Shape("Retry", FROM_STEP, SIGNALS, ANEW, KEEP_KEYS, ALONE, only_with={"signals": "from"})
     ),
     statuses=[202],
     problems=["task_unknown", "not_retryable", "upgrade_pending"],
 )
-async def retry(call: Call, task_id: str, body: Members) -> Reply[types.RetriedTask]:
+async def retry(call: Call, task_id: str, body: FieldValues) -> Reply[types.RetriedTask]:
     """Retry a failed, cancelled or expired task, with new attempts. Completed steps are kept."""
     start, discards = body.get(FROM_STEP, None), body.get(SIGNALS, None) == "discard"
     anew, keeps_keys = tuple(body[ANEW]), body[KEEP_KEYS]
@@ -175,7 +175,9 @@ async def _check_descendants(call: Call, task_id: str, ids: tuple[str, ...]) -> 
     query=queries.query_of(lambda members: members, FROM_STEP, PREVIEWED_ANEW),
     problems=["task_unknown", "not_retryable"],
 )
-async def get_retry_preview(call: Call, task_id: str, query: Members) -> Reply[types.RetryPreview]:
+async def get_retry_preview(
+    call: Call, task_id: str, query: FieldValues
+) -> Reply[types.RetryPreview]:
     """List what a retry would do with the uncompleted children, and count the steps it repeats."""
     with await as_operator(call, task_id):
         return await _preview(call, task_id, query)
@@ -190,7 +192,7 @@ async def as_operator(call: Call, task_id: str) -> AbstractContextManager[object
     return nullcontext()
 
 
-async def _preview(call: Call, task_id: str, query: Members) -> Reply[types.RetryPreview]:
+async def _preview(call: Call, task_id: str, query: FieldValues) -> Reply[types.RetryPreview]:
     anew = tuple(query.get(PREVIEWED_ANEW, ()))
     command = Retry(task_id, from_step=query.get(FROM_STEP, None), anew=anew)
     found = known(await retry_previews.read(call.service, command), "task", task_id, {})
@@ -210,7 +212,9 @@ async def _preview(call: Call, task_id: str, query: Members) -> Reply[types.Retr
     query=queries.query_of(lambda members: members, AFTER_STEP, *queries.FRESHNESS),
     problems=["task_unknown"],
 )
-async def get_later_signals(call: Call, task_id: str, query: Members) -> Reply[types.LaterSignals]:
+async def get_later_signals(
+    call: Call, task_id: str, query: FieldValues
+) -> Reply[types.LaterSignals]:
     """List the signals that arrived after a step. A retry from that step would reuse them."""
     reading = queries.reading_of(query)
     answered = await call.service.read(GetLaterSignals(task_id, query[AFTER_STEP]), reading)

@@ -45,7 +45,7 @@ from quorate.gateway.routing.resource import (
     PATH_NAME,
     Feature,
     Resource,
-    members_of,
+    fields_of,
 )
 from quorate.gateway.schema import metrics, problems, queries
 from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
@@ -60,7 +60,7 @@ from quorate.gateway.submitting.routes import submitted_reply
 from quorate.protocol import types
 from quorate.protocol.validation import field_types, task_options
 from quorate.protocol.validation.field_types import Check, number
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.validation.task_options import SCHEDULED_TASK, SECONDS_MAX
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.encoding import Stored, decode_stored, is_same
@@ -234,7 +234,7 @@ def _put_of(body: Body) -> _Put:
     return _Put(definition, members[DRY_RUN], members[owners.OWNERS])
 
 
-def _check_timing(members: Members) -> None:
+def _check_timing(members: FieldValues) -> None:
     if members.has_errors:
         return
     if members.has(CRON) == members.has(EVERY):
@@ -347,10 +347,10 @@ async def delete_schedule(call: Call, name: str) -> Reply[types.Success]:
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=True,
-    body=members_of(PAUSE),
+    body=fields_of(PAUSE),
     problems=["schedule_unknown"],
 )
-async def pause_schedule(call: Call, name: str, body: Members) -> Reply[types.Schedule]:
+async def pause_schedule(call: Call, name: str, body: FieldValues) -> Reply[types.Schedule]:
     """Pause a schedule: it submits no tasks."""
     return await _changed(call, PauseSchedule(name, body.get(NOTE, None)))
 
@@ -377,7 +377,7 @@ async def resume_schedule(call: Call, name: str) -> Reply[types.Schedule]:
     scope=OWN_QUEUES,
     retry=RetrySafety.IF_NAMED,
     is_audited=True,
-    body=members_of(RUN),
+    body=fields_of(RUN),
     statuses=[201, 200],
     problems=[
         "schedule_unknown",
@@ -390,7 +390,7 @@ async def resume_schedule(call: Call, name: str) -> Reply[types.Schedule]:
     ],
     response_headers=LOCATION,
 )
-async def run_schedule(call: Call, name: str, body: Members) -> Reply[types.SubmittedTask]:
+async def run_schedule(call: Call, name: str, body: FieldValues) -> Reply[types.SubmittedTask]:
     """Submit a task of a schedule now, even if the schedule is paused."""
     committed = await call.service.propose(RunSchedule(name, body.get(RUN_ID, "") or new_id()))
     return await submitted_reply(call, committed.reply, committed.index, write_headers(committed))
@@ -407,7 +407,7 @@ async def run_schedule(call: Call, name: str, body: Members) -> Reply[types.Subm
     since=owners.FEATURE,
     problems=["schedule_unknown"],
 )
-async def disown_schedule(call: Call, name: str, body: Members) -> Reply[types.Disowned]:
+async def disown_schedule(call: Call, name: str, body: FieldValues) -> Reply[types.Disowned]:
     """Remove owners from a schedule. If they were its last, the schedule is deleted."""
     return await owners.disown(call, Kind.SCHEDULE, name, body)
 

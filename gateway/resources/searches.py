@@ -51,7 +51,7 @@ from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
-from quorate.protocol.validation.fields import Field, Members
+from quorate.protocol.validation.fields import Field, FieldValues
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.ids import wall_ms
 
@@ -115,7 +115,7 @@ async def list_tasks(call: Call, listing: tuple[ListTasks, Reading]) -> Reply[ty
 
 
 @resource.get("/failures", roles=MONITOR, scope=OWN_QUEUES, query=FAILURE_LISTING)
-async def list_failures(call: Call, members: Members) -> Reply[types.Failures]:
+async def list_failures(call: Call, members: FieldValues) -> Reply[types.Failures]:
     """Group failed tasks by type and error, newest first."""
     limit, reading = queries.limit_of(members), queries.reading_of(members)
     until_ms = (wall_ms() // FAILURE_STEP_MS + 1) * FAILURE_STEP_MS

@@ -30,7 +30,7 @@ from quorate.gateway.statistics import breakdowns, symptoms, throughput
 from quorate.gateway.statistics.window import RANGES, Window
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
-from quorate.protocol.validation.fields import Field, Members
+from quorate.protocol.validation.fields import Field, FieldValues
 
 T = TypeVar("T")
 
@@ -52,7 +52,7 @@ class _Wanted(NamedTuple):
 
 
 def _query_of(table: str, name: Field[str] | None = None, limit: int = 100) -> QueryParser[_Wanted]:
-    def convert(members: Members) -> _Wanted:
+    def convert(members: FieldValues) -> _Wanted:
         named = None if name is None else members.get(name, None)
         query = GetStatistics(table, members[RANGE], members.get(QUEUE, None), named)
         return _Wanted(query, queries.limit_of(members, limit), queries.reading_of(members))

@@ -52,7 +52,7 @@ from quorate.gateway.responses.steps import (
 )
 from quorate.gateway.responses.tasks import split_progress
 from quorate.gateway.routing.calls import Body, BodyParser, Call
-from quorate.gateway.routing.resource import OWN_QUEUES, Feature, Resource, members_of, path_name
+from quorate.gateway.routing.resource import OWN_QUEUES, Feature, Resource, fields_of, path_name
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import after_step, known, read_headers, write_headers
 from quorate.gateway.schema.queries import FRESH, STALE
@@ -61,7 +61,7 @@ from quorate.gateway.submitting.submissions import bounded
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.wire.encoding import Format, decode_stored, encode
 from quorate.protocol.wire.retry_safety import RetrySafety
 
@@ -196,7 +196,7 @@ CHECKPOINT = Field("checkpoint", field_types.anything, "For the next run; 1 MiB 
 RESTART = Shape("Restart", LEASE_TOKEN, CHECKPOINT, SIGNALS_READ)
 
 
-def _restart_of(body: Body) -> tuple[Members, Format]:
+def _restart_of(body: Body) -> tuple[FieldValues, Format]:
     return problems.parse(RESTART, body.value), body.written_in
 
 
@@ -220,10 +220,10 @@ def _with_progress(checkpoint: object, page: StepPage | None, written_in: Format
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=False,
-    body=members_of(Shape("Suspension", LEASE_TOKEN, UNTIL, KEPT, REPLAY, SEEN)),
+    body=fields_of(Shape("Suspension", LEASE_TOKEN, UNTIL, KEPT, REPLAY, SEEN)),
     problems=LEASE_PROBLEMS,
 )
-async def suspend(call: Call, task_id: str, body: Members) -> Reply[types.Settled]:
+async def suspend(call: Call, task_id: str, body: FieldValues) -> Reply[types.Settled]:
     """End a run, and block the task until some of its steps have ended. This uses no attempt."""
     cursor, replay, seen = cursor_of(body[KEPT]), body[REPLAY], body.get(SEEN, None)
     if replay != FIRST_REPLAY or seen is not None:
@@ -242,7 +242,9 @@ async def suspend(call: Call, task_id: str, body: Members) -> Reply[types.Settle
     body=BodyParser(RESTART, _restart_of),
     problems=[*LEASE_PROBLEMS, "cluster_full"],
 )
-async def restart(call: Call, task_id: str, given: tuple[Members, Format]) -> Reply[types.Settled]:
+async def restart(
+    call: Call, task_id: str, given: tuple[FieldValues, Format]
+) -> Reply[types.Settled]:
     """End a run, and queue the task with no steps but its dependencies and unread signals."""
     members, written_in = given
     page = (await call.service.read(GetSteps(task_id, limit=0), FRESH)).value

@@ -39,7 +39,7 @@ from quorate.gateway.routing.resource import (
     OWN_QUEUES,
     Feature,
     Resource,
-    members_of,
+    fields_of,
     path_name,
 )
 from quorate.gateway.schema import metrics, problems, queries
@@ -51,7 +51,7 @@ from quorate.gateway.server.service import Service
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.encoding import encode
 from quorate.protocol.wire.retry_safety import RetrySafety
@@ -82,7 +82,7 @@ resource = Resource(
 )
 
 
-def _query(*fields: Field[object]) -> queries.QueryParser[Members]:
+def _query(*fields: Field[object]) -> queries.QueryParser[FieldValues]:
     return queries.query_of(lambda members: members, *fields)
 
 
@@ -194,7 +194,9 @@ DELETED_VERSION = Field(
     query=_query(DELETED_VERSION, WRITE_ID),
     problems=["cluster_full"],
 )
-async def delete_key(call: Call, bucket: str, key: str, query: Members) -> Reply[types.KeyDeleted]:
+async def delete_key(
+    call: Call, bucket: str, key: str, query: FieldValues
+) -> Reply[types.KeyDeleted]:
     """Delete a key."""
     command = DeleteKey(bucket, key, query[WRITE_ID], query[DELETED_VERSION])
     committed = await call.service.propose(command)
@@ -212,7 +214,7 @@ async def delete_key(call: Call, bucket: str, key: str, query: Members) -> Reply
     query=_query(WRITE_ID),
     problems=["cluster_full"],
 )
-async def clear_bucket(call: Call, bucket: str, query: Members) -> Reply[types.BucketCleared]:
+async def clear_bucket(call: Call, bucket: str, query: FieldValues) -> Reply[types.BucketCleared]:
     """Delete up to 1,000 keys of a bucket."""
     committed = await call.service.propose(ClearBucket(bucket, query[WRITE_ID]))
     return Reply({"count": committed.reply.keys}, 200, write_headers(committed))
@@ -250,7 +252,7 @@ KNOWN_VERSION = Field(
     query=_query(WAIT, KNOWN_VERSION, *queries.FRESHNESS),
     problems=["key_unknown"],
 )
-async def get_key(call: Call, bucket: str, key: str, query: Members) -> Reply[types.StoreEntry]:
+async def get_key(call: Call, bucket: str, key: str, query: FieldValues) -> Reply[types.StoreEntry]:
     """Get a value, or wait for it."""
     service, reading = call.service, queries.reading_of(query)
     changed = ReadKeys(bucket, ((key, query[KNOWN_VERSION] if query[WAIT] else None),))
@@ -279,9 +281,9 @@ CHANGE_WAIT = Field("wait", field_types.wait_seconds, WAIT.description, default=
     retry=RetrySafety.ALWAYS,
     is_audited=False,
     since=ANY_VERSION,
-    body=members_of(Shape("KnownKeys", KNOWN, CHANGE_WAIT)),
+    body=fields_of(Shape("KnownKeys", KNOWN, CHANGE_WAIT)),
 )
-async def read_keys(call: Call, bucket: str, body: Members) -> Reply[types.ChangedKeys]:
+async def read_keys(call: Call, bucket: str, body: FieldValues) -> Reply[types.ChangedKeys]:
     """Get several keys, or wait until one of them changes."""
     query = ReadKeys(bucket, tuple(body[KNOWN].items()))
     answered = await _read_changes(call.service, query, body[CHANGE_WAIT], FRESH)
@@ -333,7 +335,7 @@ VALUES = Field(
     scope=OWN_QUEUES,
     query=_query(PREFIX, VALUES, *KEY_PAGING.fields),
 )
-async def list_keys(call: Call, bucket: str, query: Members) -> Reply[types.KeyPage]:
+async def list_keys(call: Call, bucket: str, query: FieldValues) -> Reply[types.KeyPage]:
     """List the keys of a bucket in order, with their values."""
     limit, cursor, reading = KEY_PAGING.request_of(query)
     listing = ListKeys(bucket, limit, cursor, query[PREFIX], query[VALUES])

@@ -14,7 +14,7 @@ from quorate.gateway.responses.steps import check_signal_name
 from quorate.protocol.types.values import STATUS_ALIASES
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check
-from quorate.protocol.validation.fields import Field, Members
+from quorate.protocol.validation.fields import Field, FieldValues
 from quorate.protocol.validation.task_options import OPTIONS, check_name, check_tenant, check_type
 from quorate.protocol.wire import timestamps
 
@@ -210,7 +210,7 @@ def _parse_variant(text: str | None) -> tuple[str | None, str | None]:
     return step, variant or NO_VARIANT
 
 
-def filter_of(members: Members) -> TaskFilter:
+def filter_of(members: FieldValues) -> TaskFilter:
     """The filter that a query or body describes."""
     error, message = members.get(ERROR, None), members.get(ERROR_GROUP, None)
     group, variant = (None, NO_VARIANT) if message is None else cause_of(message)

@@ -24,7 +24,7 @@ from quorate.cluster.state_machine.tasks.required_encryption import (
 from quorate.gateway.access.permits import current_caller, may_name
 from quorate.gateway.access.roles import OPERATE, READ, Role
 from quorate.gateway.routing.calls import Call
-from quorate.gateway.routing.resource import ALL_QUEUES, Feature, Resource, members_of
+from quorate.gateway.routing.resource import ALL_QUEUES, Feature, Resource, fields_of
 from quorate.gateway.schema.outcomes import read_headers, succeeded, write_headers
 from quorate.gateway.schema.queries import READING, Reading
 from quorate.gateway.schema.responses import Reply
@@ -32,7 +32,7 @@ from quorate.gateway.submitting.submissions import type_options_of
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import number
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.validation.task_options import OF_TYPE, OPTIONS_OF_TYPE, check_type
 from quorate.protocol.wire.retry_safety import RetrySafety
 
@@ -85,9 +85,9 @@ CLEAR = Field(
     scope=ALL_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=True,
-    body=members_of(Shape("OptionsOfTypes", OPTIONS, DRY_RUN)),
+    body=fields_of(Shape("OptionsOfTypes", OPTIONS, DRY_RUN)),
 )
-async def set_type_options(call: Call, body: Members) -> Reply[types.TypeChanges]:
+async def set_type_options(call: Call, body: FieldValues) -> Reply[types.TypeChanges]:
     """Replace the default options of task types. They apply when a submission omits an option."""
     service = call.service
     options = (
@@ -132,11 +132,11 @@ def _show_batching(batch: Batching) -> object:
     scope=ALL_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=True,
-    body=members_of(Shape("DeclaredTypes", APPLICATION, TYPES, PRUNE, DRY_RUN)),
+    body=fields_of(Shape("DeclaredTypes", APPLICATION, TYPES, PRUNE, DRY_RUN)),
     problems=["cluster_full"],
     since=Feature("the applications of task types", DECLARED_TYPES_FROM),
 )
-async def declare_types(call: Call, body: Members) -> Reply[types.SharedTypes]:
+async def declare_types(call: Call, body: FieldValues) -> Reply[types.SharedTypes]:
     """Record an application's task types, and list those that other applications have declared."""
     application, named = body.get(APPLICATION, None), set(body[TYPES])
     declared = (await call.service.replica.read(ListDeclaredTypes())).value
@@ -169,11 +169,11 @@ async def list_encryption_rules(call: Call, reading: Reading) -> Reply[types.Enc
     scope=ALL_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=True,
-    body=members_of(Shape("NewEncryptionRule", TYPE, PARAMETER, CLEAR)),
+    body=fields_of(Shape("NewEncryptionRule", TYPE, PARAMETER, CLEAR)),
     problems=["cluster_full"],
     since=Feature("types that require encryption", REQUIRED_ENCRYPTION_FROM),
 )
-async def set_encryption_rule(call: Call, body: Members) -> Reply[types.Success]:
+async def set_encryption_rule(call: Call, body: FieldValues) -> Reply[types.Success]:
     """Refuse the tasks of a type whose data is not encrypted, or stop doing so."""
     command = SetEncryptionRule(body[TYPE], body.get(PARAMETER, None), body[CLEAR])
     return succeeded(await call.service.propose(command))

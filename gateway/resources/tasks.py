@@ -47,7 +47,7 @@ from quorate.gateway.server import recorded_reads
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
-from quorate.protocol.validation.fields import Field, Members
+from quorate.protocol.validation.fields import Field, FieldValues
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.offload import run_on_thread
 from quorate.protocol.wire.retry_safety import RetrySafety
@@ -76,7 +76,7 @@ WAIT = Field(
 )
 
 
-def _wait_of(members: Members) -> tuple[float, Reading]:
+def _wait_of(members: FieldValues) -> tuple[float, Reading]:
     """How long to wait for a task's end, in seconds, and how fresh the read must be."""
     return min(members[WAIT] / 1000, WAIT_SECONDS_MAX), queries.reading_of(members)
 
@@ -157,7 +157,7 @@ FORCE = Field(
     statuses=[202],
     problems=["task_unknown", "not_cancellable", "upgrade_pending"],
 )
-async def cancel(call: Call, task_id: str, query: Members) -> Reply[types.CancelledTask]:
+async def cancel(call: Call, task_id: str, query: FieldValues) -> Reply[types.CancelledTask]:
     """Cancel a task. If the task is running or has steps, its handler is told to stop."""
     if query[FORCE]:
         await call.service.check_rules(STEPS_FROM, "force")

@@ -25,7 +25,7 @@ from quorate.gateway.server.service import Service
 from quorate.gateway.submitting.submissions import bounded
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.wire.encoding import Format, Stored, pack, written
 from quorate.protocol.wire.retry_safety import RetrySafety
 
@@ -81,7 +81,7 @@ class _Subscriber(NamedTuple):
             caller.check_prefix(self.prefix)
 
 
-def _subscriber_of(members: Members) -> _Subscriber:
+def _subscriber_of(members: FieldValues) -> _Subscriber:
     seconds = min(members[WAIT] / 1000, queries.WAIT_SECONDS_MAX)
     return _Subscriber(members.get(PREFIX, ""), members.get(CURSOR, None), seconds)
 

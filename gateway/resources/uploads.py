@@ -20,7 +20,7 @@ from quorate.gateway.access.roles import READ, SUBMIT, WORK
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.steps import check_step_name
 from quorate.gateway.routing.calls import Call
-from quorate.gateway.routing.resource import CALL, OWN_QUEUES, Feature, Resource, members_of
+from quorate.gateway.routing.resource import CALL, OWN_QUEUES, Feature, Resource, fields_of
 from quorate.gateway.schema import metrics, queries
 from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
 from quorate.gateway.schema.problems import Problem
@@ -30,7 +30,7 @@ from quorate.gateway.server.service import Service
 from quorate.gateway.server.uploads import commit_chunk, owner
 from quorate.protocol import types
 from quorate.protocol.validation import field_types, tickets
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/tasks", key=TASK_ID)
@@ -66,10 +66,10 @@ STEP = Field("step", check_step_name, "Read the result of this step, and not tha
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=False,
-    body=members_of(Shape("NewChunk", ID, NUMBER, CONTENT, RESULT_OF)),
+    body=fields_of(Shape("NewChunk", ID, NUMBER, CONTENT, RESULT_OF)),
     since=_LARGE,
 )
-async def add_chunk(call: Call, body: Members) -> Reply[types.Upload]:
+async def add_chunk(call: Call, body: FieldValues) -> Reply[types.Upload]:
     """Add the next chunk to an upload."""
     command = AddChunk(owner(), body[ID], body[NUMBER], body[CONTENT], body[RESULT_OF])
     with nullcontext() if body[RESULT_OF] is None else acting_as(WORK):  # No quota limits a result.
@@ -88,10 +88,10 @@ async def add_chunk(call: Call, body: Members) -> Reply[types.Upload]:
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=False,
-    body=members_of(Shape("DroppedUpload", ID)),
+    body=fields_of(Shape("DroppedUpload", ID)),
     since=_LARGE,
 )
-async def drop_upload(call: Call, body: Members) -> Reply[types.Success]:
+async def drop_upload(call: Call, body: FieldValues) -> Reply[types.Success]:
     """Remove an upload that no task has taken."""
     return succeeded(await call.service.propose(DropUpload(owner(), body[ID])))
 
@@ -105,7 +105,7 @@ async def drop_upload(call: Call, body: Members) -> Reply[types.Success]:
     is_audited=False,
     query=queries.query_of(lambda members: members, OF, WANTED, STEP, *queries.FRESHNESS),
 )
-async def task_chunk(call: Call, task_id: str, query: Members) -> Reply[types.Chunk]:
+async def task_chunk(call: Call, task_id: str, query: FieldValues) -> Reply[types.Chunk]:
     """Get one chunk of a task's data or result."""
     wanted = GetChunk(task_id, query[WANTED], query[OF], query.get(STEP, None))
     answered = await read_unless_large(call.service, wanted, queries.reading_of(query))

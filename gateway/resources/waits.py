@@ -19,7 +19,7 @@ from quorate.gateway.schema.queries import Reading
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
-from quorate.protocol.validation.fields import Members
+from quorate.protocol.validation.fields import FieldValues
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.ids import wall_ms
 
@@ -30,7 +30,7 @@ _QUERY = queries.query_of(lambda members: members, QUEUE, TYPE, queries.LIMIT, *
 
 
 @resource.get("/waits", roles=MONITOR, scope=OWN_QUEUES, query=_QUERY)
-async def list_waits(call: Call, members: Members) -> Reply[types.Waits]:
+async def list_waits(call: Call, members: FieldValues) -> Reply[types.Waits]:
     """Group blocked tasks by their type and the step at which they wait, largest group first.
 
     The node examines all blocked tasks. With `consistency=stale`, it reuses a count that took long

@@ -40,7 +40,7 @@ from quorate.gateway.schema.queries import STALE, Reading
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
-from quorate.protocol.validation.fields import Members
+from quorate.protocol.validation.fields import FieldValues
 
 T = TypeVar("T")
 
@@ -53,18 +53,18 @@ _OBSERVE_SECONDS = 10.0
 _SCRAPE_SECONDS = 5.0  # Half of the time for which Prometheus waits by default.
 
 
-def _members(members: Members) -> Members:
+def _members(members: FieldValues) -> FieldValues:
     return members
 
 
 @_get("/problems", query=queries.query_of(_members, queries.LIMIT, *queries.FRESHNESS))
-async def list_work_problems(call: Call, members: Members) -> Reply[types.WorkProblems]:
+async def list_work_problems(call: Call, members: FieldValues) -> Reply[types.WorkProblems]:
     """List the problems of tasks, queues, schedules and workers, the most serious first."""
     return await _reply(call, members, _problems, queries.limit_of(members, LIMIT))
 
 
 @_get("/waiting", query=queries.query_of(_members, QUEUE, queries.LIMIT, *queries.FRESHNESS))
-async def get_waiting_tasks(call: Call, members: Members) -> Reply[types.WaitingTasks]:
+async def get_waiting_tasks(call: Call, members: FieldValues) -> Reply[types.WaitingTasks]:
     """Count the pending tasks by what they wait for, and by tenant."""
     limit = queries.limit_of(members, LIMIT)
     return await _reply(call, members, _waiting, members.get(QUEUE, None), limit)
@@ -91,7 +91,7 @@ async def observe_progress(service: Service) -> None:
 
 
 async def _reply(
-    call: Call, members: Members, compute: Callable[..., Awaitable[T]], *arguments: object
+    call: Call, members: FieldValues, compute: Callable[..., Awaitable[T]], *arguments: object
 ) -> Reply[T]:
     reading = queries.reading_of(members)
     begun = await call.service.read(GetEventSpan(), reading)

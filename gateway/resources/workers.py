@@ -49,7 +49,7 @@ from quorate.gateway.routing.resource import (
     LOCATION,
     OWN_QUEUES,
     Resource,
-    members_of,
+    fields_of,
     path_id,
 )
 from quorate.gateway.schema import metrics, problems, queries
@@ -70,7 +70,7 @@ from quorate.gateway.submitting.submissions import type_options_of
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import number
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.validation.task_options import (
     BATCHING,
     OPTIONS_OF_TYPE,
@@ -348,11 +348,11 @@ def _offering_of(body: Body) -> Offering:
     )
 
 
-def _abilities(members: Members) -> Abilities:
+def _abilities(members: FieldValues) -> Abilities:
     return Abilities(members[STEPS], members[LARGE], members[REPLAY])
 
 
-def _held(members: Members) -> tuple[int, ...] | None:
+def _held(members: FieldValues) -> tuple[int, ...] | None:
     tokens = members.get(HELD, None)
     return None if tokens is None else _distinct(tokens)
 
@@ -552,10 +552,10 @@ async def offer(call: Call, worker_id: str, offering: Offering) -> Reply[types.O
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=False,
-    body=members_of(HEARTBEAT),
+    body=fields_of(HEARTBEAT),
     problems=_SESSION_PROBLEMS,
 )
-async def heartbeat(call: Call, worker_id: str, body: Members) -> Reply[types.Orders]:
+async def heartbeat(call: Call, worker_id: str, body: FieldValues) -> Reply[types.Orders]:
     """Renew a worker's session and the listed leases.
 
     The response tells the worker which tasks to stop.

@@ -41,7 +41,7 @@ from quorate.gateway.server.auditing import Action, performing
 from quorate.gateway.server.service import Service
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Invalid, Schema
-from quorate.protocol.validation.fields import Members, Shape
+from quorate.protocol.validation.fields import FieldValues, Shape
 from quorate.protocol.wire.ids import normalized
 from quorate.protocol.wire.offload import run_on_thread
 from quorate.protocol.wire.retry_safety import RetrySafety
@@ -126,12 +126,12 @@ def path_name(check: field_types.Check[str], field: str = "name") -> PathParamet
 PATH_NAME = path_name(field_types.name())
 
 
-def members_of(shape: Shape) -> BodyParser[Members]:
+def fields_of(shape: Shape) -> BodyParser[FieldValues]:
     """A body that the handler gets as its validated fields."""
     return BodyParser(shape, lambda body: parse(shape, body.value))
 
 
-EMPTY_BODY: BodyParser[Any] = members_of(Shape("Nothing"))  # The handler does not get it.
+EMPTY_BODY: BodyParser[Any] = fields_of(Shape("Nothing"))  # The handler does not get it.
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -28,7 +28,7 @@ from quorate.cluster.errors import (
 )
 from quorate.cluster.frozen_texts import FieldDetail
 from quorate.cluster.state_machine.commands import Refusal, Refused
-from quorate.protocol.validation.fields import ERRORS_MAX, Members, Shape
+from quorate.protocol.validation.fields import ERRORS_MAX, FieldValues, Shape
 
 CONTENT_TYPE = "application/problem+json"
 RETRY_LATER = {"Retry-After": "1"}  # One second is roughly how long an election takes.
@@ -200,7 +200,7 @@ def invalid(errors: Sequence[FieldError]) -> Problem:
     return Problem("invalid", f"{where}{first.message}{more}", errors=errors)
 
 
-def parse(shape: Shape, value: object) -> Members:
+def parse(shape: Shape, value: object) -> FieldValues:
     """Read a whole body or query.
 
     Raises:
@@ -212,7 +212,7 @@ def parse(shape: Shape, value: object) -> Members:
     return members
 
 
-def raise_errors(members: Members) -> None:
+def raise_errors(members: FieldValues) -> None:
     """Raise a 422 problem with the errors of a body or query, if it has any."""
     if members.errors:
         raise invalid([FieldError(name, message) for name, message in members.errors])

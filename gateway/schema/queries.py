@@ -11,7 +11,7 @@ from quorate.cluster.results import Consistency
 from quorate.gateway.schema import problems
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 
 T_co = TypeVar("T_co", covariant=True)
 C = TypeVar("C", bound=int | str)
@@ -37,7 +37,7 @@ def query_shape(*fields: Field[Any]) -> Shape:
     return Shape("", *fields, what="the query")
 
 
-def query_of(convert: Callable[[Members], T_co], *fields: Field[Any]) -> QueryParser[T_co]:
+def query_of(convert: Callable[[FieldValues], T_co], *fields: Field[Any]) -> QueryParser[T_co]:
     """A query with these *fields*. The handler gets what *convert* makes of them."""
     shape = query_shape(*fields)
     return QueryParser(shape, lambda query: convert(problems.parse(shape, query)))
@@ -78,12 +78,12 @@ LIMIT = Field(
 FRESHNESS = (CONSISTENCY, MIN_INDEX)
 
 
-def reading_of(members: Members) -> Reading:
+def reading_of(members: FieldValues) -> Reading:
     """How fresh a read must be, from a query that has the fields `FRESHNESS`."""
     return Reading(members[CONSISTENCY], members.get(MIN_INDEX, 0))
 
 
-def limit_of(members: Members, default: int = LIST_LIMIT) -> int:
+def limit_of(members: FieldValues, default: int = LIST_LIMIT) -> int:
     """The size of a page, from a query that has the field `LIMIT`."""
     return min(members.get(LIMIT, default), LIST_LIMIT_MAX)
 
@@ -127,7 +127,7 @@ class Paging(Generic[C]):
         self.fields: tuple[Field[Any], ...] = (LIMIT, self._cursor, *FRESHNESS)
         self.query: QueryParser[PageRequest[C]] = query_of(self.request_of, *self.fields)
 
-    def request_of(self, members: Members) -> PageRequest[C]:
+    def request_of(self, members: FieldValues) -> PageRequest[C]:
         """The page that a query asks for. The query has `fields`, and may have others."""
         cursor = members.get(self._cursor, None)
         return PageRequest(limit_of(members, self._limit), cursor, reading_of(members))

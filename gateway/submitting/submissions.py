@@ -43,7 +43,7 @@ from quorate.gateway.schema.problems import FieldError, Problem, invalid, upgrad
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Check, Invalid
-from quorate.protocol.validation.fields import ERRORS_MAX, Field, Members, Shape
+from quorate.protocol.validation.fields import ERRORS_MAX, Field, FieldValues, Shape
 from quorate.protocol.validation.task_options import (
     BATCHING,
     DATA,
@@ -104,7 +104,7 @@ class _Template:
     __slots__ = ("in_extras", "in_spec", "is_plain", "spec", "written_in")
 
     def __init__(
-        self, members: Members, defaults: SubmitDefaults, written_in: Format, rules: int
+        self, members: FieldValues, defaults: SubmitDefaults, written_in: Format, rules: int
     ) -> None:
         self.spec = _spec_of(members, defaults, written_in, rules)
         if members.has(UPLOAD):
@@ -256,7 +256,7 @@ def listed_tasks(
 
 
 def scheduled_task(
-    members: Members, defaults: SubmitDefaults, written_in: Format, rules: int, *, where: str
+    members: FieldValues, defaults: SubmitDefaults, written_in: Format, rules: int, *, where: str
 ) -> NewTask:
     """Build a schedule's task from the fields in *members*. *where* is their path in the body."""
     template = _Template(members, defaults, written_in, rules)
@@ -282,7 +282,7 @@ def bounded(payload: bytes, field: str, *, bytes_max: int = PAYLOAD_BYTES_MAX) -
     return payload
 
 
-def type_options_of(type_: str, members: Members, defaults: SubmitDefaults) -> TypeOptions:
+def type_options_of(type_: str, members: FieldValues, defaults: SubmitDefaults) -> TypeOptions:
     """Build the default options for tasks of one type. The caller checks the cluster's version."""
     values = {
         OPTIONS[name].attribute: _completed(name, value, defaults)
@@ -363,7 +363,7 @@ def _chosen_digest(
 
 
 def _spec_of(
-    members: Members, defaults: SubmitDefaults, written_in: Format, rules: int
+    members: FieldValues, defaults: SubmitDefaults, written_in: Format, rules: int
 ) -> TaskSpec:
     """The record of the shared options in *members*, with defaults filled in."""
     values: list[Any] = [*TaskSpec(members[TYPE], written_in.value)]

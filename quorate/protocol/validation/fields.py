@@ -78,7 +78,7 @@ class Shape:
         rule: Schema | None = None,
         misplaced: Mapping[str, str] = MappingProxyType({}),
         never_null: tuple[Field[Any], ...] = (),
-        check: Callable[[Mapping[str, object], Members], None] | None = None,
+        check: Callable[[Mapping[str, object], FieldValues], None] | None = None,
     ) -> None:
         """Declare the fields. Error messages call the object *what*.
 
@@ -136,11 +136,11 @@ class Shape:
             if member is not None or name not in self._omitted_if_null
         }
 
-    def read(self, value: object) -> Members:
+    def read(self, value: object) -> FieldValues:
         """Read *value*. Errors are not raised, but listed in the result."""
         if type(value) is not dict and not isinstance(value, Mapping):  # `isinstance` is slow.
             return self._read_other(value)
-        members = Members()
+        members = FieldValues()
         for name, member in value.items():
             if len(members.errors) >= ERRORS_MAX:  # Further errors are not reported.
                 return members
@@ -164,24 +164,24 @@ class Shape:
             self._check(value, members)
         return members
 
-    def nested(self) -> Check[Members]:
+    def nested(self) -> Check[FieldValues]:
         """The check for a field that contains this object."""
 
-        def read(value: object) -> Members:
+        def read(value: object) -> FieldValues:
             members = self.read(value)
             members.end()
             return members
 
         return Check(read, self.schema)
 
-    def _read_other(self, value: object) -> Members:
+    def _read_other(self, value: object) -> FieldValues:
         if value == []:
             return self.read({})
-        members = Members()
+        members = FieldValues()
         members.refuse("", f"{self.what} must be an object")
         return members
 
-    def _check_combinations(self, value: Mapping[str, object], members: Members) -> None:
+    def _check_combinations(self, value: Mapping[str, object], members: FieldValues) -> None:
         given = [field.name for field in self._never_together if field.name in value]
         for name in given[1:]:
             members.refuse(name, f"cannot be combined with {given[0]}")
@@ -190,7 +190,7 @@ class Shape:
                 members.refuse(name, f"can only be given together with {other}")
 
 
-class Members:
+class FieldValues:
     """The field values and validation errors that `Shape.read` returns.
 
     Call `end`, or `problems.raise_errors`, before using the values.

@@ -46,7 +46,7 @@ from quorate.protocol.validation.field_types import (
     text,
     thousandths,
 )
-from quorate.protocol.validation.fields import Field, Members, Shape
+from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.validation.tickets import UPLOAD, replacing
 
 T = TypeVar("T")
@@ -428,7 +428,7 @@ _NOT_WITH_DEBOUNCE = {
 }
 
 
-def _check_debounce(given: Mapping[str, object], members: Members) -> None:
+def _check_debounce(given: Mapping[str, object], members: FieldValues) -> None:
     if "debounce" not in given:
         if "unique_key" in given and "unique" not in given:
             members.refuse("unique_key", "can only be given together with unique or debounce")
