@@ -34,7 +34,7 @@ from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.snapshots.recovery import Recovered
 from quorate.cluster.topics.relay import Topics
 from quorate.cluster.transport.auth import Security
-from quorate.cluster.transport.wire import WIRE_VERSION, Greeting
+from quorate.cluster.transport.wire import WIRE_VERSION, Handshake
 
 
 class Components:
@@ -115,7 +115,7 @@ class Components:
     def _open_driver(self, host: Host, recovered: Recovered, hooks: DriverHooks) -> Driver:
         settings, memory = self.settings, recovered.memory
         return Driver(
-            greeting=Greeting(
+            greeting=Handshake(
                 WIRE_VERSION,
                 "",
                 memory.node_id,

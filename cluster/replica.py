@@ -20,7 +20,7 @@ from quorate.cluster.replication.event_stream import From, Watch
 from quorate.cluster.replication.idle_heartbeats import IdleHeartbeats
 from quorate.cluster.replication.log_reader import ENTRIES_MAX, RawPage, cut_out
 from quorate.cluster.replication.status import Usage, usage
-from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Answered, Committed, Consistency
+from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed, Consistency, QueryResult
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots.copies import SnapshotCopy
 from quorate.cluster.snapshots.recovery import Recovered, recover
@@ -157,7 +157,7 @@ class Replica:
         consistency: Consistency = Consistency.LINEARIZABLE,
         min_index: int = 0,
         timeout_seconds: float = PROPOSE_TIMEOUT_SECONDS,
-    ) -> Answered[A]:
+    ) -> QueryResult[A]:
         """Answer *query* from a state that is new enough for *consistency* and *min_index*.
 
         Raises:
@@ -192,9 +192,9 @@ class Replica:
 
     async def read_now(
         self, query: Query[A], timeout_seconds: float = PROPOSE_TIMEOUT_SECONDS
-    ) -> Answered[A]:
+    ) -> QueryResult[A]:
         """Answer *query* from this node's state as it is. Raises as `BodyReads.answer`."""
-        return Answered(
+        return QueryResult(
             await self.reads.answer(query, timeout_seconds),
             self._engine.applied_index,
             self._engine.term,

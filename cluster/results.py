@@ -30,7 +30,7 @@ class Committed(Generic[R]):
 
 
 @dataclass(slots=True)
-class Answered(Generic[A]):
+class QueryResult(Generic[A]):
     """A query's answer, the log index of the state that was read, and the node's current term."""
 
     value: A

@@ -37,7 +37,7 @@ from quorate.cluster.transport import remains
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.connection import WRITE_BUFFER_BYTES_MAX, PeerConnection
 from quorate.cluster.transport.mesh import Mesh
-from quorate.cluster.transport.wire import Channel, Greeting, pack_frame
+from quorate.cluster.transport.wire import Channel, Handshake, pack_frame
 
 Outbox = list[tuple[PeerConnection, Message]]
 
@@ -102,7 +102,7 @@ class Driver:
     def __init__(
         self,
         *,
-        greeting: Greeting,
+        greeting: Handshake,
         memory: Memory,
         save_memory: Callable[[bytes], None],
         addresses: Mapping[str, str],

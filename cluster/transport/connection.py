@@ -21,7 +21,7 @@ from quorate.cluster.transport.wire import (
     OVERSIZED_BYTES_MAX,
     Channel,
     FrameReader,
-    Greeting,
+    Handshake,
     pack_frame,
     pack_greeting,
     parse_greeting,
@@ -61,7 +61,7 @@ class Owner(Protocol):
     measured: Callable[[], Measured | None]  # This node's measurement of the cluster's wall time.
     uptime_ms: Callable[[], int]
 
-    def greeting(self) -> Greeting:
+    def greeting(self) -> Handshake:
         """The greeting that this node sends on a new connection."""
 
     def warn(self, text: str) -> None:
@@ -70,17 +70,17 @@ class Owner(Protocol):
     def opened(self, connection: PeerConnection) -> None:
         """The connection is open, but neither side has sent a greeting."""
 
-    def check_stranger(self, greeting: Greeting) -> None:
+    def check_stranger(self, greeting: Handshake) -> None:
         """Check whether this node may talk to the sender of *greeting*.
 
         Raises:
             WireError: the sender is unknown, or belongs to another cluster.
         """
 
-    def is_relative(self, greeting: Greeting) -> bool:
+    def is_relative(self, greeting: Handshake) -> bool:
         """Whether the sender's cluster replaces this node's, or is replaced by it."""
 
-    def relative_met(self, greeting: Greeting) -> None:
+    def relative_met(self, greeting: Handshake) -> None:
         """Such a node is authenticated. Its connection is never used."""
 
     def is_needed(self, connection: PeerConnection) -> bool:
@@ -112,7 +112,7 @@ class PeerConnection(asyncio.Protocol):
 
     def __init__(self, owner: Owner, *, expects: str | None) -> None:
         self.peer = ""
-        self.greeting: Greeting | None = None
+        self.greeting: Handshake | None = None
         self.opened_at = self.heard_at = 0.0
         self.clock = PeerClock()
         self.copied_bytes = 0  # How much of snapshots and bodies this node has sent to the peer.
@@ -358,7 +358,7 @@ class PeerConnection(asyncio.Protocol):
             self.write(pack_greeting(self._mine))
             self._prove(b"acceptor")
 
-    def _check_peer(self, greeting: Greeting) -> None:
+    def _check_peer(self, greeting: Handshake) -> None:
         self._owner.check_stranger(greeting)
         if self._expects not in (None, greeting.node_id):
             raise WireError(f"connected to {self._expects}, but {greeting.node_id} answered")

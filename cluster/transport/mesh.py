@@ -25,7 +25,7 @@ from quorate.cluster.transport.accepting import finish_accepting
 from quorate.cluster.transport.auth import Security, reason_of
 from quorate.cluster.transport.connection import PeerConnection, Receiver
 from quorate.cluster.transport.lookups import Lookups
-from quorate.cluster.transport.wire import Channel, Greeting, pack_frame
+from quorate.cluster.transport.wire import Channel, Handshake, pack_frame
 
 logger = logging.getLogger(__name__)
 
@@ -57,7 +57,7 @@ class Mesh:
     def __init__(
         self,
         *,
-        greeting: Greeting,
+        greeting: Handshake,
         bind: str,
         receiver: Receiver,
         security: Security,
@@ -152,7 +152,7 @@ class Mesh:
             if cluster_id and connection.greeting.cluster_id not in ("", cluster_id):
                 connection.abort()
 
-    def greeting(self) -> Greeting:
+    def greeting(self) -> Handshake:
         """The greeting that this node sends on a new connection."""
         return self._greeting._replace(cluster_id=self.cluster_id, nonce=self._nonce())
 
@@ -165,7 +165,7 @@ class Mesh:
             self._warned[text] = now
             logger.warning("%s", text)
 
-    def check_stranger(self, greeting: Greeting) -> None:
+    def check_stranger(self, greeting: Handshake) -> None:
         """Accept known peers, and unknown nodes that belong to the same cluster.
 
         Raises:
@@ -180,12 +180,12 @@ class Mesh:
         if peer not in self._peers and not is_ours:
             raise WireError(f"{peer!r} is not a member of this cluster")
 
-    def is_relative(self, greeting: Greeting) -> bool:
+    def is_relative(self, greeting: Handshake) -> bool:
         """Whether the sender's cluster replaces this node's, or is replaced by it."""
         theirs, ours = greeting.cluster_id, self.cluster_id
         return theirs != ours and (replaces(theirs, ours) or replaces(ours, theirs))
 
-    def relative_met(self, greeting: Greeting) -> None:
+    def relative_met(self, greeting: Handshake) -> None:
         """Note an authenticated node of a replaced cluster, or report one of a successor."""
         peer, theirs = greeting.node_id, greeting.cluster_id
         self._note_other_cluster(peer, theirs)
@@ -382,5 +382,5 @@ class Mesh:
                     connection.ping(wall_ms=self._wall_ms())
 
 
-def _name_of(greeting: Greeting) -> str:
+def _name_of(greeting: Handshake) -> str:
     return f"{greeting.node_id} at {greeting.http}"

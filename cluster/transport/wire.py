@@ -48,7 +48,7 @@ class Channel(IntEnum):
 _CHANNELS = {int(channel): channel for channel in Channel}  # Faster than calling `Channel`.
 
 
-class Greeting(NamedTuple):
+class Handshake(NamedTuple):
     """The first frame of each side, which identifies the sender."""
 
     wire_version: int
@@ -82,12 +82,12 @@ def channel_of(start: bytearray | memoryview) -> int | None:
     return start[at] if len(start) > at else None
 
 
-def pack_greeting(greeting: Greeting) -> bytes:
+def pack_greeting(greeting: Handshake) -> bytes:
     """Pack the first frame of a connection."""
     return pack_frame(Channel.GREETING, list(greeting))
 
 
-def parse_greeting(content: Any) -> Greeting:
+def parse_greeting(content: Any) -> Handshake:
     """Parse a peer's greeting.
 
     Raises:
@@ -109,7 +109,9 @@ def parse_greeting(content: Any) -> Greeting:
             str(nonce),
             int(machine_version),
         ]:
-            return Greeting(version, cluster_id, node_id, incarnation, http, nonce, machine_version)
+            return Handshake(
+                version, cluster_id, node_id, incarnation, http, nonce, machine_version
+            )
         case _:
             raise WireError("the first frame is not a greeting")
 

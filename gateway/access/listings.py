@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import replace
 from typing import Any
 
-from quorate.cluster.results import Answered, Consistency
+from quorate.cluster.results import Consistency, QueryResult
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
 from quorate.cluster.state_machine.queries import Query, Sees
@@ -20,11 +20,11 @@ from quorate.cluster.state_machine.scheduling.queries import ListQueues, ListWor
 from quorate.cluster.state_machine.tasks.queries import Counts
 from quorate.gateway.schema.queries import LIST_LIMIT_MAX, STALE, Reading
 
-Read = Callable[[Query[Any], Reading], Awaitable[Answered[Any]]]
+Read = Callable[[Query[Any], Reading], Awaitable[QueryResult[Any]]]
 Listing = Any  # A query with `cursor` and `limit`, whose answer is a page `(records, next)`.
 
 
-async def visible_page(read: Read, query: Listing, reading: Reading) -> Answered[Any]:
+async def visible_page(read: Read, query: Listing, reading: Reading) -> QueryResult[Any]:
     """A page that is empty only if it is the last, and has a cursor only if records follow."""
     answered = await _first_found(read, query, reading)
     page = answered.value
@@ -35,7 +35,7 @@ async def visible_page(read: Read, query: Listing, reading: Reading) -> Answered
     return answered if more.value[0] else replace(answered, value=page._replace(next=None))
 
 
-async def visible_counts(read: Read, sees: Sees, reading: Reading) -> Answered[Counts]:
+async def visible_counts(read: Read, sees: Sees, reading: Reading) -> QueryResult[Counts]:
     """The counts of the visible queues and workers.
 
     Here `submitted_ever` and `completed_ever` leave out removed tasks, which queues do not count.
@@ -71,7 +71,7 @@ async def _all(read: Read, query: Listing) -> AsyncIterator[Any]:
         query = replace(query, cursor=page.next)
 
 
-async def _first_found(read: Read, query: Listing, reading: Reading) -> Answered[Any]:
+async def _first_found(read: Read, query: Listing, reading: Reading) -> QueryResult[Any]:
     """Skip the empty pages, whose cursors name hidden records."""
     answered = await read(query, reading)
     while not answered.value[0] and answered.value.next is not None:

@@ -21,7 +21,7 @@ from typing import Any, TypeVar, cast
 
 from quorate.cluster.errors import BodyUnavailable
 from quorate.cluster.replica import Replica
-from quorate.cluster.results import Answered, Consistency
+from quorate.cluster.results import Consistency, QueryResult
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
 from quorate.cluster.state_machine.new_task import (
@@ -307,7 +307,7 @@ async def _find(replica: Replica, query: Query[A | None]) -> A | None:
 
 async def answer(
     replica: Replica, caller: Caller, query: Query[A], reading: Reading, read: Read
-) -> Answered[A]:
+) -> QueryResult[A]:
     """Answer *query* with *read*, as if there were only the caller's queues.
 
     Raises:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
-from quorate.cluster.results import Answered, Consistency
+from quorate.cluster.results import Consistency, QueryResult
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.gateway.access.scopes import unknown_task
@@ -66,7 +66,7 @@ async def read_news(
     query: Query[A | None],
     poll: Poll,
     is_news: Callable[[A], bool],
-) -> Answered[A | None]:
+) -> QueryResult[A | None]:
     """Answer *query* after each event of the task, until the answer is news or the wait is over."""
     until = service.now() + poll.wait_seconds
     with service.notifier.task_changing(task_id) as wakeup:

@@ -6,7 +6,7 @@ import asyncio
 from dataclasses import replace
 from typing import Any, TypeVar
 
-from quorate.cluster.results import Answered, Consistency
+from quorate.cluster.results import Consistency, QueryResult
 from quorate.cluster.state_machine.problems.queries import CountTroubles, CountWaiting
 from quorate.cluster.state_machine.problems.remaining import CountRemaining
 from quorate.cluster.state_machine.queries import Query
@@ -19,7 +19,7 @@ A = TypeVar("A")
 SEARCH_SECONDS = 60.0  # Time limit for requests that have to examine all tasks.
 
 
-async def next_step(service: Service, query: Query[A], index: int, until: float) -> Answered[A]:
+async def next_step(service: Service, query: Query[A], index: int, until: float) -> QueryResult[A]:
     """Run the next step of a search. If the log has grown, pause for as long as the step took.
 
     *index* is that of the previous step.

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import TypeVar, get_args
 
-from quorate.cluster.results import Answered, Consistency
+from quorate.cluster.results import Consistency, QueryResult
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.queries import Query
@@ -167,7 +167,7 @@ def _shown_group(view: FailureGroup) -> types.FailureGroup:
 
 async def page(
     service: Service, ask: Callable[[int], Query[P]], limit: int, reading: Reading
-) -> Answered[P]:
+) -> QueryResult[P]:
     """Run the query `ask(limit)`. Return fewer tasks if the response would be too large."""
     if limit <= LIMIT_SMALL:
         return await _page(service, ask, limit, reading)
@@ -179,14 +179,14 @@ async def page(
 
 async def _page(
     service: Service, ask: Callable[[int], Query[P]], limit: int, reading: Reading
-) -> Answered[P]:
+) -> QueryResult[P]:
     answered = await service.read(ask(limit), reading)
     tasks = answered.value.tasks
     count = tasks_fitting(tasks, ANSWER_BYTES_MAX)
     return answered if count == len(tasks) else await service.read(ask(count), reading)
 
 
-async def _found(service: Service, query: ListTasks, reading: Reading) -> Answered[TaskPage]:
+async def _found(service: Service, query: ListTasks, reading: Reading) -> QueryResult[TaskPage]:
     """Search until the page is full, no tasks are left, or `PAGE_SECONDS` have passed."""
     until = asyncio.get_running_loop().time() + PAGE_SECONDS
     answered = await page(service, lambda limit: replace(query, limit=limit), query.limit, reading)

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from prometheus_client.core import Metric
 
-from quorate.cluster.results import Answered, Consistency
+from quorate.cluster.results import Consistency, QueryResult
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.cluster.state_machine.rule_versions import STORE_FROM
 from quorate.cluster.state_machine.store.commands import (
@@ -296,7 +296,7 @@ async def read_keys(call: Call, bucket: str, body: FieldValues) -> Reply[types.C
 
 async def _read_changes(
     service: Service, query: ReadKeys, wait_ms: int, reading: Reading
-) -> Answered[KeyPage]:
+) -> QueryResult[KeyPage]:
     """Answer *query* after each change of its keys, until it finds one or the wait is over."""
     until = service.now() + min(wait_ms / 1000, WAIT_SECONDS_MAX)
     answered = await service.read(query, reading)

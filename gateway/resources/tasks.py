@@ -14,7 +14,7 @@ from prometheus_client.core import Metric
 
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.errors import EntriesGone
-from quorate.cluster.results import Answered, Consistency
+from quorate.cluster.results import Consistency, QueryResult
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.debounce.part import GetMerged
@@ -196,7 +196,7 @@ async def moved(call: Call, command: Command[Accepted | Refused]) -> Reply[types
 
 async def _task_when_ended(
     call: Call, task_id: str, wait_seconds: float, reading: Reading
-) -> Answered[TaskView | None]:
+) -> QueryResult[TaskView | None]:
     if wait_seconds == 0:
         return await call.service.read(GetTask(task_id), reading)
     until = asyncio.get_running_loop().time() + wait_seconds

@@ -9,7 +9,7 @@ from typing import cast
 from prometheus_client.core import Metric
 
 from quorate.cluster.constants import CHUNK_BYTES, CHUNKS_MAX
-from quorate.cluster.results import Answered
+from quorate.cluster.results import QueryResult
 from quorate.cluster.state_machine.rule_versions import LARGE_FROM
 from quorate.cluster.state_machine.tasks.uploads import disk_bytes
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
@@ -122,7 +122,9 @@ async def task_chunk(call: Call, task_id: str, query: FieldValues) -> Reply[type
     return Reply(shown, headers=read_headers(answered))
 
 
-async def read_unless_large(service: Service, query: GetChunk, reading: Reading) -> Answered[Chunk]:
+async def read_unless_large(
+    service: Service, query: GetChunk, reading: Reading
+) -> QueryResult[Chunk]:
     """Read a value like any other record. Of a large one, get all but the content.
 
     Raises:
@@ -131,7 +133,7 @@ async def read_unless_large(service: Service, query: GetChunk, reading: Reading)
     return _existing(query, await service.read(replace(query, skips_large=True), reading))
 
 
-async def read_large(service: Service, query: GetChunk, *, is_stream: bool) -> Answered[Chunk]:
+async def read_large(service: Service, query: GetChunk, *, is_stream: bool) -> QueryResult[Chunk]:
     """Read a chunk that `read_unless_large` has skipped, or a later one, when it is its turn.
 
     Raises:
@@ -141,7 +143,7 @@ async def read_large(service: Service, query: GetChunk, *, is_stream: bool) -> A
         return _existing(query, await service.read(query, queries.STALE))
 
 
-def _existing(query: GetChunk, answered: Answered[Chunk | None]) -> Answered[Chunk]:
+def _existing(query: GetChunk, answered: QueryResult[Chunk | None]) -> QueryResult[Chunk]:
     chunk = known(answered.value, "task", query.task_id, {})
     if chunk.content is None:
         step = "" if query.step is None else f"step {query.step!r} of "

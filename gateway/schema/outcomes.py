@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from typing import TypeVar
 
 from quorate.cluster.errors import BodyUnavailable, NotCaughtUp, NotCommitted, OutcomeUnknown
-from quorate.cluster.results import Answered, Committed, Consistency
+from quorate.cluster.results import Committed, Consistency, QueryResult
 from quorate.cluster.state_machine.commands import Refused
 from quorate.gateway.schema.problems import Problem, of_refusal
 from quorate.gateway.schema.queries import Reading
@@ -72,7 +72,7 @@ def write_headers(committed: Committed[R]) -> dict[str, str]:
     return {INDEX: str(committed.index), "Quorate-Term": str(committed.term)}
 
 
-def read_headers(answered: Answered[A], reading: Reading | None = None) -> dict[str, str]:
+def read_headers(answered: QueryResult[A], reading: Reading | None = None) -> dict[str, str]:
     """The log index and term of a read; for a stale read, also how old the state may be."""
     headers = {INDEX: str(answered.index), "Quorate-Term": str(answered.term)}
     if reading is not None and reading.consistency is Consistency.STALE:

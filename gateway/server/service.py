@@ -12,7 +12,7 @@ from typing import Any, Protocol, TypeVar
 
 from quorate.cluster.errors import QuorateError
 from quorate.cluster.replica import Replica
-from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Answered, Committed, Consistency
+from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed, Consistency, QueryResult
 from quorate.cluster.state_machine.audit.recording import Announce
 from quorate.cluster.state_machine.commands import Command, NoteChange, Refused
 from quorate.cluster.state_machine.event_queries import GetEventSpan
@@ -376,7 +376,7 @@ class Service:
                 "cannot add the event about a change of the cluster (%s): %s", change, error
             )
 
-    async def read(self, query: Query[A], reading: Reading) -> Answered[A]:
+    async def read(self, query: Query[A], reading: Reading) -> QueryResult[A]:
         """Answer *query* from a state as fresh as the client requested.
 
         Raises:
@@ -392,7 +392,7 @@ class Service:
             if renewed_caller() == caller:  # The token may change while the read waits.
                 return answered
 
-    async def read_after(self, query: Query[A], index: int) -> Answered[A]:
+    async def read_after(self, query: Query[A], index: int) -> QueryResult[A]:
         """Read what this request has written at *index*, with the rights that allowed the write."""
         return await self._read(current_caller(), query, Reading(Consistency.STALE, index))
 
@@ -441,12 +441,14 @@ class Service:
             if refused := machine.state.of(Maintenance).refuse_submission(types):
                 raise of_refusal(refused, {})
 
-    async def _read(self, caller: Caller | None, query: Query[A], reading: Reading) -> Answered[A]:
+    async def _read(
+        self, caller: Caller | None, query: Query[A], reading: Reading
+    ) -> QueryResult[A]:
         if caller is None or not caller.is_limited:
             return await self._answer(query, reading)
         return await scopes.answer(self.replica, caller, query, reading, self._answer)
 
-    async def _answer(self, query: Query[A], reading: Reading) -> Answered[A]:
+    async def _answer(self, query: Query[A], reading: Reading) -> QueryResult[A]:
         replica = self.replica
         await replica.wait_readable(reading.consistency, reading.min_index, self.timeout_seconds)
         await time_slices.next_step()

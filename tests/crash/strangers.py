@@ -12,7 +12,7 @@ from quorate.cluster.transport.wire import (
     WIRE_VERSION,
     Channel,
     FrameReader,
-    Greeting,
+    Handshake,
     pack_frame,
     pack_greeting,
     parse_greeting,
@@ -88,7 +88,7 @@ class Impostor(Stranger):
     ) -> None:
         super().__init__(nodes, victim=victim)
         self._security = Security(secret=secret)
-        self.greeting = Greeting(
+        self.greeting = Handshake(
             WIRE_VERSION, cluster_id, name, nodes.newest[name].incarnation, "", nonce, 1
         )
 

@@ -18,7 +18,7 @@ from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.submitting import adding
 from quorate.cluster.stopwatch import Stopwatch
-from quorate.cluster.transport.wire import Greeting
+from quorate.cluster.transport.wire import Handshake
 
 PROFILE = "wrong-clocks"
 _CORRECTED = "corrected-clocks"
@@ -244,7 +244,7 @@ def _starts_uncounted(stack: ExitStack) -> None:
     profile=_PROFILE,
 )
 def _copy_displaces(stack: ExitStack) -> None:
-    replace(stack, Greeting, "process", lambda _original: property(lambda _greeting: ""))
+    replace(stack, Handshake, "process", lambda _original: property(lambda _greeting: ""))
 
 
 @planted(

@@ -23,7 +23,7 @@ from quorate.cluster.raft.membership import unformed
 from quorate.cluster.raft.storage import Directory
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.transport.auth import Security
-from quorate.cluster.transport.wire import WIRE_VERSION, Channel, Greeting
+from quorate.cluster.transport.wire import WIRE_VERSION, Channel, Handshake
 from tests.cluster.raft.stands import MakeStand, Stand
 from tests.ports import next_port
 from tests.stalls import stalls_hidden
@@ -46,7 +46,7 @@ class Member:
         self.thread = ThreadPoolExecutor(1)
         log = Log.recover(self.storage)
         self.driver = Driver(
-            greeting=Greeting(WIRE_VERSION, "", *identity, data.name, "", NEWEST_VERSION),
+            greeting=Handshake(WIRE_VERSION, "", *identity, data.name, "", NEWEST_VERSION),
             memory=recall(self.storage, identity, start=secrets.token_hex(8)),
             save_memory=partial(save, self.storage),
             addresses=addresses,

@@ -10,7 +10,7 @@ from contextlib import ExitStack, suppress
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.mesh import Mesh
-from quorate.cluster.transport.wire import WIRE_VERSION, Greeting
+from quorate.cluster.transport.wire import WIRE_VERSION, Handshake
 from quorate.runtime import event_loop
 
 
@@ -37,7 +37,7 @@ def test_a_connection_whose_dial_is_cancelled_when_it_is_made_counts_as_closed()
         listener = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0)
         port = listener.sockets[0].getsockname()[1]
         mesh = MovingPeer(
-            greeting=Greeting(WIRE_VERSION, "", "node1", "disk", "", "", NEWEST_VERSION),
+            greeting=Handshake(WIRE_VERSION, "", "node1", "disk", "", "", NEWEST_VERSION),
             bind="127.0.0.1:0",
             receiver=None,
             security=Security(),
@@ -74,7 +74,7 @@ class Links:
 
 def mesh_of(name):
     return Mesh(
-        greeting=Greeting(WIRE_VERSION, "", name, "disk", "", "", NEWEST_VERSION),
+        greeting=Handshake(WIRE_VERSION, "", name, "disk", "", "", NEWEST_VERSION),
         bind="127.0.0.1:0",
         receiver=Links(),
         security=Security(),

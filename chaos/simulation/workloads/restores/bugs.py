@@ -10,7 +10,7 @@ from quorate.client.known_cluster import KnownCluster
 from quorate.cluster.snapshots import recovery
 from quorate.cluster.transport import mesh
 from quorate.cluster.transport.mesh import Mesh
-from quorate.cluster.transport.wire import Greeting
+from quorate.cluster.transport.wire import Handshake
 
 PROFILE = "restored"
 
@@ -32,7 +32,7 @@ def _practice_retires(stack: ExitStack) -> None:
 
 @planted("strangers-retire", removes="a successor must prove who it is", profile=PROFILE)
 def _strangers_retire(stack: ExitStack) -> None:
-    def is_relative(original: Any, self: Mesh, greeting: Greeting) -> Any:
+    def is_relative(original: Any, self: Mesh, greeting: Handshake) -> Any:
         if is_one := original(self, greeting):
             self.relative_met(greeting)
         return is_one
