@@ -27,7 +27,7 @@ from quorate.gateway.server.service import Service
 from quorate.gateway.submitting import submit_groups
 from quorate.gateway.submitting.submit_groups import Outcome
 from quorate.protocol.wire import frames
-from quorate.protocol.wire.encoding import Format, written
+from quorate.protocol.wire.encoding import Format, serialize
 from quorate.protocol.wire.frames import FRAME_BYTES_MAX, Called, Cancelled, ClientFrame
 from quorate.protocol.wire.offload import INLINE_BYTES_MAX, free_gradually, run_on_thread
 from quorate.protocol.wire.send_buffer import SendBuffer
@@ -239,7 +239,7 @@ class CallsInFlight:
             reply = await answer(handler or route.handler, call)
             if not buffer.is_writable:
                 await buffer.wait_writable()
-            value = await written(reply.value, _MSGPACK)
+            value = await serialize(reply.value, _MSGPACK)
             if len(value) > FRAME_BYTES_MAX:
                 self._reply_problem(number, _too_large(value))
                 return

@@ -150,7 +150,7 @@ class RegularBackups:
             _log.warning("old backups may be left: %s", error)
 
     def _name(self, made_ms: int, *, mark: str = "") -> str:
-        time = re.sub("[-:]", "", timestamps.written(made_ms))
+        time = re.sub("[-:]", "", timestamps.format_ms(made_ms))
         end = age.SUFFIX if self._settings.recipients else ""
         node, cluster = self._replica.node_id, self._replica.cluster_id
         return f"quorate-{node}-{time}-{cluster}{mark}.backup{end}"

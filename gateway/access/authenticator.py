@@ -180,7 +180,7 @@ class Authenticator:
         if token is None:
             return self.signed.check(written, may_have_expired=id(request) in self._downloads)
         if token.has_expired(wall_ms()):
-            when = timestamps.written(token.expires_ms)
+            when = timestamps.format_ms(token.expires_ms)
             raise invalid_token(f"the token {token.name} expired at {when}", f"expired at {when}")
         return caller_of(token)
 

@@ -134,7 +134,7 @@ def _expiry_ms(claims: Claims) -> int:
     if not _is_time(begins):
         raise TokenRefused("is not valid yet", _said_of(claims, ("nbf",)))
     if begins - SKEW_SECONDS > now_ms / 1000:
-        start, now = timestamps.written(int(begins) * 1000), timestamps.written(now_ms)
+        start, now = timestamps.format_ms(int(begins) * 1000), timestamps.format_ms(now_ms)
         raise TokenRefused("is not valid yet", f"it begins at {start}; the node's clock says {now}")
     return int(claims["exp"]) * 1000
 

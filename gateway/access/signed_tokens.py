@@ -115,8 +115,8 @@ class SignedTokens:
             if may_have_expired:
                 return caller
             raise TokenRefused(
-                f"expired at {timestamps.written(caller.expires_ms)}",
-                f"the node's clock says {timestamps.written(now_ms)}",
+                f"expired at {timestamps.format_ms(caller.expires_ms)}",
+                f"the node's clock says {timestamps.format_ms(now_ms)}",
             )
         if len(self.accepted) >= ACCEPTED_MAX:
             del self.accepted[next(iter(self.accepted))]

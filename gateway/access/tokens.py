@@ -102,7 +102,7 @@ def described(token: Token) -> str:
         each_grant = (f"  {{ {', '.join(written(grant))} }}," for grant in token.grants)
         lines += ["grants = [", *each_grant, "]"]
     if token.expires_ms is not None:
-        lines.append(f"expires = {timestamps.written(token.expires_ms)}")
+        lines.append(f"expires = {timestamps.format_ms(token.expires_ms)}")
     return "\n".join(lines)
 
 

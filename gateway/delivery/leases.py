@@ -8,7 +8,7 @@ from typing import cast
 
 from quorate.client.copies import SCHEDULED_FOR_META
 from quorate.cluster.state_machine.model import Lease
-from quorate.gateway.responses.steps import page_bytes_max, shown_page
+from quorate.gateway.responses.steps import page_bytes_max, serialize_page
 from quorate.gateway.schema.response_sizes import (
     AROUND_BYTES_MAX,
     HEADER_BYTES_MAX,
@@ -33,7 +33,7 @@ del _EMPTY["data_bytes"], _EMPTY["batch"], _EMPTY["other_code_was_cut_off"], _EM
 del _EMPTY["holds_units"], _EMPTY["first_attempt"], _EMPTY["baggage"], _EMPTY["created_at"]
 
 
-def shown_lease(given: Lease) -> types.LeasedTask:
+def serialize_lease(given: Lease) -> types.LeasedTask:
     shown = _EMPTY.copy()
     shown["id"] = given.task_id
     shown["lease_token"] = given.token
@@ -56,7 +56,7 @@ def shown_lease(given: Lease) -> types.LeasedTask:
     if given.first_attempt is not None:
         shown["first_attempt"] = _shown_first_attempt(*given.first_attempt)
     if given.created_at_ms is not None:
-        shown["created_at"] = timestamps.written(given.created_at_ms)
+        shown["created_at"] = timestamps.format_ms(given.created_at_ms)
     if given.payload_bytes:
         shown["data"], shown["data_bytes"] = None, given.payload_bytes
     if given.batch is not None:
@@ -75,9 +75,9 @@ def shown_lease(given: Lease) -> types.LeasedTask:
         # A copy has the time of its original. An invalid one is left out.
         due_ms = given.scheduled_for_ms
         due_ms = timestamps.parse(shown["meta"][SCHEDULED_FOR_META]) if due_ms is None else due_ms
-        shown["scheduled_for"] = timestamps.written(due_ms)
+        shown["scheduled_for"] = timestamps.format_ms(due_ms)
     if given.steps is not None:
-        shown["steps"] = shown_page(given.steps)
+        shown["steps"] = serialize_page(given.steps)
         shown["depends_on"] = list(given.depends_on) or None
     return shown
 
@@ -95,9 +95,9 @@ def _shown_first_attempt(
 ) -> types.FirstAttempt:
     return {
         "worker_id": worker_id,
-        "created_at": timestamps.written(created_at_ms),
-        "run_at": timestamps.written(run_at_ms),
-        "started_at": timestamps.written(started_at_ms),
+        "created_at": timestamps.format_ms(created_at_ms),
+        "run_at": timestamps.format_ms(run_at_ms),
+        "started_at": timestamps.format_ms(started_at_ms),
     }
 
 

@@ -35,13 +35,13 @@ from quorate.cluster.state_machine.scheduling.queries import GetWorker, HeldLeas
 from quorate.gateway import time_slices
 from quorate.gateway.delivery.cleanups import Cleanups, until_committed
 from quorate.gateway.delivery.lease_reads import read_leases, with_arriving
-from quorate.gateway.delivery.leases import leases_fitting, shown_lease
+from quorate.gateway.delivery.leases import leases_fitting, serialize_lease
 from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.delivery.registrations import NO_ABILITIES, Abilities
 from quorate.gateway.schema.outcomes import accepted
 from quorate.gateway.schema.problems import Problem
 from quorate.protocol.wire import frames
-from quorate.protocol.wire.encoding import Format, written
+from quorate.protocol.wire.encoding import Format, serialize
 from quorate.protocol.wire.send_buffer import SendBuffer
 
 LEASED_BYTES_AIMED = 1 << 20  # Target size of a frame with leases; a larger lease is sent alone.
@@ -193,7 +193,7 @@ class Pusher:
         for part in _parts(leases) if len(leases) > 1 else [leases]:
             if len(part) < len(leases):
                 await time_slices.next_step()
-            content = await written([shown_lease(lease) for lease in part], Format.MSGPACK)
+            content = await serialize([serialize_lease(lease) for lease in part], Format.MSGPACK)
             await self._buffer.send(frames.packed_push("leased", content))
 
     def _send_orders(self) -> None:

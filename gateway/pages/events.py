@@ -28,7 +28,7 @@ from quorate.gateway.access.permits import current_caller, unchanged, while_allo
 from quorate.gateway.access.redaction import hides_content, readable_queues, redactor
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.task_filters import QUEUE
-from quorate.gateway.responses.events import shown_event
+from quorate.gateway.responses.events import serialize_event
 from quorate.gateway.routing.calls import HttpCall, header_of, weight
 from quorate.gateway.routing.resource import OWN_QUEUES, stream
 from quorate.gateway.schema import positions, problems
@@ -72,7 +72,7 @@ def frame(
     happened: Event, cluster_prefix: str, date_ms: int | None, *, is_redacted: bool = False
 ) -> bytes:
     """Encode *happened* as a server-sent event."""
-    members = shown_event(happened, cluster_prefix, date_ms)
+    members = serialize_event(happened, cluster_prefix, date_ms)
     if is_redacted:
         members = redactor(types.Event)(members)
     content = json.dumps(members, ensure_ascii=False, separators=(",", ":"))

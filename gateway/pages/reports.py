@@ -90,7 +90,7 @@ def _reports(folder: Path) -> Iterator[dict[str, object]]:
     for path in newest[:REPORTS_MAX]:
         summary = _summary(path)
         if summary is not None:
-            began = timestamps.written(round(summary.began * 1000))
+            began = timestamps.format_ms(round(summary.began * 1000))
             yield {"file": path.name, **summary._asdict(), "began": began}
 
 

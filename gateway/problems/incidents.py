@@ -63,7 +63,7 @@ class Incident(Tally):
         ]
         found += [{"status": "blocked", "type": each} for each in self._step_types]
         for cause, first_ms in self._failed_causes.items():
-            after = timestamps.written(first_ms + calendar_offset_ms)
+            after = timestamps.format_ms(first_ms + calendar_offset_ms)
             found.append({"status": "failed", **_of_cause(cause), "finished_after": after})
         for each in found if len(self.queues) == 1 else ():
             each["queue"] = min(self.queues)

@@ -129,7 +129,7 @@ def _shown(judged: _Judged, counts: Counts) -> types.WorkProblem:
         "subject": "",
         "advice": KINDS[kind].advice,
         "count": tally.count,
-        "since": (since_ms and timestamps.written(since_ms + counts.calendar_offset_ms)) or None,
+        "since": (since_ms and timestamps.format_ms(since_ms + counts.calendar_offset_ms)) or None,
         "task_id": tally.task_id,
         "queues": queues,
         "type_count": len(by_type),

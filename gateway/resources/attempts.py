@@ -167,13 +167,13 @@ REPORT = Shape("Report", LEASE_TOKEN, PROGRESS)
 def _results(value: object) -> tuple[tuple[str, int, bytes], ...]:
     """Validate a batch of task completions, and encode each result as msgpack."""
     if type(value) is not list or not 1 <= len(value) <= SLOTS_MAX:
-        given = f"{len(value)} items" if type(value) is list else field_types.shown(value)
+        given = f"{len(value)} items" if type(value) is list else field_types.format_value(value)
         raise field_types.refused(f"must be a list of 1 to {SLOTS_MAX} items, not {given}")
     read_id, read_token = field_types.uuid.read, check_token.read
     items: list[tuple[str, int, bytes]] = []
     for item in value:
         if type(item) is not list or len(item) != 3:
-            given = field_types.shown(item)
+            given = field_types.format_value(item)
             said = f"must be a list of task id, lease token and result, not {given}"
             raise field_types.Invalid((f"[{len(items)}]", said))
         try:

@@ -126,7 +126,7 @@ def _metrics(service: Service) -> list[Metric]:
 def _shown(record: Record) -> types.AuditRecord:
     return {
         "number": record.number,
-        "date": timestamps.written(record.date_ms),
+        "date": timestamps.format_ms(record.date_ms),
         "by": record.by,
         "action": record.action,
         "target": record.target,

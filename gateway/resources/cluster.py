@@ -21,8 +21,8 @@ from quorate.gateway import time_slices
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import ADMIN, ALL, MONITOR, OPEN, READ
 from quorate.gateway.access.shared_settings import SharedSettings
-from quorate.gateway.responses.events import shown_in_entry
-from quorate.gateway.responses.trouble import as_allowed, shown_trouble
+from quorate.gateway.responses.events import serialize_in_entry
+from quorate.gateway.responses.trouble import as_allowed, serialize_trouble
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import (
     ALL_QUEUES,
@@ -79,7 +79,7 @@ async def get_health(call: Call) -> Reply[types.Health]:
         "workers": counts.workers_active,
         "pending_tasks": dict(counts.by_status)[TaskStatus.PENDING],
         "completed_tasks": counts.completed_ever,
-        "timestamp": timestamps.written(wall_ms()),
+        "timestamp": timestamps.format_ms(wall_ms()),
         "leader": status.leader,
         "term": status.term,
     }
@@ -161,7 +161,7 @@ def _own_view(service: Service) -> types.Cluster:
         "damaged_files": usage.damaged_files,
         "lost_backups": usage.lost_backups,
         "missing_bodies": usage.missing_bodies,
-        "trouble": shown_trouble(status.trouble),
+        "trouble": serialize_trouble(status.trouble),
         "heals": status.heals,
         "evidence_files": usage.evidence_files,
         "erased_before": replica.erased_before,
@@ -195,7 +195,7 @@ def _shared(shared: SharedSettings) -> types.SharedOptions:
 
 
 def _dates(times_ms: dict[str, int]) -> dict[str, str]:
-    return {name: timestamps.written(ms) for name, ms in times_ms.items()}
+    return {name: timestamps.format_ms(ms) for name, ms in times_ms.items()}
 
 
 def _joining(node: Joining | None) -> types.JoiningMember | None:
@@ -279,7 +279,7 @@ def _shown_entry(
         "index": view.index,
         "term": view.term,
         "time": view.cluster_time_ms,
-        "wall_time": timestamps.written(view.wall_time_ms),
+        "wall_time": timestamps.format_ms(view.wall_time_ms),
         "commit_seconds": None if commit_seconds is None else round(commit_seconds, 5),
         "commands": list(view.commands),
     }
@@ -291,7 +291,7 @@ def _shown_entry(
 def _events_of_entry(view: EntryView) -> list[dict[str, object]] | None:
     if view.events is None:
         return None
-    events = [shown_in_entry(event) for event in view.events]
+    events = [serialize_in_entry(event) for event in view.events]
     if view.events_left_out:
         events.append({"kind": "more", "count": view.events_left_out})
     return events
@@ -305,7 +305,7 @@ def _read_address(value: object) -> str:
         port = int(value.rpartition(":")[2])
         if 1 <= port <= _PORT_MAX:
             return value
-    shown = field_types.shown(value)
+    shown = field_types.format_value(value)
     raise field_types.refused(f"must be host:port such as 127.0.0.1:7600, not {shown}")
 
 

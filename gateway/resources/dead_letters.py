@@ -16,7 +16,7 @@ from quorate.gateway.resources import retries, searches, task_filters
 from quorate.gateway.resources.operations import OVER, started
 from quorate.gateway.resources.previews import deleted
 from quorate.gateway.resources.tasks import TASK_ID
-from quorate.gateway.responses.tasks import shown_task
+from quorate.gateway.responses.tasks import serialize_task
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, fields_of
 from quorate.gateway.schema import queries
@@ -57,7 +57,7 @@ async def list_dead_letters(
     answered = await searches.page(
         call.service, lambda limit: replace(query, limit=limit), query.limit, reading
     )
-    tasks = await time_slices.each(shown_task, answered.value.tasks)
+    tasks = await time_slices.each(serialize_task, answered.value.tasks)
     total, following = answered.value.total, PAGING.written(answered.value.next)
     return Reply(
         {"total": total, "tasks": tasks, "count": len(tasks), "next": following},

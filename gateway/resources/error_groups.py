@@ -192,7 +192,7 @@ async def _grouped(
         ],
         "count": len(groups),
         "others": sums.total - sum(group.count for group in groups),
-        "until": timestamps.written(period.until_ms),
+        "until": timestamps.format_ms(period.until_ms),
         "step_seconds": period.step_ms // 1000,
     }
 
@@ -215,8 +215,8 @@ async def _figures(variants: list[_Variant], period: _Period, most: int) -> type
     last_ms, task_id, error = max(each.last for each in variants)
     return {
         "count": len(times),
-        "first_at": timestamps.written(times[0] + period.calendar_offset_ms),
-        "last_at": timestamps.written(last_ms + period.calendar_offset_ms),
+        "first_at": timestamps.format_ms(times[0] + period.calendar_offset_ms),
+        "last_at": timestamps.format_ms(last_ms + period.calendar_offset_ms),
         "last_task_id": task_id,
         "last_error": error,
         "queues": sorted(set().union(*[each.queues for each in variants])),

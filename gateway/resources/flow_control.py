@@ -42,7 +42,7 @@ def _check_rate() -> Check[Rate | None]:
 check_rate = _check_rate()
 
 
-def shown_rate(rate: Rate | None) -> types.Rate | None:
+def serialize_rate(rate: Rate | None) -> types.Rate | None:
     """A rate in the form in which requests give it."""
     if rate is None:
         return None

@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.rule_versions import FLOW_CONTROL_FROM
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import owners
-from quorate.gateway.resources.flow_control import check_maximum, check_rate, shown_rate
+from quorate.gateway.resources.flow_control import check_maximum, check_rate, serialize_rate
 from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import (
     ALL_QUEUES,
@@ -241,12 +241,12 @@ def _shown(view: LimitView) -> types.Limit:
     return {
         "name": view.name,
         "concurrency": settings.concurrency,
-        "rate": shown_rate(settings.rate),
+        "rate": serialize_rate(settings.rate),
         "per": "tenant" if settings.per_tenant else None,
         "in_use": view.in_use,
         "waiting": view.waiting,
-        "paused_until": timestamps.written(view.paused_until_ms),
-        "paused_tenants": {name: timestamps.written(until_ms) for name, until_ms in tenants},
+        "paused_until": timestamps.format_ms(view.paused_until_ms),
+        "paused_tenants": {name: timestamps.format_ms(until_ms) for name, until_ms in tenants},
         "pauses": view.pauses,
         "owners": list(view.owners),
     }

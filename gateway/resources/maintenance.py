@@ -127,4 +127,4 @@ def _shown(view: MaintenanceView) -> types.Maintenance:
 
 
 def _stop(stop: Restriction) -> types.Stop:
-    return {"since": timestamps.written(stop.since_ms), "reason": stop.reason, "by": stop.by}
+    return {"since": timestamps.format_ms(stop.since_ms), "reason": stop.reason, "by": stop.by}

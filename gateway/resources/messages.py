@@ -34,14 +34,14 @@ _UNIQUE = "unfinished"
 def _recipient(value: object) -> dict[str, Any]:
     """Refuse what a message's task cannot have. `submissions.py` checks the rest."""
     if not isinstance(value, dict):
-        raise field_types.refused(f"must be an object, not {field_types.shown(value)}")
+        raise field_types.refused(f"must be an object, not {field_types.format_value(value)}")
     value = RECIPIENT.without_nulls(value)
     if names := sorted(NOT_OF_RECIPIENT.intersection(value)):
         raise Invalid(
             *((f".{name}", "cannot be given for the task of a message") for name in names)
         )
     if value.get("unique", _UNIQUE) != _UNIQUE:
-        given = field_types.shown(value["unique"])
+        given = field_types.format_value(value["unique"])
         raise Invalid((".unique", f'must be "{_UNIQUE}" for the task of a message, not {given}'))
     return {**value, "unique": _UNIQUE}
 

@@ -72,7 +72,7 @@ _RESERVED = f"^({CANCEL}$|{'|'.join(_RESERVED_PREFIXES)})"
 def _name(value: object) -> str:
     name = check_step_name.read(value)
     if name == CANCEL or name.startswith(_RESERVED_PREFIXES):
-        raise field_types.refused(f"{field_types.shown(name)} is reserved for the cluster")
+        raise field_types.refused(f"{field_types.format_value(name)} is reserved for the cluster")
     return name
 
 
@@ -84,7 +84,7 @@ class _Child(NamedTuple):
 def _child(value: object) -> _Child:
     """Refuse the options that a child cannot have. `submissions.py` checks the others."""
     if not isinstance(value, dict):
-        raise field_types.refused(f"must be an object, not {field_types.shown(value)}")
+        raise field_types.refused(f"must be an object, not {field_types.format_value(value)}")
     submission = CHILD_TASK.without_nulls(value)
     if names := sorted(NOT_OF_CHILD.intersection(submission)):
         raise Invalid(*((f".{name}", "cannot be given for a child task") for name in names))
@@ -95,7 +95,7 @@ def _child(value: object) -> _Child:
 
 def _true(value: object) -> bool:
     if value is not True:
-        raise field_types.refused(f"must be true, not {field_types.shown(value)}")
+        raise field_types.refused(f"must be true, not {field_types.format_value(value)}")
     return True
 
 

@@ -37,7 +37,7 @@ from quorate.gateway.access.roles import READ, SUBMIT, WORK
 from quorate.gateway.resources.attempts import LEASE_TOKEN
 from quorate.gateway.resources.polls import WAIT, Poll, cursor_field, poll_of, polling, read_news
 from quorate.gateway.resources.tasks import TASK_ID
-from quorate.gateway.responses.tasks import shown_task
+from quorate.gateway.responses.tasks import serialize_task
 from quorate.gateway.routing.calls import Body, BodyParser, Call, HttpCall
 from quorate.gateway.routing.resource import OWN_QUEUES, Feature, Resource
 from quorate.gateway.schema import metrics, problems, queries
@@ -52,7 +52,7 @@ from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Invalid
 from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.wire import timestamps
-from quorate.protocol.wire.encoding import Format, Stored, decode_stored, pack, written
+from quorate.protocol.wire.encoding import Format, Stored, decode_stored, pack, serialize
 from quorate.protocol.wire.retry_safety import RetrySafety
 
 FEATURE = Feature("output and logs", OUTPUT_FROM)
@@ -190,7 +190,7 @@ def _shown_line(packed: bytes) -> types.LogLine:
     values: Any = decode_stored(packed, Format.MSGPACK)
     time_ms, attempt, level, logger, message, run = values
     return {
-        "time": timestamps.written(time_ms),
+        "time": timestamps.format_ms(time_ms),
         "attempt": attempt,
         "run": run or attempt,
         "level": level,
@@ -220,7 +220,7 @@ async def watch_task(call: Call, task_id: str, poll: Poll) -> Reply[types.TaskCh
     )
     headers = read_headers(answered, poll.reading)
     view = known(answered.value, "task", task_id, headers)
-    return Reply({"task": shown_task(view), "next": _version_of(view)}, headers=headers)
+    return Reply({"task": serialize_task(view), "next": _version_of(view)}, headers=headers)
 
 
 def _version_of(view: TaskView) -> str:
@@ -367,12 +367,12 @@ async def _frames(page: OutputPage) -> bytes:
     if page.is_restarted:
         frames.append(_frame(OutputCursor(token, count), "event: restart\n", b"{}"))
     if page.rewound:
-        rewound = await written({"count": page.rewound}, Format.JSON)
+        rewound = await serialize({"count": page.rewound}, Format.JSON)
         frames.append(_frame(OutputCursor(token, count), "event: rewind\n", rewound))
     for number, item in enumerate(_items(page), start=count + 1):
-        frames.append(_frame(OutputCursor(token, number), "", await written(item, Format.JSON)))
+        frames.append(_frame(OutputCursor(token, number), "", await serialize(item, Format.JSON)))
     if page.status.is_final:
-        ended = await written({"status": page.status.value}, Format.JSON)
+        ended = await serialize({"status": page.status.value}, Format.JSON)
         frames.append(_frame(page.next, "event: end\n", ended))
     return b"".join(frames) or b": alive\n\n"
 

@@ -39,7 +39,7 @@ def check_cursor(pattern: str) -> Check[str]:
     def read(value: object) -> str:
         if isinstance(value, str) and matches(value):
             return value
-        given = field_types.shown(value)
+        given = field_types.format_value(value)
         raise field_types.refused(f"must be the `next` value of an earlier response, not {given}")
 
     return Check(read, {"type": "string", "pattern": f"^{pattern}$"})

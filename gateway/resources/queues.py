@@ -34,7 +34,7 @@ from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway import time_slices
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import owners
-from quorate.gateway.resources.flow_control import check_maximum, check_rate, shown_rate
+from quorate.gateway.resources.flow_control import check_maximum, check_rate, serialize_rate
 from quorate.gateway.resources.operations import started
 from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import (
@@ -358,11 +358,11 @@ def _shown_settings(settings: QueueSettings) -> types.QueueSettings:
     """The settings of a queue, as `PUT /queues/{name}` takes them."""
     return {
         "max_concurrency": settings.max_concurrency,
-        "rate": shown_rate(settings.rate),
+        "rate": serialize_rate(settings.rate),
         "max_length": settings.max_length,
         "weight": settings.weight,
         "tenant_concurrency": settings.tenant_concurrency,
-        "tenant_rate": shown_rate(settings.tenant_rate),
+        "tenant_rate": serialize_rate(settings.tenant_rate),
         "tenant_weights": dict(settings.tenant_weights),
     }
 

@@ -116,7 +116,7 @@ def _read_zone(value: object) -> str:
         return zone_of(_zone_text(value)).key
     except ValueError:
         raise field_types.refused(
-            f"must be a time zone such as Europe/Berlin, not {field_types.shown(value)}"
+            f"must be a time zone such as Europe/Berlin, not {field_types.format_value(value)}"
         ) from None
 
 
@@ -511,16 +511,16 @@ def _schedule(view: ScheduleView) -> types.Schedule:
         "overlap": definition.overlap.value,
         "catch_up": definition.catch_up.value,
         "jitter": number(definition.jitter_ms),
-        "starts_at": timestamps.written(timing.starts_at_ms),
-        "ends_at": timestamps.written(timing.ends_at_ms),
+        "starts_at": timestamps.format_ms(timing.starts_at_ms),
+        "ends_at": timestamps.format_ms(timing.ends_at_ms),
         "paused": view.is_paused,
         "note": view.note,
-        "next": [timestamps.written(moment_ms) for moment_ms in _next(view)],
-        "queued": timestamps.written(view.queued_ms),
+        "next": [timestamps.format_ms(moment_ms) for moment_ms in _next(view)],
+        "queued": timestamps.format_ms(view.queued_ms),
         "backlog": view.backlog,
         "last": last
         and {
-            "at": timestamps.written(last.occurrence_ms),
+            "at": timestamps.format_ms(last.occurrence_ms),
             "task_id": last.task_id,
             "status": last.status.value if last.status else GONE,
         },

@@ -40,7 +40,7 @@ from quorate.gateway.resources.task_filters import (
     nested,
 )
 from quorate.gateway.resources.tasks import FORCE
-from quorate.gateway.responses.tasks import shown_task, tasks_fitting
+from quorate.gateway.responses.tasks import serialize_task, tasks_fitting
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource
 from quorate.gateway.schema import problems, queries
@@ -106,7 +106,7 @@ async def list_tasks(call: Call, listing: tuple[ListTasks, Reading]) -> Reply[ty
     """List tasks, by default newest first."""
     query, reading = listing
     answered = await _found(call.service, query, reading)
-    tasks = await time_slices.each(shown_task, answered.value.tasks)
+    tasks = await time_slices.each(serialize_task, answered.value.tasks)
     cursor = answered.value.next
     listed: types.TaskPage = {"tasks": tasks, "count": len(tasks), "next": PAGING.written(cursor)}
     if cursor is not None and len(tasks) < query.limit and query.order == "newest":
@@ -143,7 +143,7 @@ async def list_failures(call: Call, members: FieldValues) -> Reply[types.Failure
         "failures": failures,
         "count": len(failures),
         "others": others,
-        "until": timestamps.written(until_ms),
+        "until": timestamps.format_ms(until_ms),
         "step_seconds": FAILURE_STEP_MS // 1000,
     }
     return Reply(listed, headers=read_headers(answered, reading))
@@ -155,8 +155,8 @@ def _shown_group(view: FailureGroup) -> types.FailureGroup:
         "type": view.type,
         "error": view.error,
         "count": view.failures,
-        "first_at": timestamps.written(view.first_ms),
-        "last_at": timestamps.written(view.last_ms),
+        "first_at": timestamps.format_ms(view.first_ms),
+        "last_at": timestamps.format_ms(view.last_ms),
         "last_task_id": view.task_id,
         "steps": list(view.steps),
     }

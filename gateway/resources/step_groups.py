@@ -26,7 +26,7 @@ from quorate.gateway.resources.attempts import LEASE_TOKEN
 from quorate.gateway.resources.new_steps import INPUTS, KNOWN, NAME, REPLAY, rules_for
 from quorate.gateway.resources.steps import page_after_adding
 from quorate.gateway.resources.tasks import TASK_ID
-from quorate.gateway.responses.steps import cursor_of, shown_page
+from quorate.gateway.responses.steps import cursor_of, serialize_page
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import write_headers
 from quorate.gateway.schema.problems import Problem
@@ -127,7 +127,7 @@ def _outcome(
         page = None
     if page is None or not _is_small(page, command.steps[0]):
         return partial(page_after_adding, command, result.index)
-    return packed_reply(number, 200, pack(shown_page(page)), machine.applied_index)
+    return packed_reply(number, 200, pack(serialize_page(page)), machine.applied_index)
 
 
 def _is_small(page: StepPage, new: NewStep) -> bool:

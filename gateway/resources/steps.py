@@ -48,7 +48,7 @@ from quorate.gateway.responses.steps import (
     check_signal_name,
     check_step_name,
     cursor_of,
-    shown_page,
+    serialize_page,
 )
 from quorate.gateway.responses.tasks import split_progress
 from quorate.gateway.routing.calls import Body, BodyParser, Call
@@ -100,7 +100,7 @@ async def get_steps(call: Call, task_id: str, poll: Poll) -> Reply[types.StepPag
 
     answered = await polls.read_news(call.service, task_id, query, poll, is_news)
     headers = read_headers(answered, poll.reading)
-    page = shown_page(known(answered.value, "task", task_id, headers))
+    page = serialize_page(known(answered.value, "task", task_id, headers))
     if call.service.shared.monitor_steps and hides_content():
         view = (await call.service.read(GetTask(task_id), STALE)).value
         page["type"] = known(view, "task", task_id, headers).type  # It decides which names stay.
@@ -143,7 +143,7 @@ async def page_after_adding(command: AddSteps, index: int, call: Call) -> Reply[
     with after_step("the steps were added"):
         answered = await call.service.read_after(query, index)
     headers = read_headers(answered)
-    return Reply(shown_page(known(answered.value, "task", task_id, headers)), 200, headers)
+    return Reply(serialize_page(known(answered.value, "task", task_id, headers)), 200, headers)
 
 
 # Ending a run.
@@ -156,7 +156,9 @@ def _awaited(value: object) -> str:
     """A step's name. No signal would ever get a name of another form than `_SIGNAL_STEP`."""
     name = check_step_name.read(value)
     if name.startswith(SIGNAL_PREFIX) and not _SIGNAL_STEP.fullmatch(name):
-        raise field_types.refused(f"must be like signal:approved#1, not {field_types.shown(name)}")
+        raise field_types.refused(
+            f"must be like signal:approved#1, not {field_types.format_value(name)}"
+        )
     return name
 
 

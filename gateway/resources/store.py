@@ -69,7 +69,7 @@ def _key(value: object) -> str:
         return value
     raise field_types.refused(
         f"must be a text of 1 to {KEY_CHARACTERS_MAX} characters without control characters, and "
-        f"neither '.' nor '..', not {field_types.shown(value)}"
+        f"neither '.' nor '..', not {field_types.format_value(value)}"
     )
 
 
@@ -230,7 +230,7 @@ def _shown(view: KeyView) -> types.StoreEntry:
         "value": stored(view.payload, view.content_type),
         "version": view.version,
         "bytes": view.size,
-        "expires_at": None if expires_ms is None else timestamps.written(expires_ms),
+        "expires_at": None if expires_ms is None else timestamps.format_ms(expires_ms),
         "evictable": view.is_evictable,
         "final": view.is_final,
     }

@@ -32,7 +32,7 @@ from quorate.gateway.access.roles import MONITOR, OPERATE, SUBMIT
 from quorate.gateway.access.scopes import unknown_task
 from quorate.gateway.resources.previews import deleted, spared_by_cancel
 from quorate.gateway.responses.tasks import (
-    shown_task,
+    serialize_task,
 )
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource, path_id
@@ -99,7 +99,7 @@ async def get_task(call: Call, task_id: str, wait: tuple[float, Reading]) -> Rep
             f"the result of task {task_id} has {view.result_bytes:,} bytes, and this client can "
             f"read {PAYLOAD_BYTES_MAX:,}: upgrade it, or use GET /tasks/{task_id}/result",
         )
-    return Reply(shown_task(view), headers=headers)
+    return Reply(serialize_task(view), headers=headers)
 
 
 @resource.get(
@@ -191,7 +191,7 @@ async def moved(call: Call, command: Command[Accepted | Refused]) -> Reply[types
         await call.service.record_read(recorded_reads.of_task(accepted.task_id))
     view = await call.service.task_after(committed.index, accepted.task_id)
     brief: types.BriefTask = {"id": accepted.task_id, "status": accepted.status.value}
-    return Reply(brief if view is None else shown_task(view), 202, write_headers(committed))
+    return Reply(brief if view is None else serialize_task(view), 202, write_headers(committed))
 
 
 async def _task_when_ended(
@@ -220,7 +220,7 @@ def _shown_events(view: TaskTimeline, cluster_prefix: str) -> list[types.TaskEve
             "index": entry.index,
             "term": entry.term,
             "time": entry.time_ms,
-            "date": timestamps.written(date_ms),
+            "date": timestamps.format_ms(date_ms),
             "kind": entry.kind,
             "status": entry.status.value,
             "worker_id": entry.worker_id,

@@ -26,7 +26,7 @@ from quorate.gateway.submitting.submissions import bounded
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.fields import Field, FieldValues, Shape
-from quorate.protocol.wire.encoding import Format, Stored, pack, written
+from quorate.protocol.wire.encoding import Format, Stored, pack, serialize
 from quorate.protocol.wire.retry_safety import RetrySafety
 
 resource = Resource("/topics", key=PATH_NAME)
@@ -152,7 +152,7 @@ async def _frames(page: types.Messages) -> bytes:
         frames.append(b"event: gap\ndata: {}\n\n")
     for message in page["messages"]:
         await time_slices.next_step()
-        frames.append(b"data: %b\n\n" % await written(message, Format.JSON))
+        frames.append(b"data: %b\n\n" % await serialize(message, Format.JSON))
     return b"".join((*frames, f"id: {page['next']}\n\n".encode()))
 
 

@@ -41,7 +41,7 @@ _LARGE = Feature("values over 1 MiB", LARGE_FROM)
 def _content(value: object) -> bytes:
     if isinstance(value, bytes) and 0 < len(value) <= CHUNK_BYTES:
         return value
-    given = f"{len(value):,}" if isinstance(value, bytes) else field_types.shown(value)
+    given = f"{len(value):,}" if isinstance(value, bytes) else field_types.format_value(value)
     raise field_types.refused(f"must be 1 to {CHUNK_BYTES:,} bytes, not {given}")
 
 
@@ -76,7 +76,7 @@ async def add_chunk(call: Call, body: FieldValues) -> Reply[types.Upload]:
         committed = await commit_chunk(call.service, command, is_stream=False)
     size, digest = committed.reply
     return Reply(
-        {"upload": tickets.written(body[ID], digest), "size": size},
+        {"upload": tickets.format_ticket(body[ID], digest), "size": size},
         headers=write_headers(committed),
     )
 

@@ -66,7 +66,7 @@ async def _count(
         "waits": [_shown(each) for each in largest],
         "count": len(largest),
         "others": blocked - sum(each.tasks for each in largest),
-        "counted_at": timestamps.written(counted_ms),
+        "counted_at": timestamps.format_ms(counted_ms),
     }
     return Reply(listed, headers=read_headers(first, reading))
 
@@ -78,10 +78,10 @@ def _shown(group: WaitGroup) -> types.WaitGroup:
         "step": group.pattern if group.step is None else group.step,
         "varies": group.step is None,
         "count": group.tasks,
-        "first_at": timestamps.written(group.first_ms),
-        "last_at": timestamps.written(group.last_ms),
+        "first_at": timestamps.format_ms(group.first_ms),
+        "last_at": timestamps.format_ms(group.last_ms),
         "first_task_id": group.task_id,
-        "until": timestamps.written(group.until_ms),
+        "until": timestamps.format_ms(group.until_ms),
     }
     if has_several_grants():
         shown["queues"] = sorted(group.queues)

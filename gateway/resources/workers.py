@@ -35,7 +35,7 @@ from quorate.gateway import time_slices
 from quorate.gateway.access.roles import MONITOR, OPERATE, WORK
 from quorate.gateway.access.scopes import unknown_worker
 from quorate.gateway.delivery.lease_reads import with_arriving
-from quorate.gateway.delivery.leases import shown_lease
+from quorate.gateway.delivery.leases import serialize_lease
 from quorate.gateway.delivery.long_poll import PollRequest
 from quorate.gateway.delivery.registrations import Abilities
 from quorate.gateway.delivery.worker_push import Offering
@@ -507,7 +507,7 @@ async def lease(call: Call, worker_id: str, request: PollRequest) -> Reply[types
     service.registrations.enable(worker_id, request.abilities)
     async with service.while_visible(GetWorker(worker_id), unknown_worker(worker_id)):
         committed = await service.polls.lease(worker_id, request, service.timeout_seconds)
-    tasks = await time_slices.each(shown_lease, committed.reply)
+    tasks = await time_slices.each(serialize_lease, committed.reply)
     return Reply({"tasks": tasks}, headers=write_headers(committed))
 
 
@@ -599,7 +599,7 @@ def _shown(view: WorkerView) -> types.Worker:
         "blocked_slots": view.blocked_slots,
         "current_tasks": list(view.current_tasks),
         "running": [
-            {"id": id_, "type": type_, "started_at": timestamps.written(started_at_ms)}
+            {"id": id_, "type": type_, "started_at": timestamps.format_ms(started_at_ms)}
             for id_, type_, started_at_ms in view.running
         ],
         "leased_ahead": view.leased_ahead,
@@ -611,7 +611,7 @@ def _shown(view: WorkerView) -> types.Worker:
         "replay": view.replay,
         "large": view.takes_large,
         "code_version": view.code_version,
-        "started_at": timestamps.written(view.started_at_ms),
-        "last_heartbeat": timestamps.written(view.last_heartbeat_ms),
+        "started_at": timestamps.format_ms(view.started_at_ms),
+        "last_heartbeat": timestamps.format_ms(view.last_heartbeat_ms),
         "node": view.node,
     }

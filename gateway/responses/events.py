@@ -11,7 +11,7 @@ from quorate.protocol.wire import timestamps
 _OF_THE_ENTRY = ("position", "index", "term", "time", "date")
 
 
-def shown_event(happened: Event, cluster_prefix: str, date_ms: int | None) -> types.Event:
+def serialize_event(happened: Event, cluster_prefix: str, date_ms: int | None) -> types.Event:
     """Convert the event *happened* to its API form. Fields that do not apply are null.
 
     `time` is cluster time, in milliseconds.
@@ -22,7 +22,7 @@ def shown_event(happened: Event, cluster_prefix: str, date_ms: int | None) -> ty
         "index": happened.index,
         "term": happened.term,
         "time": happened.time_ms,
-        "date": timestamps.written(date_ms),
+        "date": timestamps.format_ms(date_ms),
         "kind": happened.kind,
         "task_id": happened.task_id,
         "queue": happened.queue,
@@ -39,7 +39,7 @@ def shown_event(happened: Event, cluster_prefix: str, date_ms: int | None) -> ty
     }
 
 
-def shown_in_entry(happened: Event) -> dict[str, object]:
+def serialize_in_entry(happened: Event) -> dict[str, object]:
     """An event without what its log entry says. Older readers expect a step or key in `error`."""
-    shown = {**shown_event(happened, "", None), "error": happened.error}
+    shown = {**serialize_event(happened, "", None), "error": happened.error}
     return {name: value for name, value in shown.items() if name not in _OF_THE_ENTRY}

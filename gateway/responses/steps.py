@@ -28,7 +28,7 @@ check_step_name = field_types.text(characters_max=255)
 def _signal_name(value: object) -> str:
     if isinstance(value, str) and re.fullmatch(SIGNAL_NAME, value):
         return value
-    given = field_types.shown(value)
+    given = field_types.format_value(value)
     raise field_types.refused(f"must have 1 to 200 characters, without '#' and ':', not {given}")
 
 
@@ -43,7 +43,7 @@ def cursor_of(text: str | None) -> StepCursor | None:
     return StepCursor(int(epoch, 16), int(change, 16))
 
 
-def shown_page(page: StepPage) -> types.StepPage:
+def serialize_page(page: StepPage) -> types.StepPage:
     shown: types.StepPage = {
         "steps": [_shown(step) for step in page.steps],
         "status": cast("types.TaskStatus", page.status),
@@ -94,9 +94,9 @@ def _shown(step: StepView) -> types.Step:
         "error": step.error,
         "exception": None if step.exception is None else described_exception(step.exception),
         "task_id": step.task_id,
-        "until": timestamps.written(step.until_ms),
-        "created_at": timestamps.written(step.created_at_ms),
-        "finished_at": timestamps.written(step.finished_at_ms),
+        "until": timestamps.format_ms(step.until_ms),
+        "created_at": timestamps.format_ms(step.created_at_ms),
+        "finished_at": timestamps.format_ms(step.finished_at_ms),
         "code_version": step.code_version,
     }
     if step.result_bytes:

@@ -38,7 +38,7 @@ _CHECKPOINT_READERS: Mapping[str, Callable[[bytes], _Checkpointed]] = {
 }
 
 
-def shown_task(view: TaskView) -> types.Task:
+def serialize_task(view: TaskView) -> types.Task:
     """A task as clients get it. Fields that do not apply are null, unless they are optional."""
     parent, state = _trace_of(view.traceparent)
     progress = stored(view.progress, view.progress_content_type)
@@ -55,11 +55,11 @@ def shown_task(view: TaskView) -> types.Task:
         "traceparent": parent,
         "tracestate": state,
         "submitted_by": view.submitted_by,
-        "created_at": timestamps.written(view.created_at_ms),
-        "run_at": timestamps.written(view.run_at_ms),
-        "started_at": timestamps.written(view.started_at_ms),
-        "finished_at": timestamps.written(view.finished_at_ms),
-        "retry_at": timestamps.written(view.retry_at_ms),
+        "created_at": timestamps.format_ms(view.created_at_ms),
+        "run_at": timestamps.format_ms(view.run_at_ms),
+        "started_at": timestamps.format_ms(view.started_at_ms),
+        "finished_at": timestamps.format_ms(view.finished_at_ms),
+        "retry_at": timestamps.format_ms(view.retry_at_ms),
         "worker_id": view.worker_id,
         "code_version": view.code_version,
         "lease_token": view.lease_token,
@@ -82,8 +82,8 @@ def shown_task(view: TaskView) -> types.Task:
     return shown
 
 
-def shown_like(new: NewTask, other: TaskView, other_shown: types.Task) -> types.Task:
-    """`shown_task` for the task of *new*, which has the same `likeness` as *other*."""
+def serialize_like(new: NewTask, other: TaskView, other_shown: types.Task) -> types.Task:
+    """`serialize_task` for the task of *new*, which has the same `likeness` as *other*."""
     shown = other_shown.copy()
     shown["id"], shown["data"] = new.id, Stored(new.payload, other.content_type)
     if new.extras != other.extras:
@@ -117,7 +117,7 @@ def _optional_fields(view: TaskView) -> types.OptionalTaskFields:
     if view.result_bytes:
         shown["result_bytes"] = view.result_bytes
     if view.blocked_until_ms is not None:
-        shown["blocked_until"] = timestamps.written(view.blocked_until_ms)
+        shown["blocked_until"] = timestamps.format_ms(view.blocked_until_ms)
     if view.children:
         shown["children"] = view.children
         shown["child_counts"] = {name.value: count for name, count in view.child_counts}

@@ -7,7 +7,7 @@ from quorate.gateway.access.permits import current_caller
 from quorate.protocol import types
 
 
-def shown_trouble(trouble: Trouble | None) -> types.Trouble | None:
+def serialize_trouble(trouble: Trouble | None) -> types.Trouble | None:
     """*trouble* as the current caller may see it."""
     if trouble is None:
         return None

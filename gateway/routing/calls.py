@@ -28,7 +28,7 @@ from quorate.gateway.server.service import Service, limited_to
 from quorate.gateway.server.uploads import RequestUpload
 from quorate.protocol.validation.fields import Shape
 from quorate.protocol.validation.tickets import UPLOAD
-from quorate.protocol.wire.encoding import Format, Undecodable, decode, json_bytes_min, written
+from quorate.protocol.wire.encoding import Format, Undecodable, decode, json_bytes_min, serialize
 from quorate.protocol.wire.frames import HEADERS, NEWEST_PROTOCOL, PROTOCOLS_WITH_STEPS, Called
 from quorate.protocol.wire.headers import HEADER_CHARACTERS_MAX, listed
 from quorate.protocol.wire.ids import normalized
@@ -226,7 +226,7 @@ async def exchange(request: web.Request, handler: Handler, service: Service) -> 
             call.upload.close()
     return web.Response(
         status=reply.status,
-        body=await written(reply.value, accepted),
+        body=await serialize(reply.value, accepted),
         content_type=str(accepted),
         headers=reply.headers,
     )

@@ -112,8 +112,8 @@ class History:
         steps = [self._steps.get(number) for number in range(first, last + 1)]
         oldest_ms = (last + 1 - STEPS_MAX) * STEP_MS
         return {
-            "leader_since": timestamps.written(self.leader_since_ms),
-            "until": timestamps.written((last + 1) * STEP_MS),
+            "leader_since": timestamps.format_ms(self.leader_since_ms),
+            "until": timestamps.format_ms((last + 1) * STEP_MS),
             "step_seconds": STEP_MS // 1000,
             "steps": {
                 "submitted": [step and step.submitted for step in steps],
@@ -124,7 +124,7 @@ class History:
                 "oldest_seconds": [step and step.oldest_seconds for step in steps],
             },
             "marks": [
-                {"time": timestamps.written(mark.time_ms), "kind": mark.kind, "node": mark.node}
+                {"time": timestamps.format_ms(mark.time_ms), "kind": mark.kind, "node": mark.node}
                 for mark in self._marks
                 if mark.time_ms >= oldest_ms
             ],

@@ -59,7 +59,7 @@ class QueueHistory:
             for name, count in (step or {}).items():
                 highest[name] = max(count, highest.get(name, 0))
         return {
-            "until": timestamps.written((last + 1) * STEP_MS),
+            "until": timestamps.format_ms((last + 1) * STEP_MS),
             "step_seconds": STEP_MS // 1000,
             "waiting": {name: [_count(step, name) for step in steps] for name in _largest(highest)},
         }

@@ -90,7 +90,7 @@ class RequestUpload:
     async def _end(self) -> bytes:
         if not self._chunks:
             return bytes(self._unsent)
-        self.ticket = tickets.written(self._name[1], (await self._send()).reply.digest)
+        self.ticket = tickets.format_ticket(self._name[1], (await self._send()).reply.digest)
         return encode(None, self._written_in)
 
     async def _send(self) -> Committed[Uploaded]:

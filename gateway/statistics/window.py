@@ -33,7 +33,7 @@ class Window(NamedTuple):
 
     def written(self, time_ms: int) -> str:
         """The date of a wall time."""
-        return timestamps.written(time_ms + self.calendar_offset_ms)
+        return timestamps.format_ms(time_ms + self.calendar_offset_ms)
 
     def shown(self, counted_since_ms: int) -> types.Window:
         return {

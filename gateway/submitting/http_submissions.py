@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.tasks.commands import SubmittedTask
 from quorate.gateway import time_slices
 from quorate.gateway.access.permits import Permit, go_on_with
-from quorate.gateway.responses.tasks import shown_task
+from quorate.gateway.responses.tasks import serialize_task
 from quorate.gateway.routing.calls import formats_of
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import INDEX
@@ -34,7 +34,7 @@ from quorate.gateway.server.service import Service
 from quorate.gateway.submitting import routes, submit_groups
 from quorate.gateway.submitting.new_task_responses import NewTaskResponses
 from quorate.gateway.submitting.submit_groups import Grouped
-from quorate.protocol.wire.encoding import Format, Undecodable, decode, written
+from quorate.protocol.wire.encoding import Format, Undecodable, decode, serialize
 from quorate.protocol.wire.headers import listed
 from quorate.protocol.wire.preferences import MINIMAL
 
@@ -134,8 +134,8 @@ class HttpSubmissions:
             shown = None if sender.is_minimal or new is None else added.shown(new)
             if shown is None and not sender.is_minimal:
                 view = await self._service.task_after(index, submitted.task_id)
-                shown = shown_task(view) if view else None
-            body = await written(routes.with_receipt(submitted, shown), sender.accepted)
+                shown = serialize_task(view) if view else None
+            body = await serialize(routes.with_receipt(submitted, shown), sender.accepted)
         except Exception as error:  # noqa: BLE001 - The client needs a response to every request.
             return self._refusal(sender, problems.of_failure(error, "POST /tasks", _log))
         lines = f"{lines}Location: /tasks/{submitted.task_id}\r\n{sender.last_lines}"

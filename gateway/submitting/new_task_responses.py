@@ -7,7 +7,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView, likeness
 from quorate.gateway.access.permits import current_caller
-from quorate.gateway.responses.tasks import shown_like, shown_task
+from quorate.gateway.responses.tasks import serialize_like, serialize_task
 from quorate.protocol import types
 
 
@@ -22,7 +22,7 @@ class NewTaskResponses:
         """The task that was added for *new*, if it is in memory and visible to the caller."""
         key = likeness(self._machine.state, new)
         if (model := self._models.get(key)) is not None:
-            return shown_like(new, *model)
+            return serialize_like(new, *model)
         try:
             view = self._machine.answer(GetTask(new.id))
         except BodiesMissing:
@@ -30,7 +30,7 @@ class NewTaskResponses:
         caller = current_caller()
         if view is None or not (caller is None or caller.may_use(view.queue)):
             return None
-        shown = shown_task(view)
+        shown = serialize_task(view)
         if key is not None:
             self._models[key] = view, shown.copy()
         return shown

@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.tasks.commands import (
 from quorate.gateway.access.roles import SUBMIT
 from quorate.gateway.responses.tasks import (
     GONE,
-    shown_task,
+    serialize_task,
 )
 from quorate.gateway.routing import openapi
 from quorate.gateway.routing.calls import Body, BodyParser, Call, Handler
@@ -184,7 +184,7 @@ async def submitted_reply(
         headers["Preference-Applied"] = MINIMAL
     else:
         view = await call.service.task_after(index, task_id)
-    return Reply(with_receipt(submitted, shown_task(view) if view else None), status, headers)
+    return Reply(with_receipt(submitted, serialize_task(view) if view else None), status, headers)
 
 
 def with_receipt(submitted: SubmittedTask, task: types.Task | None = None) -> types.SubmittedTask:

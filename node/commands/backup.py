@@ -35,7 +35,7 @@ from quorate.node.commands.maintenance import prepare_maintenance
 from quorate.node.commands.options import DIRECTORY, client_options
 from quorate.node.commands.output import as_json
 from quorate.node.commands.until import parse_until
-from quorate.protocol.wire.timestamps import written
+from quorate.protocol.wire.timestamps import format_ms
 from quorate.runtime.terminal import echo
 
 
@@ -276,5 +276,5 @@ def _standard(descriptor: int, mode: str, name: str) -> io.FileIO:
 def _summary(content: Backup) -> str:
     machine = content.machine
     tasks = sum(count for _, count in machine.answer(GetCounts()).by_status)
-    made = written(machine.wall_time_ms + machine.calendar_offset_ms)
+    made = format_ms(machine.wall_time_ms + machine.calendar_offset_ms)
     return f"{number_of_tasks(tasks)}, last changed {made}"

@@ -33,7 +33,7 @@ from quorate.node.commands.output import as_json
 from quorate.node.commands.twins import SETTLED, Twins
 from quorate.protocol import types
 from quorate.protocol.wire.encoding import decode_stored
-from quorate.protocol.wire.timestamps import written
+from quorate.protocol.wire.timestamps import format_ms
 from quorate.runtime.terminal import echo
 
 _OPEN = "completed or cancelled in the source, but STILL TO RUN here; `quorate cancel ID` stops one"
@@ -253,7 +253,7 @@ def describe(
                 data += f", but OTHER DATA here: {_brief(here['data'])}"
     except StorageDamaged:
         data = "(damaged)"
-    created = written(calendar.date_ms(state, task.created.wall_ms))
+    created = format_ms(calendar.date_ms(state, task.created.wall_ms))
     line = f"  {twin or task.id}  {spec.type}  {spec.queue}  {task.status}  {created}  {data}"
     return f"{line}  (as in the source, where it is {task.id})" if twin else line
 

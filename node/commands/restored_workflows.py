@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import SIGNAL_PREFIX, StepKind, signal_of
 from quorate.node.commands.output import table_lines
-from quorate.protocol.wire.timestamps import written
+from quorate.protocol.wire.timestamps import format_ms
 
 _Row = tuple[str, str, str]  # A type, a status, and what its workflows wait for.
 _GROUPS_MAX = 20
@@ -82,7 +82,7 @@ def lines_about_schedules(state: State, *, date_ms: int) -> Iterator[str]:
         return
     yield f"overdue schedules: {len(overdue):,}"
     rows = [
-        {"schedule": name, "due_since": written(due), "catch_up": catch_up}
+        {"schedule": name, "due_since": format_ms(due), "catch_up": catch_up}
         for due, name, catch_up in overdue[:_GROUPS_MAX]
     ]
     yield from table_lines(rows, tuple(rows[0]), least_first=(), width=None)

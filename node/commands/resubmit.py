@@ -43,7 +43,7 @@ from quorate.cluster.state_machine.step_values import (
 from quorate.cluster.state_machine.uploads.queries import whole
 from quorate.cluster.state_machine.workflows import endings
 from quorate.gateway.access.roles import Role, queues_with
-from quorate.gateway.responses.tasks import shown_task
+from quorate.gateway.responses.tasks import serialize_task
 from quorate.node.backup_storage import age, places
 from quorate.node.commands import whole_workflows
 from quorate.node.commands.backup_options import BACKUP_FILE, identity_option
@@ -545,7 +545,7 @@ def _submission(machine: StateMachine, task: Task, twins: Twins) -> Object:
     assert view is not None
     exact = {"argument": task.spec.argument, "depends_on": _dependencies(task, twins) or None}
     exact["origin_tenant"] = (task.extras or NO_EXTRAS).origin_tenant  # Its origin may be gone.
-    shown = dict(shown_task(view)) | exact
+    shown = dict(serialize_task(view)) | exact
     if _is_debounced(task):
         shown["run_at"] = None  # While it waited, a newer task of its key could overtake it.
     options = {name: shown[name] for name in _COPIED if shown.get(name) is not None}

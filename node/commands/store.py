@@ -191,7 +191,7 @@ def watch(
 
 
 def _fields(entry: Entry) -> Object:
-    expires = entry.expires_at and timestamps.written(round(entry.expires_at.timestamp() * 1000))
+    expires = entry.expires_at and timestamps.format_ms(round(entry.expires_at.timestamp() * 1000))
     return asdict(entry) | {"expires_at": expires}
 
 

@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.resubmitting.exporting import RECORDS_MAX
 from quorate.cluster.state_machine.resubmitting.keys import SavedKey
 from quorate.cluster.state_machine.state import State
 from quorate.protocol.wire.ids import wall_ms
-from quorate.protocol.wire.timestamps import written
+from quorate.protocol.wire.timestamps import format_ms
 
 SETTLED = (TaskStatus.COMPLETED, TaskStatus.CANCELLED)  # Such a task must not run again.
 
@@ -97,7 +97,7 @@ class Twins:
         if name not in self._occurrences:
             listed = self._client.tasks(schedule=name)
             self._occurrences[name] = {each["run_at"]: each["id"] async for each in listed}
-        time = written(calendar.run_date_ms(self._state, task) or 0)
+        time = format_ms(calendar.run_date_ms(self._state, task) or 0)
         self._note(task.id, self._occurrences[name].get(time))
 
     def _idempotent(self, tasks: list[Task]) -> Iterator[SavedKey]:

@@ -23,7 +23,7 @@ Saved = TypeVar("Saved", SavedRun, SavedStep)
 
 def time_of(state: State) -> str:
     """The time of the last change in a backup."""
-    return timestamps.written(calendar.date_ms(state, state.now.wall_ms))
+    return timestamps.format_ms(calendar.date_ms(state, state.now.wall_ms))
 
 
 def parts(state: State, root: Task) -> Iterator[Resubmit]:

@@ -38,7 +38,7 @@ def bundle(survey: Survey, findings: Sequence[Finding]) -> Object:
     """The content of the bundle."""
     aliases: dict[tuple[str, str], str] = {}
     return {
-        "created_at": timestamps.written(survey.now_ms),
+        "created_at": timestamps.format_ms(survey.now_ms),
         "doctor": {
             "quorate": version("quorate"),
             "python": platform.python_version(),

@@ -297,7 +297,7 @@ class _Surveyor:
 
 
 def _ago(seconds: float) -> str:
-    return timestamps.written(wall_ms() - round(seconds * 1000))
+    return timestamps.format_ms(wall_ms() - round(seconds * 1000))
 
 
 def _clock_ahead_seconds(date: str, sent_ms: int) -> float:

@@ -206,7 +206,7 @@ def _check_rate(rate: object) -> dict[str, Any]:
     if not isinstance(given, Mapping) or given.keys() - {"burst"} != {"count", "seconds"}:
         raise field_types.refused(
             "must be a text such as '10/minute', or a mapping with count, seconds and optionally "
-            f"burst, not {field_types.shown(rate)}"
+            f"burst, not {field_types.format_value(rate)}"
         )
     period_ms = field_types.each(".seconds", _check_period, in_seconds(given["seconds"]))
     return {

@@ -30,9 +30,9 @@ from quorate.protocol.wire.ids import new_id, new_moment_us
 from quorate.protocol.wire.timestamps import (
     Duration,
     PointInTime,
+    format_us,
     in_seconds,
     of_caller,
-    written_exactly,
 )
 from quorate.runtime.mistakes import suggestion, warn
 
@@ -333,7 +333,7 @@ class Submission(Generic[R_co]):
     def _add_time(self, body: dict[str, Any]) -> None:
         """Date a debounced submission, so that a late delivery does not replace newer data."""
         if "debounce_at" not in body:
-            body["debounce_at"] = written_exactly(new_moment_us())
+            body["debounce_at"] = format_us(new_moment_us())
             if "id" in self.options:  # Another call with this id is a repetition, but is later.
                 body.setdefault("idempotency_key", f"debounce:{body['id']}")
 

@@ -21,8 +21,8 @@ from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.searches.queries import task_view
 from quorate.cluster.state_machine.uploads.queries import whole
-from quorate.gateway.responses.tasks import shown_task
-from quorate.protocol.wire.encoding import Format, written
+from quorate.gateway.responses.tasks import serialize_task
+from quorate.protocol.wire.encoding import Format, serialize
 from quorate.testing.raised import Raised
 from quorate.worker.handler import Handler
 
@@ -170,6 +170,6 @@ class History:
             view = view._replace(payload=answer(whole, task.payload, {}), payload_bytes=None)
         if view.result_bytes and task.run is not None:
             view = view._replace(result=answer(whole, task.run.result, {}), result_bytes=None)
-        response = shown_task(view)
-        fields: Mapping[str, Any] = msgpack.unpackb(await written(response, Format.MSGPACK))
+        response = serialize_task(view)
+        fields: Mapping[str, Any] = msgpack.unpackb(await serialize(response, Format.MSGPACK))
         return fields

@@ -215,7 +215,7 @@ def _id_of_call(context: Context, task_id: str, body: bytes) -> str:
 def _time_of(task_id: str) -> str:
     """When the task was submitted, so that all attempts have one body. Else the current time."""
     unix_ms = unix_ms_of(task_id) if normalized(task_id) else None
-    return timestamps.written(unix_ms or wall_ms())
+    return timestamps.format_ms(unix_ms or wall_ms())
 
 
 def _keys_of(name: str, secrets: object) -> list[bytes]:

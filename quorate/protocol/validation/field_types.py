@@ -58,7 +58,7 @@ def refused(message: str) -> Invalid:
     return Invalid(("", message))
 
 
-def shown(value: object) -> str:
+def format_value(value: object) -> str:
     """The beginning of `repr(value)`, for an error message. It is quick even for a huge value."""
     written = ""
     for piece in _pieces(value):
@@ -107,7 +107,7 @@ def name() -> Check[str]:
             return value
         raise refused(
             "must be 1 to 128 letters, digits, '.', '_', ':' or '-', "
-            f"and begin with a letter or digit, not {shown(value)}"
+            f"and begin with a letter or digit, not {format_value(value)}"
         )
 
     return Check(read, {"type": "string", "pattern": f"^{written}$"})
@@ -121,7 +121,7 @@ def integer(least: int, most: int) -> Check[int]:
             value = int(value)
         if type(value) is int and least <= value <= most:
             return value
-        raise refused(f"must be an integer from {least} to {most}, not {shown(value)}")
+        raise refused(f"must be an integer from {least} to {most}, not {format_value(value)}")
 
     return Check(read, {"type": "integer", "minimum": least, "maximum": most})
 
@@ -136,7 +136,9 @@ def thousandths(least: float, most: float) -> Check[int]:
             and least <= value <= most
         ):
             return round(value * 1000)
-        raise refused(f"must be a number from {least:,g} to {most:,.12g}, not {shown(value)}")
+        raise refused(
+            f"must be a number from {least:,g} to {most:,.12g}, not {format_value(value)}"
+        )
 
     return Check(read, {"type": "number", "minimum": least, "maximum": most})
 
@@ -161,7 +163,7 @@ def one_of(choices: Mapping[str, T]) -> Check[T]:
     def read(value: object) -> T:
         if isinstance(value, str) and value in choices:
             return choices[value]
-        raise refused(f"must be one of {', '.join(choices)}, not {shown(value)}")
+        raise refused(f"must be one of {', '.join(choices)}, not {format_value(value)}")
 
     return Check(read, {"type": "string", "enum": list(choices)})
 
@@ -253,7 +255,7 @@ def decimal_text(check: Check[T]) -> Check[T]:
     def read(value: object) -> T:
         if isinstance(value, str):
             if not _DECIMAL.fullmatch(value):
-                raise refused(f"must be a number such as 5 or 0.25, not {shown(value)}")
+                raise refused(f"must be a number such as 5 or 0.25, not {format_value(value)}")
             value = float(value)
         return check.read(value)
 
@@ -266,7 +268,7 @@ def integer_text(check: Check[T]) -> Check[T]:
     def read(value: object) -> T:
         if isinstance(value, str):
             if not _WHOLE.fullmatch(value):
-                raise refused(f"must be a whole number such as 50, not {shown(value)}")
+                raise refused(f"must be a whole number such as 50, not {format_value(value)}")
             value = int(value)
         return check.read(value)
 
@@ -280,7 +282,7 @@ def _anything(value: object) -> object:
 def _boolean(value: object) -> bool:
     if isinstance(value, bool):
         return value
-    raise refused(f"must be true or false, not {shown(value)}")
+    raise refused(f"must be true or false, not {format_value(value)}")
 
 
 def _string(value: object) -> str:
@@ -292,14 +294,16 @@ def _string(value: object) -> str:
 def _uuid(value: object) -> str:
     if isinstance(value, str) and (canonical := normalized(value)):
         return canonical
-    raise refused(f"must be a UUID like 01890a5d-ac96-774b-bcce-b302099a8057, not {shown(value)}")
+    raise refused(
+        f"must be a UUID like 01890a5d-ac96-774b-bcce-b302099a8057, not {format_value(value)}"
+    )
 
 
 def _instant(value: object, unit_us: int = 1_000) -> int:
     units = timestamps.parse(value, unit_us) if isinstance(value, str) else None
     if units is not None:
         return units
-    said = f"must be an RFC 3339 time like 2030-01-31T12:00:00Z, not {shown(value)}"
+    said = f"must be an RFC 3339 time like 2030-01-31T12:00:00Z, not {format_value(value)}"
     missing = timestamps.missing_part(value) if isinstance(value, str) else None
     raise refused(f"{said}: there is no {missing}" if missing else said)
 

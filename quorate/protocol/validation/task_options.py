@@ -222,7 +222,7 @@ def _check_unique() -> Check[tuple[UniqueAmong, int]]:
             return UniqueAmong.RECENT, seconds(value)
         except Invalid:
             known = f"must be {', '.join(words)}, or a number of seconds from 1 to {SECONDS_MAX:,}"
-            raise field_types.refused(f"{known}, not {field_types.shown(value)}") from None
+            raise field_types.refused(f"{known}, not {field_types.format_value(value)}") from None
 
     return Check(read, {"anyOf": [{"type": "string", "enum": list(words)}, seconds.schema]})
 

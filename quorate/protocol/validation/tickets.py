@@ -11,7 +11,7 @@ from quorate.protocol.validation.fields import Field
 _PATTERN = rf"([0-9a-f-]{{36}})\.([0-9a-f]{{{2 * payloads.DIGEST_BYTES}}})"
 
 
-def written(upload_id: str, digest: bytes) -> str:
+def format_ticket(upload_id: str, digest: bytes) -> str:
     """A ticket as clients get it."""
     return f"{upload_id}.{digest.hex()}"
 
@@ -19,7 +19,7 @@ def written(upload_id: str, digest: bytes) -> str:
 def _read(value: object) -> bytes:
     if isinstance(value, str) and (parts := re.fullmatch(_PATTERN, value)):
         return payloads.ticket(parts[1], bytes.fromhex(parts[2]))
-    given = field_types.shown(value)
+    given = field_types.format_value(value)
     raise field_types.refused(f"must be the `upload` that add_chunk has returned, not {given}")
 
 

@@ -112,7 +112,7 @@ class Stored:
         return encode(decode_stored(self.payload, self.content_type), format_)
 
 
-async def written(value: object, format_: Format) -> bytes:
+async def serialize(value: object, format_: Format) -> bytes:
     """Encode a response.
 
     User data in *value* must be wrapped in `Stored`, because bytes are supported only inside

@@ -49,10 +49,10 @@ def missing_part(written: str) -> str | None:
 
 
 @overload
-def written(unix_ms: int) -> str: ...
+def format_ms(unix_ms: int) -> str: ...
 @overload
-def written(unix_ms: None) -> None: ...
-def written(unix_ms: int | None) -> str | None:
+def format_ms(unix_ms: None) -> None: ...
+def format_ms(unix_ms: int | None) -> str | None:
     """Format *unix_ms* as a UTC timestamp with milliseconds. Return None for None.
 
     Times after the year 9999 are capped at the end of that year, because RFC 3339 cannot express
@@ -68,7 +68,7 @@ def _written(unix_ms: int) -> str:
     return moment.replace(tzinfo=None).isoformat(timespec="milliseconds") + "Z"
 
 
-def written_exactly(unix_us: int) -> str:
+def format_us(unix_us: int) -> str:
     """Format Unix microseconds as a UTC timestamp."""
     return (_EPOCH + timedelta(microseconds=unix_us)).isoformat()
 

@@ -20,7 +20,7 @@ from quorate.cluster.system.children import Process, start_program
 from quorate.cluster.system.descendants import descendants_of, kill, suspend_descendants
 from quorate.cluster.system.files import memory_file
 from quorate.cluster.system.support import IS_POSIX
-from quorate.protocol.validation.field_types import Invalid, shown
+from quorate.protocol.validation.field_types import Invalid, format_value
 from quorate.protocol.validation.task_options import check_type
 from quorate.protocol.wire.encoding import Format, encode
 from quorate.worker.context import Context, GiveUp, NotStarted
@@ -61,7 +61,7 @@ def programs_of(entries: Iterable[str]) -> dict[str, Program]:
         try:
             type_, command = _parsed(entry, programs)
         except ValueError as error:
-            raise ConfigurationError(f"--exec {shown(entry)}: {error}") from None
+            raise ConfigurationError(f"--exec {format_value(entry)}: {error}") from None
         programs[type_] = Program(type_, command)
     return programs
 

@@ -58,7 +58,7 @@ class _Collector(logging.Handler):
             half = MESSAGE_CHARACTERS_MAX // 2  # The end of a traceback matters most.
             message = f"{message[:half]} … {message[-half:]}"
         return {
-            "time": timestamps.written(round(record.created * 1000)),
+            "time": timestamps.format_ms(round(record.created * 1000)),
             "attempt": run.attempt,
             "run": run.deliveries,
             "level": encodable(record.levelname.lower())[:_NAME_CHARACTERS_MAX],

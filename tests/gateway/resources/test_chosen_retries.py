@@ -9,7 +9,7 @@ from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
 from quorate.cluster.snapshots.restore import read_backup
 from quorate.cluster.state_machine.flow_control.queries import GetLimit
-from quorate.protocol.wire.timestamps import written
+from quorate.protocol.wire.timestamps import format_ms
 from tests.gateway.calls import call
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -69,7 +69,7 @@ async def test_a_backup_and_the_metrics_have_the_pause(client, http, queue, tmp_
         measured = await metrics.text()
 
     restored = read_backup(tmp_path / "backup").machine.answer(GetLimit(queue))
-    assert written(restored.paused_until_ms) == (await client.task(lease["id"]))["retry_at"]
+    assert format_ms(restored.paused_until_ms) == (await client.task(lease["id"]))["retry_at"]
     assert f'quorate_limit_pauses{{limit="{queue}"}} 1' in measured
 
 

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from quorate.cluster.state_machine.model import Lease, TaskStatus
 from quorate.cluster.state_machine.new_task import Extras, Policy, TaskSpec
 from quorate.cluster.state_machine.searches.queries import TaskView
-from quorate.gateway.delivery.leases import leases_fitting, shown_lease
-from quorate.gateway.responses.tasks import shown_task, tasks_fitting
+from quorate.gateway.delivery.leases import leases_fitting, serialize_lease
+from quorate.gateway.responses.tasks import serialize_task, tasks_fitting
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX
 from quorate.protocol.wire.encoding import Format, decode_stored, encode
 from quorate.protocol.wire.frames import FRAME_BYTES_MAX
@@ -88,7 +88,7 @@ def short_of(taken: int) -> int:
 
 def is_bounded(given: Lease) -> bool:
     """Whether only one of two equal leases is accepted when two would exceed the frame."""
-    taken = frame_bytes([shown_lease(given), shown_lease(given)])
+    taken = frame_bytes([serialize_lease(given), serialize_lease(given)])
     return leases_fitting([given, given], short_of(taken)) == 1
 
 
@@ -111,7 +111,7 @@ def is_bounded(given: Lease) -> bool:
     ],
 )
 def test_a_task_takes_no_more_than_was_reckoned(task: TaskView) -> None:
-    taken = frame_bytes([shown_task(task), shown_task(task)])
+    taken = frame_bytes([serialize_task(task), serialize_task(task)])
 
     assert tasks_fitting([task, task], short_of(taken)) == 1
 

@@ -179,7 +179,7 @@ async def test_a_stored_payload_reads_as_what_it_was(
 ) -> None:
     stored = [Stored(encode(value, stored_in), stored_in) for value in (one, other)]
 
-    body = await encoding.written({"a": stored[0], "list": [stored[1], 1]}, written_in)
+    body = await encoding.serialize({"a": stored[0], "list": [stored[1], 1]}, written_in)
 
     assert is_same(decode_stored(body, written_in), {"a": one, "list": [other, 1]})
 
@@ -198,7 +198,7 @@ async def test_the_loop_runs_only_while_long_payloads_are_converted_to_another_f
     await asyncio.sleep(0)
     asyncio.get_running_loop().call_soon(has_run.set)
 
-    body = await encoding.written(stored, written_in)
+    body = await encoding.serialize(stored, written_in)
 
     assert decode_stored(body, written_in) == contents
     assert has_run.is_set() == (stored_in is not written_in and size == INLINE_BYTES_MAX)

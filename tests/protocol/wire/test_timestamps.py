@@ -21,12 +21,12 @@ from quorate.protocol.wire import timestamps
 def test_a_moment_is_rfc_3339_in_utc_with_milliseconds(
     unix_ms: int | None, written: str | None
 ) -> None:
-    assert timestamps.written(unix_ms) == written
+    assert timestamps.format_ms(unix_ms) == written
 
 
 @pytest.mark.parametrize("unix_ms", [0, 1, 999, 1_709_251_140_007, 253_402_300_799_999])
 def test_a_written_moment_reads_back(unix_ms: int) -> None:
-    assert timestamps.parse(str(timestamps.written(unix_ms))) == unix_ms
+    assert timestamps.parse(str(timestamps.format_ms(unix_ms))) == unix_ms
 
 
 @pytest.mark.parametrize(

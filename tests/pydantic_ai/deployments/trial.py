@@ -15,7 +15,7 @@ from contextlib import closing
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
 from quorate.cluster.state_machine.workflows.commands import Signal
-from quorate.gateway.responses.tasks import shown_task
+from quorate.gateway.responses.tasks import serialize_task
 from quorate.gateway.submitting import submissions
 from quorate.node.checking.judging import judge_data, judge_steps
 from quorate.node.checking.local_run import Program
@@ -81,7 +81,7 @@ class Trial:
     # The operator.
 
     def _task(self, task_id):
-        return as_sent(shown_task(self._cluster._machine.answer(GetTask(task_id))))
+        return as_sent(serialize_task(self._cluster._machine.answer(GetTask(task_id))))
 
     def _deploy(self, code, handlers=None):
         self._code, self.ledger.request_limit = code, code.agent["request_limit"]

@@ -21,9 +21,9 @@ from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Release, Submit
 from quorate.cluster.state_machine.workflows.commands import Restart, Suspend
 from quorate.cluster.state_machine.workflows.queries import GetSteps
-from quorate.gateway.delivery.leases import shown_lease
+from quorate.gateway.delivery.leases import serialize_lease
 from quorate.gateway.resources import new_steps
-from quorate.gateway.responses.steps import cursor_of, shown_page
+from quorate.gateway.responses.steps import cursor_of, serialize_page
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting import submissions
 
@@ -81,10 +81,10 @@ class DirectCluster:
     def leases(self):
         """The worker's leases, by their tokens."""
         leases = self._machine.answer(WorkerLeases("w"))
-        return {each.token: as_sent(shown_lease(each)) for each in leases}
+        return {each.token: as_sent(serialize_lease(each)) for each in leases}
 
     def page(self, task_id, cursor=None):
-        return as_sent(shown_page(self._machine.answer(GetSteps(task_id, cursor_of(cursor)))))
+        return as_sent(serialize_page(self._machine.answer(GetSteps(task_id, cursor_of(cursor)))))
 
     def add_steps(self, body):
         value = as_sent(body)
