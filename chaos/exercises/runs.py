@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from quorate.chaos.simulation.faults import generators, sequences
 from quorate.chaos.simulation.faults.fault import Fault
-from quorate.chaos.simulation.hosts.clock import dice
+from quorate.chaos.simulation.hosts.clock import seeded_rng
 from quorate.chaos.simulation.plan import Plan, schedule
 
 # Few writes keep the logs short enough to read, and no node takes a snapshot.
@@ -60,9 +60,9 @@ class Run(NamedTuple):
 
 def random_run(seed: int) -> Run:
     """The run with the random faults of *seed*."""
-    roll = dice(seed, "exercise")
-    plan = _QUIET.changed(seed=seed, nodes=roll.choice((3, 5)), batch_entries=roll.choice((1, 50)))
-    plan = plan.changed(faults=schedule(plan, _GENERATORS, 1.5, roll))
+    rng = seeded_rng(seed, "exercise")
+    plan = _QUIET.changed(seed=seed, nodes=rng.choice((3, 5)), batch_entries=rng.choice((1, 50)))
+    plan = plan.changed(faults=schedule(plan, _GENERATORS, 1.5, rng))
     return Run(f"random faults, seed {seed}", plan, ends_with_majority=False)
 
 

@@ -18,7 +18,7 @@ from quorate.chaos.simulation.faults.generators import (
     FaultGenerator,
     kill,
 )
-from quorate.chaos.simulation.hosts.clock import Dice, dice
+from quorate.chaos.simulation.hosts.clock import Rng, seeded_rng
 from quorate.chaos.simulation.hosts.network import BYTES_PER_SECOND
 from quorate.chaos.simulation.profiles.catalogue import DRAWN, PROFILES
 from quorate.chaos.simulation.workloads.catalogue import KNOBS
@@ -139,40 +139,44 @@ class Plan:
 
 def draw(seed: int, *, nodes: int | None = None, profile: str | None = None) -> Plan:
     """Generate the plan for *seed*. If given, *nodes* and *profile* override the random choices."""
-    roll = dice(seed, "plan")
-    drawn = roll.choices((1, 3, 5), weights=(1, 7, 2))[0]
-    latency_low = roll.choice((0.0001, 0.0005, 0.005))
-    sync_low = roll.choice((0.0002, 0.001, 0.004))
+    rng = seeded_rng(seed, "plan")
+    drawn = rng.choices((1, 3, 5), weights=(1, 7, 2))[0]
+    latency_low = rng.choice((0.0001, 0.0005, 0.005))
+    sync_low = rng.choice((0.0002, 0.001, 0.004))
     plan = Plan(
         seed=seed,
         nodes=nodes or drawn,
-        seconds=roll.uniform(*SECONDS),
-        submitters=roll.randint(1, 3),
-        workers=roll.randint(0, 2),
-        readers=roll.randint(0, 2),
-        pause_seconds=roll.choice((0.1, 0.3, 0.6)),
-        burst=roll.choice((1, 1, 1, 4)),
-        payload_bytes=roll.choice((16, 16, 300, 20_000)),
-        latency=(latency_low, latency_low * roll.uniform(1, 6)),
-        split=roll.choice((0.0, 0.0, 0.1)),
-        sync_seconds=(sync_low, sync_low * roll.uniform(1, 10)),
-        lease_seconds=roll.choice((1.5, 4.0, 15.0)),
-        segment_bytes=roll.choice((8_000, 100_000, 16 * 1024 * 1024)),
-        snapshot_bytes=roll.choice((4_000, 40_000, 64 * 1024 * 1024)),
-        batch_entries=roll.choice((2, 50, 1_024)),
-        tail_entries=roll.choice((5, 100, 10_000)),
+        seconds=rng.uniform(*SECONDS),
+        submitters=rng.randint(1, 3),
+        workers=rng.randint(0, 2),
+        readers=rng.randint(0, 2),
+        pause_seconds=rng.choice((0.1, 0.3, 0.6)),
+        burst=rng.choice((1, 1, 1, 4)),
+        payload_bytes=rng.choice((16, 16, 300, 20_000)),
+        latency=(latency_low, latency_low * rng.uniform(1, 6)),
+        split=rng.choice((0.0, 0.0, 0.1)),
+        sync_seconds=(sync_low, sync_low * rng.uniform(1, 10)),
+        lease_seconds=rng.choice((1.5, 4.0, 15.0)),
+        segment_bytes=rng.choice((8_000, 100_000, 16 * 1024 * 1024)),
+        snapshot_bytes=rng.choice((4_000, 40_000, 64 * 1024 * 1024)),
+        batch_entries=rng.choice((2, 50, 1_024)),
+        tail_entries=rng.choice((5, 100, 10_000)),
         faults=(),
-        stewards=dice(seed, "stewards").choice((0, 0, 1)),
+        stewards=seeded_rng(seed, "stewards").choice((0, 0, 1)),
         newest_replay=NEWEST_REPLAY,
     )
     if seed >= ALL_FEATURES_FROM:
-        plan = replace(plan, former_version=dice(seed, "former version").choice(FORMER_VERSIONS))
-        plan = replace(plan, compare_seconds=dice(seed, "compare").choice((3.0, COMPARE_SECONDS)))
+        plan = replace(
+            plan, former_version=seeded_rng(seed, "former version").choice(FORMER_VERSIONS)
+        )
+        plan = replace(
+            plan, compare_seconds=seeded_rng(seed, "compare").choice((3.0, COMPARE_SECONDS))
+        )
     # Choose the profile with a separate random generator, so that this choice does not change the
     # plans that have no profile.
-    roll = dice(seed, "theme")
+    rng = seeded_rng(seed, "theme")
     profiles = DRAWN if seed < ALL_FEATURES_FROM else sorted(PROFILES)
-    drawn_profile = roll.choice(profiles) if roll.random() < PROFILED else ORDINARY
+    drawn_profile = rng.choice(profiles) if rng.random() < PROFILED else ORDINARY
     profile = profile or drawn_profile
     if profile == ORDINARY or (nodes is not None and nodes < PROFILED_NODES_MIN):
         return _ordinary(plan)
@@ -181,26 +185,26 @@ def draw(seed: int, *, nodes: int | None = None, profile: str | None = None) -> 
 
 def _ordinary(plan: Plan) -> Plan:
     """Add faults to *plan*, using a random subset of the generators and a random rate."""
-    roll = dice(plan.seed, "faults")
-    drawn = [generator for generator in GENERATORS if roll.random() < 0.35]
-    left_out = roll.choice((CHANGES, LOSSES))
+    rng = seeded_rng(plan.seed, "faults")
+    drawn = [generator for generator in GENERATORS if rng.random() < 0.35]
+    left_out = rng.choice((CHANGES, LOSSES))
     fault_generators = [generator for generator in drawn if generator not in left_out] or [kill]
-    pace = roll.choice((0.3, 1.0, 3.0))
-    schedulers = dice(plan.seed, "schedulers").choice((0, 0, 1))
-    limiters = dice(plan.seed, "limiters").choice((0, 0, 1))
-    features = dice(plan.seed, "workflows")
+    pace = rng.choice((0.3, 1.0, 3.0))
+    schedulers = seeded_rng(plan.seed, "schedulers").choice((0, 0, 1))
+    limiters = seeded_rng(plan.seed, "limiters").choice((0, 0, 1))
+    features = seeded_rng(plan.seed, "workflows")
     if plan.seed >= ALL_FEATURES_FROM and features.random() < WITH_WORKFLOWS:
         plan = replace(plan, workflow_users=1, step_workers=2, is_upgraded=features.random() < 0.15)
-    if plan.seed >= ALL_FEATURES_FROM and dice(plan.seed, "store").random() < WITH_STORE:
+    if plan.seed >= ALL_FEATURES_FROM and seeded_rng(plan.seed, "store").random() < WITH_STORE:
         plan = plan.changed(store_users=2)
-    sizes = dice(plan.seed, "bodies")
+    sizes = seeded_rng(plan.seed, "bodies")
     if plan.seed >= ALL_FEATURES_FROM and sizes.random() < WITH_BODIES:
         plan = _shaped(plan, LARGE_BODIES, sizes)
         fault_generators += [packs.crash, packs.fail_writes if left_out is LOSSES else packs.damage]
-    blocks = dice(plan.seed, "archive")
+    blocks = seeded_rng(plan.seed, "archive")
     if plan.seed >= ALL_FEATURES_FROM and blocks.random() < WITH_ARCHIVE[plan.body_bytes > 0]:
         plan = _shaped(plan, SMALL_BLOCKS, blocks)
-    faults = schedule(plan, fault_generators, pace, roll)
+    faults = schedule(plan, fault_generators, pace, rng)
     return plan.changed(schedulers=schedulers, limiters=limiters, faults=faults)
 
 
@@ -208,28 +212,28 @@ def _profiled(
     plan: Plan, profile: WorkloadProfile, *, fixed: Mapping[str, tuple[Any, ...]]
 ) -> Plan:
     """Apply the settings and faults of *profile* to *plan*. *fixed* overrides those settings."""
-    roll = dice(plan.seed, "faults")
-    plan = _shaped(plan, {**profile.shape, **fixed}, roll)
+    rng = seeded_rng(plan.seed, "faults")
+    plan = _shaped(plan, {**profile.shape, **fixed}, rng)
     return replace(
-        plan, faults=schedule(plan, profile.fault_generators, roll.uniform(*profile.pace), roll)
+        plan, faults=schedule(plan, profile.fault_generators, rng.uniform(*profile.pace), rng)
     )
 
 
-def _shaped(plan: Plan, shape: Mapping[str, tuple[Any, ...]], roll: Dice) -> Plan:
-    return plan.changed(**{name: roll.choice(choices) for name, choices in shape.items()})
+def _shaped(plan: Plan, shape: Mapping[str, tuple[Any, ...]], rng: Rng) -> Plan:
+    return plan.changed(**{name: rng.choice(choices) for name, choices in shape.items()})
 
 
 def schedule(
-    plan: Plan, fault_generators: Sequence[FaultGenerator], pace: float, roll: Dice
+    plan: Plan, fault_generators: Sequence[FaultGenerator], pace: float, rng: Rng
 ) -> tuple[Fault, ...]:
     """Generate faults, *pace* seconds apart on average, for the duration of the plan."""
     names = [f"node{number}" for number in range(1, plan.nodes + 1)]
     faults: list[Fault] = []
     if plan.is_upgraded:
-        faults += [Fault(roll.uniform(*UPGRADE_SECONDS), "upgrade", (name,)) for name in names]
+        faults += [Fault(rng.uniform(*UPGRADE_SECONDS), "upgrade", (name,)) for name in names]
     at = FIRST_FAULT_SECONDS
     while True:
-        at += roll.expovariate(1 / pace)
+        at += rng.expovariate(1 / pace)
         if at >= plan.seconds:
             return tuple(sorted(fault for fault in faults if fault.at < plan.seconds))
-        faults += roll.choice(fault_generators)(at, names, roll)
+        faults += rng.choice(fault_generators)(at, names, rng)

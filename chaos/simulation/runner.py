@@ -27,7 +27,7 @@ from quorate.chaos.simulation.clients.queue_admin import Steward
 from quorate.chaos.simulation.clients.worker import Worker
 from quorate.chaos.simulation.evidence import evidence_of
 from quorate.chaos.simulation.history import History, Outcome, RequestKind
-from quorate.chaos.simulation.hosts.clock import World, dice
+from quorate.chaos.simulation.hosts.clock import World, seeded_rng
 from quorate.chaos.simulation.hosts.cluster import Cluster
 from quorate.chaos.simulation.hosts.node import SCRUB_SECONDS, SimulatedNode
 from quorate.chaos.simulation.invariants.history import events_of, judge_history, summary
@@ -223,7 +223,7 @@ class Simulation:
         living = self.cluster.living
         probes = [
             _Probe(self.cluster, f"probe-{node.name}", [node],
-                   dice(self.plan.seed, f"probe {node.name}"), self.history)
+                   seeded_rng(self.plan.seed, f"probe {node.name}"), self.history)
             for node in living
         ]  # fmt: skip
         for probe in probes:
@@ -351,7 +351,7 @@ class Simulation:
 
     def _client(self, kind: type[Any], name: str) -> Any:
         cluster = self.cluster
-        return kind(cluster, name, cluster.nodes, dice(self.plan.seed, name), self.history)
+        return kind(cluster, name, cluster.nodes, seeded_rng(self.plan.seed, name), self.history)
 
     def _can_start(self, node: SimulatedNode) -> bool:
         return not node.refuses_to_start

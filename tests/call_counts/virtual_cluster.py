@@ -12,7 +12,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from quorate import Client, Worker, WorkerSettings
-from quorate.chaos.simulation.hosts.clock import World, dice
+from quorate.chaos.simulation.hosts.clock import World, seeded_rng
 from quorate.chaos.simulation.hosts.disk import Disk
 from quorate.chaos.simulation.hosts.event_loop import SimulatedLoop
 from quorate.chaos.simulation.hosts.host import EPOCH_MS, SimulatedHost
@@ -39,7 +39,7 @@ class VirtualCluster(ExitStack):
 
     def __enter__(self):
         self._world = world = World()
-        self._network = Network(world, dice(0, "network"), Link((LATENCY_SECONDS,) * 2))
+        self._network = Network(world, seeded_rng(0, "network"), Link((LATENCY_SECONDS,) * 2))
         self._replicas = {}
         self._errors = []
         self.enter_context(patch.object(time, "monotonic", lambda: world.now))
@@ -108,7 +108,7 @@ class VirtualCluster(ExitStack):
             http=f"{address}:{HTTP_PORT}",
             lease_seconds=LEASE_SECONDS,
         )
-        host = SimulatedHost(self._world, name, dice(0, name), Disk(dice(0, "disk")))
+        host = SimulatedHost(self._world, name, seeded_rng(0, name), Disk(seeded_rng(0, "disk")))
         self._replicas[address] = await Replica.start(settings, host)
         open_app(app, self._replicas[address])
 

@@ -7,7 +7,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
-from quorate.chaos.simulation.hosts.clock import Dice, Event, World
+from quorate.chaos.simulation.hosts.clock import Event, Rng, World
 from quorate.chaos.simulation.hosts.event_loop import SimulatedLoop
 from quorate.chaos.simulation.hosts.network import Network
 from quorate.chaos.simulation.hosts.node import Operation, SimulatedNode
@@ -35,12 +35,12 @@ class Caller(ABC):
         network: Network,
         name: str,
         nodes: Sequence[SimulatedNode],
-        dice: Dice,
+        rng: Rng,
     ) -> None:
         self.world = world
         self.name = name
         self.nodes = nodes
-        self.dice = dice
+        self.rng = rng
         self.process = SimulatedLoop(world, name)
         self._network = network
         self._running: asyncio.Task[None] | None = None
@@ -64,7 +64,7 @@ class Caller(ABC):
 
     async def rest(self, mean_seconds: float) -> None:
         """Sleep for a random time."""
-        await asyncio.sleep(self.dice.expovariate(1 / mean_seconds))
+        await asyncio.sleep(self.rng.expovariate(1 / mean_seconds))
 
     async def repeat(self, job: Callable[[], Awaitable[None]], mean_seconds: float) -> None:
         """Rest and run *job*, again and again."""
@@ -74,7 +74,7 @@ class Caller(ABC):
 
     def pick(self) -> SimulatedNode:
         """A random node."""
-        return self.dice.choice(self.nodes)
+        return self.rng.choice(self.nodes)
 
     async def ask(
         self,

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from quorate.chaos.simulation.clients.caller import Caller, NotServed
 from quorate.chaos.simulation.clients.padding import label_of, padded
 from quorate.chaos.simulation.history import Attempt, History, Outcome, RequestKind
-from quorate.chaos.simulation.hosts.clock import Dice
+from quorate.chaos.simulation.hosts.clock import Rng
 from quorate.chaos.simulation.hosts.node import Operation, SimulatedNode
 from quorate.cluster.codec import pack_command
 from quorate.cluster.errors import BodyUnavailable, NotCaughtUp, NotCommitted
@@ -72,10 +72,10 @@ class Client(Caller):
         cluster: Cluster,
         name: str,
         nodes: Sequence[SimulatedNode],
-        dice: Dice,
+        rng: Rng,
         history: History,
     ) -> None:
-        super().__init__(cluster.world, cluster.network, name, nodes, dice)
+        super().__init__(cluster.world, cluster.network, name, nodes, rng)
         self.cluster, self.plan, self.judge = cluster, cluster.plan, cluster.judge
         self.history = history
         self.seen_index = 0
@@ -207,13 +207,13 @@ class Submitter(Client):
             await self._send((killer,))
         while True:
             await self.rest(self.plan.pause_seconds)
-            count = self.dice.randint(1, self.plan.burst)
+            count = self.rng.randint(1, self.plan.burst)
             await asyncio.gather(*[self._submit() for _ in range(count)])
 
     async def _submit(self) -> None:
-        tasks = tuple(self._new_task() for _ in range(self.dice.choice((1, 1, 1, 5))))
-        if self._submitted and self.dice.random() < REPEATED:
-            tasks = (self.dice.choice(self._submitted),)
+        tasks = tuple(self._new_task() for _ in range(self.rng.choice((1, 1, 1, 5))))
+        if self._submitted and self.rng.random() < REPEATED:
+            tasks = (self.rng.choice(self._submitted),)
         self._submitted = [*self._submitted, *tasks][-REPEATS_FROM_MAX:]
         await self._send(tasks)
 
@@ -221,9 +221,9 @@ class Submitter(Client):
         await self.write_until_known(
             lambda tag: Submit(tuple(self._tagged(task, tag) for task in tasks))
         )
-        if self.dice.random() < 0.1:
+        if self.rng.random() < 0.1:
             await self.read(
-                GetTask(tasks[0].id), kind=self.dice.choice((RequestKind.READ, RequestKind.STALE))
+                GetTask(tasks[0].id), kind=self.rng.choice((RequestKind.READ, RequestKind.STALE))
             )
 
     def _tagged(self, task: NewTask, tag: str) -> NewTask:
@@ -233,54 +233,54 @@ class Submitter(Client):
 
     def _new_task(self) -> NewTask:
         self._tasks += 1
-        roll = self.dice
+        rng = self.rng
         mark = MARK.encode() if self.plan.body_bytes and self._tasks % 2 else b""
         return NewTask.of(
             f"{self.name}-{self._tasks}",
             self._new_type(),
-            roll.randbytes(roll.randint(0, self.plan.payload_bytes)) + mark,
+            rng.randbytes(rng.randint(0, self.plan.payload_bytes)) + mark,
             "application/octet-stream",
-            queue=roll.choice(QUEUES),
-            priority=roll.randint(0, 9),
-            delay_ms=roll.choice((0, 0, 0, 500, 3_000)),
+            queue=rng.choice(QUEUES),
+            priority=rng.randint(0, 9),
+            delay_ms=rng.choice((0, 0, 0, 500, 3_000)),
             policy=Policy(
-                max_attempts=roll.choice((1, 3)),
+                max_attempts=rng.choice((1, 3)),
                 backoff=Backoff(initial_ms=200),
-                timeout_ms=roll.choice((None, 2_000)),
-                ttl_ms=roll.choice((None, None, 4_000)),
-                retention_ms=roll.choice(RETENTIONS_MS)
+                timeout_ms=rng.choice((None, 2_000)),
+                ttl_ms=rng.choice((None, None, 4_000)),
+                retention_ms=rng.choice(RETENTIONS_MS)
                 if self.plan.body_bytes
                 else RETENTIONS_MS[0],
             ),
-            idempotency=self._new_key() if roll.random() < KEYED else None,
-            left_out=roll.choice((0, ALL_LEFT_OUT, ALL_LEFT_OUT - 1)) if self.knows(3) else 0,
+            idempotency=self._new_key() if rng.random() < KEYED else None,
+            left_out=rng.choice((0, ALL_LEFT_OUT, ALL_LEFT_OUT - 1)) if self.knows(3) else 0,
             **(
                 self._flow_control() if self.plan.limiters and self.knows(FLOW_CONTROL_FROM) else {}
             ),
         )
 
     def _new_type(self) -> str:
-        roll = self.dice
-        if self.plan.deadly and roll.random() < self.plan.deadly:
+        rng = self.rng
+        if self.plan.deadly and rng.random() < self.plan.deadly:
             return DEADLY
-        return roll.choice(TYPES)
+        return rng.choice(TYPES)
 
     def _flow_control(self) -> dict[str, Any]:
         """Return random flow control options for a task. Often only one is chosen."""
-        roll = self.dice
-        if self.plan.is_crowded and roll.random() < 0.7:
-            return {"limits": (*roll.choice(DEMANDS[1:]), (f"host{roll.randrange(20)}", 1))}
-        if roll.random() < 0.3:
-            return {"limits": roll.choice(DEMANDS[1:3])}
-        if roll.random() < 0.4:
-            return {"tenant": roll.choice(TENANTS)}
-        among = roll.choice((None, None, *UniqueAmong))
+        rng = self.rng
+        if self.plan.is_crowded and rng.random() < 0.7:
+            return {"limits": (*rng.choice(DEMANDS[1:]), (f"host{rng.randrange(20)}", 1))}
+        if rng.random() < 0.3:
+            return {"limits": rng.choice(DEMANDS[1:3])}
+        if rng.random() < 0.4:
+            return {"tenant": rng.choice(TENANTS)}
+        among = rng.choice((None, None, *UniqueAmong))
         return {
-            "tenant": roll.choice(TENANTS),
-            "key": roll.choice((None, "a", "b")),
-            "holds_key": roll.random() < 0.1,
-            "limits": roll.choice(DEMANDS),
-            "unique": among and Unique(bytes([roll.randint(1, 3)]), among, 500),
+            "tenant": rng.choice(TENANTS),
+            "key": rng.choice((None, "a", "b")),
+            "holds_key": rng.random() < 0.1,
+            "limits": rng.choice(DEMANDS),
+            "unique": among and Unique(bytes([rng.randint(1, 3)]), among, 500),
         }
 
     def _new_key(self) -> Idempotency:
@@ -288,10 +288,10 @@ class Submitter(Client):
 
         A reused key sometimes comes with a different body, which is an error.
         """
-        roll = self.dice
-        if self._keys and roll.random() < 0.4:
-            used = roll.choice(self._keys)
-            return used._replace(body=b"another") if roll.random() < 0.1 else used
+        rng = self.rng
+        if self._keys and rng.random() < 0.4:
+            used = rng.choice(self._keys)
+            return used._replace(body=b"another") if rng.random() < 0.1 else used
         fresh = Idempotency(f"{self.name}/{self._tasks}", b"body %d" % self._tasks)
         self._keys.append(fresh)
         return fresh
@@ -304,7 +304,7 @@ class Reader(Client):
         while True:
             await self.rest(self.plan.pause_seconds)
             await self.read(
-                GetCounts(), kind=self.dice.choice((RequestKind.READ, RequestKind.STALE))
+                GetCounts(), kind=self.rng.choice((RequestKind.READ, RequestKind.STALE))
             )
 
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from quorate.chaos.simulation.clients.caller import Caller, NotServed
 from quorate.chaos.simulation.history import Outcome
-from quorate.chaos.simulation.hosts.clock import World, dice
+from quorate.chaos.simulation.hosts.clock import World, seeded_rng
 from quorate.chaos.simulation.hosts.node import RAFT_PORT, Operation, SimulatedNode
 from quorate.cluster.errors import ChangeRefused, NoQuorum
 
@@ -47,8 +47,8 @@ class Operator(Caller):
     """A process that changes the cluster's membership, one change at a time."""
 
     def __init__(self, world: World, cluster: Cluster) -> None:
-        roll = dice(cluster.plan.seed, "operator")
-        super().__init__(world, cluster.network, "operator", cluster.nodes, roll)
+        rng = seeded_rng(cluster.plan.seed, "operator")
+        super().__init__(world, cluster.network, "operator", cluster.nodes, rng)
         self.orders: list[Order] = []
         self._cluster = cluster
         self._jobs: list[Job] = []
@@ -67,7 +67,7 @@ class Operator(Caller):
     def pick(self) -> SimulatedNode:
         """Choose a random member. A node that has not been added yet does not know the leader."""
         members = [node for node in self.nodes if node.name in self._cluster.members]
-        return self.dice.choice(members or list(self.nodes))
+        return self.rng.choice(members or list(self.nodes))
 
     # Jobs.
 

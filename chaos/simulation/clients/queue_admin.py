@@ -38,13 +38,13 @@ class Steward(Client):
         )
         while True:
             await self.rest(self.plan.pause_seconds)
-            if self._paused and self.dice.random() < 0.5:
+            if self._paused and self.rng.random() < 0.5:
                 await self._resume()
             else:
-                await self.dice.choice(acts)()
+                await self.rng.choice(acts)()
 
     async def _pause(self) -> None:
-        queue = self.dice.choice(QUEUES)
+        queue = self.rng.choice(QUEUES)
         self._paused.append(queue)
         await self.write_until_known(lambda _tag: PauseQueue(queue))
 
@@ -53,11 +53,11 @@ class Steward(Client):
         await self.write_until_known(lambda _tag: ResumeQueue(queue))
 
     async def _purge(self) -> None:
-        operation, queue = self._operation(), self.dice.choice(QUEUES)
+        operation, queue = self._operation(), self.rng.choice(QUEUES)
         await self.write_until_known(lambda _tag: PurgeQueue(operation, queue))
 
     async def _retry_dead(self) -> None:
-        operation, queue = self._operation(), self.dice.choice((None, *QUEUES))
+        operation, queue = self._operation(), self.rng.choice((None, *QUEUES))
         await self.write_until_known(lambda _tag: RetryDead(operation, queue))
 
     async def _retry_checked(self) -> None:
@@ -69,10 +69,10 @@ class Steward(Client):
             await self.write_until_known(lambda _tag: command)
 
     async def _act_on_tasks(self) -> None:
-        operation, action = self._operation(), self.dice.choice(ACTIONS)
+        operation, action = self._operation(), self.rng.choice(ACTIONS)
         wanted = TaskFilter(
-            status=self.dice.choice((None, TaskStatus.FAILED, TaskStatus.CANCELLED)),
-            queue=self.dice.choice(QUEUES),
+            status=self.rng.choice((None, TaskStatus.FAILED, TaskStatus.CANCELLED)),
+            queue=self.rng.choice(QUEUES),
             text=MARK if self.plan.body_bytes else None,
         )
         await self.write_until_known(lambda _tag: ActOnTasks(operation, action, wanted))
@@ -80,21 +80,21 @@ class Steward(Client):
     async def _remove_dead(self) -> None:
         page = await self._answer(ListDead(limit=10))
         if page is not None and page.tasks:
-            task_id = self.dice.choice(page.tasks).id
+            task_id = self.rng.choice(page.tasks).id
             await self.write_until_known(lambda _tag: RemoveDead(task_id))
 
     async def _drain(self) -> None:
         page = await self._answer(ListWorkers())
         active = [w.id for w in page.workers if w.status is WorkerStatus.ACTIVE] if page else []
         if active:
-            worker_id = self.dice.choice(active)
+            worker_id = self.rng.choice(active)
             await self.write_until_known(lambda _tag: Drain(worker_id))
 
     async def _touch_a_task(self) -> None:
         page = await self._answer(ListTasks(limit=10))
         if page is not None and page.tasks:
             acts = (Cancel, Retry, DeleteTask) if self.knows(4) else (Cancel, Retry)
-            task_id, act = self.dice.choice(page.tasks).id, self.dice.choice(acts)
+            task_id, act = self.rng.choice(page.tasks).id, self.rng.choice(acts)
             await self.write_until_known(lambda _tag: act(task_id))
 
     async def _answer(self, query: Query[Any]) -> Any:

@@ -16,7 +16,7 @@ from quorate.chaos.simulation.clients.clients import (
     Client,
 )
 from quorate.chaos.simulation.history import Attempt, Outcome
-from quorate.chaos.simulation.hosts.clock import dice
+from quorate.chaos.simulation.hosts.clock import seeded_rng
 from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.model import Lease
@@ -76,7 +76,7 @@ class Worker(Client):
             self.slots,
             home.name,
             code_version=version,
-            has_child_processes=self.knows(4) and dice(0, worker_id).random() < IN_PROCESSES,
+            has_child_processes=self.knows(4) and seeded_rng(0, worker_id).random() < IN_PROCESSES,
             takes_large=self.takes_large,
         )
         register = self._with_abilities(register)
@@ -88,7 +88,7 @@ class Worker(Client):
             if (abler := self._with_abilities(register)) != register:
                 register = abler  # The cluster has been upgraded.
                 await self._register(register, home)
-            if self.dice.random() < DEPLOYED and self.knows(3):
+            if self.rng.random() < DEPLOYED and self.knows(3):
                 await self._set_options()
             epoch += 1
             offered = await self.write_until_known(partial(self._offer, worker_id, epoch))
@@ -157,8 +157,8 @@ class Worker(Client):
 
     async def _set_options(self) -> None:
         """Set the options of the task types, as a worker does after a deployment."""
-        options = tuple(TypeOptions(type_, self.dice.choice(QUEUES)) for type_ in TYPES)
-        stated = options[self.dice.choice((0, 0, 0, 1)) :]
+        options = tuple(TypeOptions(type_, self.rng.choice(QUEUES)) for type_ in TYPES)
+        stated = options[self.rng.choice((0, 0, 0, 1)) :]
         await self.write_until_known(lambda _tag: SetTypeOptions(TYPES, stated))
 
     async def _heartbeat(
@@ -181,7 +181,7 @@ class Worker(Client):
         return asked.value if asked.outcome is Outcome.OK else ()
 
     async def _finish(self, lease: Lease) -> None:
-        for _ in range(self.dice.randrange(3) if self.plan.body_bytes else 0):
+        for _ in range(self.rng.randrange(3) if self.plan.body_bytes else 0):
             await self.write(lambda tag: Report(lease.task_id, lease.token, self.body(tag)))
         if FAILING.encode() in lease.payload:
             error = json.loads(lease.payload)[FAILING]
@@ -190,15 +190,15 @@ class Worker(Client):
             )
             return
         # Some runs take longer than their lease, so that their results arrive late.
-        await self.rest(self.dice.choice((0.05, 0.05, 0.05, 0.05, 2.0)))
+        await self.rest(self.rng.choice((0.05, 0.05, 0.05, 0.05, 2.0)))
         if (
             self.plan.chosen_retries
             and self.knows(4)
-            and self.dice.random() < self.plan.chosen_retries
+            and self.rng.random() < self.plan.chosen_retries
         ):
             await self._choose_retry(lease)
             return
-        chance = self.dice.random()
+        chance = self.rng.random()
         if chance < 0.1:
             if lease.timeout_ms is not None and self.knows(4):
                 self._going[lease] = self.world.now + OVERRUN_SECONDS
@@ -207,7 +207,7 @@ class Worker(Client):
             await self.write(lambda _tag: Release(lease.task_id, lease.token))
         elif chance < 0.35:
             knows_all = self.knows(3)
-            started = self.dice.random() < 0.7 or not knows_all
+            started = self.rng.random() < 0.7 or not knows_all
             await self.write_until_known(
                 lambda tag: Fail(
                     lease.task_id,
@@ -226,10 +226,10 @@ class Worker(Client):
             Fail,
             lease.task_id,
             lease.token,
-            retry_after_ms=self.dice.choice((None, 0, 700, 2_500)),
-            counts=self.dice.random() < 0.3,
+            retry_after_ms=self.rng.choice((None, 0, 700, 2_500)),
+            counts=self.rng.random() < 0.3,
         )
-        pause = self.dice.choice((None, LIMITS[0], *LIMITS))
+        pause = self.rng.choice((None, LIMITS[0], *LIMITS))
         attempt = await self.write_until_known(partial(chosen, pause=pause))
         if isinstance(attempt.value, Refused) and pause is not None:
             await self.write_until_known(chosen)

@@ -5,67 +5,67 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from quorate.chaos.simulation.faults.fault import LEADER, Fault
-from quorate.chaos.simulation.hosts.clock import Dice
+from quorate.chaos.simulation.hosts.clock import Rng
 
 BEHIND_MS = (-3.6e6, -172.8e6)  # An hour, or two days.
 SLEEP_MS = 120e3
 STEPS_BEGIN_BY = 10.0  # Lost time shows only if the clocks are right again before the run ends.
 
 
-def set_back(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def set_back(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """All clocks are set back, and corrected a few seconds later."""
-    yield Fault(at, "skew_all", (roll.choice(BEHIND_MS),))
-    yield from _correct(at + roll.uniform(0.5, 4.0), names, roll)
+    yield Fault(at, "skew_all", (rng.choice(BEHIND_MS),))
+    yield from _correct(at + rng.uniform(0.5, 4.0), names, rng)
 
 
-def start_behind(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def start_behind(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """The cluster is created on hosts whose clocks are behind. They are corrected at *at*."""
-    yield Fault(0.0, "skew_all", (roll.choice(BEHIND_MS),))
-    yield from _correct(at, names, roll)
+    yield Fault(0.0, "skew_all", (rng.choice(BEHIND_MS),))
+    yield from _correct(at, names, rng)
 
 
-def boot_behind(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def boot_behind(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """After an outage, all hosts start with clocks that are behind, until NTP corrects them."""
-    yield from _outage(at, names, error_ms=roll.choice(BEHIND_MS))
-    yield from _correct(at + roll.uniform(2.0, 4.0), names, roll)
+    yield from _outage(at, names, error_ms=rng.choice(BEHIND_MS))
+    yield from _correct(at + rng.uniform(2.0, 4.0), names, rng)
 
 
-def correct_while_down(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def correct_while_down(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """All clocks are set back, and are right again after an outage."""
-    yield Fault(at, "skew_all", (roll.choice(BEHIND_MS),))
-    yield from _outage(at + roll.uniform(1.0, 3.0), names, error_ms=0.0)
+    yield Fault(at, "skew_all", (rng.choice(BEHIND_MS),))
+    yield from _outage(at + rng.uniform(1.0, 3.0), names, error_ms=0.0)
 
 
-def correct_in_steps(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def correct_in_steps(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """All clocks are two days behind, then one hour, maybe after an outage, and then right."""
     if at > STEPS_BEGIN_BY:
         return
     yield Fault(at, "skew_all", (min(BEHIND_MS),))
-    at += roll.uniform(1.0, 3.0)
-    if roll.random() < 0.5:
+    at += rng.uniform(1.0, 3.0)
+    if rng.random() < 0.5:
         yield from _outage(at, names, error_ms=max(BEHIND_MS))
     else:
         yield Fault(at, "skew_all", (max(BEHIND_MS),))
-    yield from _correct(at + roll.uniform(2.0, 4.0), names, roll)
+    yield from _correct(at + rng.uniform(2.0, 4.0), names, rng)
 
 
-def sleep(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:  # noqa: ARG001 - a generator
+def sleep(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:  # noqa: ARG001 - a generator
     """All hosts sleep for two minutes."""
     yield Fault(at, "sleep_all", (SLEEP_MS,))
 
 
-def _correct(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def _correct(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Correct all clocks at once or one by one, sometimes while the leader changes."""
-    yield from roll.choice(
+    yield from rng.choice(
         (
             (),
             (Fault(at, "change_leader"),),
             (Fault(at - 0.001, "kill", (LEADER,)), Fault(at + 1.0, "start_all")),
         )
     )
-    spread = roll.choice((0.0, 0.0, 1.5))
+    spread = rng.choice((0.0, 0.0, 1.5))
     for name in names:
-        yield Fault(at + spread * roll.random(), "correct_clock", (name,))
+        yield Fault(at + spread * rng.random(), "correct_clock", (name,))
 
 
 def _outage(at: float, names: list[str], *, error_ms: float) -> Iterator[Fault]:

@@ -12,7 +12,7 @@ from quorate.chaos.simulation.invariants.agreement import HEALED_SECONDS
 
 if TYPE_CHECKING:
     from quorate.chaos.simulation.faults.fault import Argument
-    from quorate.chaos.simulation.hosts.clock import Dice
+    from quorate.chaos.simulation.hosts.clock import Rng
     from quorate.chaos.simulation.hosts.cluster import Cluster
 
 
@@ -31,7 +31,7 @@ def corrupt(cluster: Cluster, name: Argument, how: Argument, kill_seconds: Argum
         cluster.world.after(float(kill_seconds) + 0.1, node.start)
 
 
-def corrupt_one(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def corrupt_one(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """The leader or any node is corrupted, and may lose its power while it heals."""
-    name, how = roll.choice((LEADER, *names)), roll.choice(sorted(CORRUPTIONS))
-    yield Fault(at, "corrupt", (name, how, roll.choice((0.0, roll.uniform(0.2, 2.5)))))
+    name, how = rng.choice((LEADER, *names)), rng.choice(sorted(CORRUPTIONS))
+    yield Fault(at, "corrupt", (name, how, rng.choice((0.0, rng.uniform(0.2, 2.5)))))

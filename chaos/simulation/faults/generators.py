@@ -11,240 +11,240 @@ from collections.abc import Callable, Iterator
 from quorate.chaos.simulation.faults import clocks
 from quorate.chaos.simulation.faults.crash_points import points
 from quorate.chaos.simulation.faults.fault import LEADER, Fault
-from quorate.chaos.simulation.hosts.clock import Dice
+from quorate.chaos.simulation.hosts.clock import Rng
 
-FaultGenerator = Callable[[float, list[str], Dice], Iterator[Fault]]
-
-
-def target_of(names: list[str], roll: Dice) -> str:
-    return LEADER if roll.random() < 0.4 else roll.choice(names)
+FaultGenerator = Callable[[float, list[str], Rng], Iterator[Fault]]
 
 
-def a_while(roll: Dice, longest: float = 6.0) -> float:
+def target_of(names: list[str], rng: Rng) -> str:
+    return LEADER if rng.random() < 0.4 else rng.choice(names)
+
+
+def a_while(rng: Rng, longest: float = 6.0) -> float:
     """A random duration, mostly short and sometimes long."""
-    return roll.choice((0.05, 0.3, 1.0, 1.0)) * longest * roll.random()
+    return rng.choice((0.05, 0.3, 1.0, 1.0)) * longest * rng.random()
 
 
-def an_error(roll: Dice) -> float:
+def an_error(rng: Rng) -> float:
     """A random wall clock error in ms: half a second, ten minutes, an hour or two days."""
-    return roll.choice((-1, 1)) * roll.choice((500.0, 600e3, 3.6e6, 172.8e6))
+    return rng.choice((-1, 1)) * rng.choice((500.0, 600e3, 3.6e6, 172.8e6))
 
 
-def kill(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    target = target_of(names, roll)
+def kill(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    target = target_of(names, rng)
     yield Fault(at, "kill", (target,))
-    yield Fault(at + a_while(roll), "start_all")
+    yield Fault(at + a_while(rng), "start_all")
 
 
-def relapse(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def relapse(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Kill the first node again and again, each time soon after it could have become the leader."""
     for number in range(6):
-        killed_at = at + number * roll.uniform(13.5, 14.0)
+        killed_at = at + number * rng.uniform(13.5, 14.0)
         yield Fault(killed_at, "kill", (names[0],))
         yield Fault(killed_at + 0.3, "start_all")
 
 
-def kill_many(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    for name in roll.sample(names, roll.randint(1, len(names))):
-        yield Fault(at + roll.choice((0.0, 0.05)) * roll.random(), "kill", (name,))
-    yield Fault(at + a_while(roll, 3.0), "start_all")
+def kill_many(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    for name in rng.sample(names, rng.randint(1, len(names))):
+        yield Fault(at + rng.choice((0.0, 0.05)) * rng.random(), "kill", (name,))
+    yield Fault(at + a_while(rng, 3.0), "start_all")
 
 
-def power_cut(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    yield Fault(at, "cut_power", (target_of(names, roll),))
-    yield Fault(at + a_while(roll), "start_all")
+def power_cut(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    yield Fault(at, "cut_power", (target_of(names, rng),))
+    yield Fault(at + a_while(rng), "start_all")
 
 
-def power_cut_many(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    for name in roll.sample(names, roll.randint(1, len(names))):
+def power_cut_many(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    for name in rng.sample(names, rng.randint(1, len(names))):
         yield Fault(at, "cut_power", (name,))
-    yield Fault(at + a_while(roll, 3.0), "start_all")
+    yield Fault(at + a_while(rng, 3.0), "start_all")
 
 
-def kill_then_power_cut(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def kill_then_power_cut(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Restart processes so that they read unsynced data, then cut the power of their hosts."""
-    for name in roll.sample(names, roll.randint(1, len(names))):
+    for name in rng.sample(names, rng.randint(1, len(names))):
         yield Fault(at, "kill", (name,))
-    restarted = at + a_while(roll, 1.0)
+    restarted = at + a_while(rng, 1.0)
     yield Fault(restarted, "start_all")
-    again = restarted + a_while(roll, 3.0)
-    for name in roll.sample(names, roll.randint(1, len(names))):
+    again = restarted + a_while(rng, 3.0)
+    for name in rng.sample(names, rng.randint(1, len(names))):
         yield Fault(again, "cut_power", (name,))
-    yield Fault(again + a_while(roll, 3.0), "start_all")
+    yield Fault(again + a_while(rng, 3.0), "start_all")
 
 
-def leave(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    yield Fault(at, "stop", (target_of(names, roll),))
-    yield Fault(at + 0.2 + a_while(roll), "start_all")
+def leave(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    yield Fault(at, "stop", (target_of(names, rng),))
+    yield Fault(at + 0.2 + a_while(rng), "start_all")
 
 
-def pause(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    yield Fault(at, "pause", (target_of(names, roll), a_while(roll, 5.0)))
+def pause(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    yield Fault(at, "pause", (target_of(names, rng), a_while(rng, 5.0)))
 
 
-def isolate(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    yield Fault(at, "isolate", (target_of(names, roll),))
-    yield Fault(at + a_while(roll, 8.0), "heal", ("isolate",))
+def isolate(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    yield Fault(at, "isolate", (target_of(names, rng),))
+    yield Fault(at + a_while(rng, 8.0), "heal", ("isolate",))
 
 
-def halve(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    some = roll.sample(names, roll.randint(1, len(names)))
+def halve(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    some = rng.sample(names, rng.randint(1, len(names)))
     yield Fault(at, "part", tuple(sorted(some)))
-    yield Fault(at + a_while(roll, 8.0), "heal", ("part",))
+    yield Fault(at + a_while(rng, 8.0), "heal", ("part",))
 
 
-def one_way(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    for _ in range(roll.randint(1, 3)):
-        yield Fault(at, "cut", (target_of(names, roll), roll.choice(names)))
-    yield Fault(at + a_while(roll, 8.0), "heal", ("cut",))
+def one_way(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    for _ in range(rng.randint(1, 3)):
+        yield Fault(at, "cut", (target_of(names, rng), rng.choice(names)))
+    yield Fault(at + a_while(rng, 8.0), "heal", ("cut",))
 
 
-def mute(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    kind = roll.choice(("mute", "deafen"))
-    yield Fault(at, kind, (target_of(names, roll),))
-    yield Fault(at + a_while(roll, 8.0), "heal", (kind,))
+def mute(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    kind = rng.choice(("mute", "deafen"))
+    yield Fault(at, kind, (target_of(names, rng),))
+    yield Fault(at + a_while(rng, 8.0), "heal", (kind,))
 
 
-def bridge(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def bridge(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Split the nodes into two halves, except for one node that still reaches both halves."""
-    yield Fault(at, "bridge", (target_of(names, roll),))
-    yield Fault(at + a_while(roll, 8.0), "heal", ("bridge",))
+    yield Fault(at, "bridge", (target_of(names, rng),))
+    yield Fault(at + a_while(rng, 8.0), "heal", ("bridge",))
 
 
-def ring(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def ring(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Cut links so that each node reaches a different majority."""
     if len(names) > 1:
         yield Fault(at, "ring")
-    yield Fault(at + a_while(roll, 8.0), "heal", ("ring",))
+    yield Fault(at + a_while(rng, 8.0), "heal", ("ring",))
 
 
-def flap(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    target = target_of(names, roll)
-    for _ in range(roll.randint(3, 10)):
+def flap(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    target = target_of(names, rng)
+    for _ in range(rng.randint(3, 10)):
         yield Fault(at, "isolate", (target,))
-        at += roll.uniform(0.05, 0.6)
+        at += rng.uniform(0.05, 0.6)
         yield Fault(at, "heal", ("isolate",))
-        at += roll.uniform(0.05, 0.6)
+        at += rng.uniform(0.05, 0.6)
 
 
-def reset(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    for _ in range(roll.randint(1, 4)):
-        yield Fault(at, "reset", (target_of(names, roll), roll.choice(names)))
-        at += a_while(roll, 1.0)
+def reset(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    for _ in range(rng.randint(1, 4)):
+        yield Fault(at, "reset", (target_of(names, rng), rng.choice(names)))
+        at += a_while(rng, 1.0)
 
 
-def refuse(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    target = target_of(names, roll)
+def refuse(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    target = target_of(names, rng)
     yield Fault(at, "refuse", (target,))
-    yield Fault(at, "reset", (target, roll.choice(names)))
-    yield Fault(at + a_while(roll), "heal", ("refuse",))
+    yield Fault(at, "reset", (target, rng.choice(names)))
+    yield Fault(at + a_while(rng), "heal", ("refuse",))
 
 
-def slow_link(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    low = roll.choice((0.02, 0.1, 0.3))
-    yield Fault(at, "slow_link", (target_of(names, roll), low, low * roll.uniform(1, 3)))
-    yield Fault(at + a_while(roll), "heal", ("slow_link",))
+def slow_link(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    low = rng.choice((0.02, 0.1, 0.3))
+    yield Fault(at, "slow_link", (target_of(names, rng), low, low * rng.uniform(1, 3)))
+    yield Fault(at + a_while(rng), "heal", ("slow_link",))
 
 
-def throttle(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    yield Fault(at, "throttle", (target_of(names, roll), roll.choice((3_000.0, 100_000.0))))
-    yield Fault(at + a_while(roll), "heal", ("throttle",))
+def throttle(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    yield Fault(at, "throttle", (target_of(names, rng), rng.choice((3_000.0, 100_000.0))))
+    yield Fault(at + a_while(rng), "heal", ("throttle",))
 
 
-def slow_disk(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    low = roll.choice((0.02, 0.2, 0.8))
-    yield Fault(at, "slow_disk", (target_of(names, roll), low, low * roll.uniform(1, 3)))
-    yield Fault(at + a_while(roll), "mend_disks")
+def slow_disk(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    low = rng.choice((0.02, 0.2, 0.8))
+    yield Fault(at, "slow_disk", (target_of(names, rng), low, low * rng.uniform(1, 3)))
+    yield Fault(at + a_while(rng), "mend_disks")
 
 
-def slow_leader(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def slow_leader(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Slow down the leader's disk, or all disks, for long enough that a leader must react."""
-    low = roll.choice((0.1, 0.3, 1.0))
-    for target in names if roll.random() < 0.3 else [LEADER]:
+    low = rng.choice((0.1, 0.3, 1.0))
+    for target in names if rng.random() < 0.3 else [LEADER]:
         yield Fault(at, "slow_disk", (target, low, low * 1.5))
-    yield Fault(at + roll.uniform(6.0, 16.0), "mend_disks")
+    yield Fault(at + rng.uniform(6.0, 16.0), "mend_disks")
 
 
-def fail_sync(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    yield Fault(at, "fail_sync", (target_of(names, roll),))
+def fail_sync(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    yield Fault(at, "fail_sync", (target_of(names, rng),))
 
 
-def fill_disk(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    yield Fault(at, "fill_disk", (target_of(names, roll),))
-    yield Fault(at + a_while(roll), "mend_disks")
+def fill_disk(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    yield Fault(at, "fill_disk", (target_of(names, rng),))
+    yield Fault(at + a_while(rng), "mend_disks")
 
 
-def clock(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    yield Fault(at, "skew", (target_of(names, roll), an_error(roll)))
+def clock(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    yield Fault(at, "skew", (target_of(names, rng), an_error(rng)))
 
 
-def all_clocks(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    yield from roll.choice(clocks.GENERATORS)(at, names, roll)
+def all_clocks(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    yield from rng.choice(clocks.GENERATORS)(at, names, rng)
 
 
-def cut_clients(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    yield Fault(at, "cut_clients", (target_of(names, roll),))
-    yield Fault(at + a_while(roll), "heal", ("cut_clients",))
+def cut_clients(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    yield Fault(at, "cut_clients", (target_of(names, rng),))
+    yield Fault(at + a_while(rng), "heal", ("cut_clients",))
 
 
-def wipe(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def wipe(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Wipe the last node's disk. Always choosing that node keeps all other disks intact."""
     if len(names) > 1:
         yield Fault(at, "wipe", (names[-1],))
-        yield Fault(at + a_while(roll, 2.0), "start_all")
+        yield Fault(at + a_while(rng, 2.0), "start_all")
 
 
-def damage(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def damage(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Damage the last node's disk. Always choosing that node keeps a majority of disks intact."""
     if len(names) > 1:
         yield Fault(at, "kill", (names[-1],))
         yield Fault(at + 0.001, "flip_bit", (names[-1],))
-        yield Fault(at + a_while(roll, 2.0), "start_all")
+        yield Fault(at + a_while(rng, 2.0), "start_all")
 
 
-def damage_running(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def damage_running(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Damage the last node's disk while the node runs, and perhaps crash it during the repair."""
     if len(names) > 1:
         yield Fault(at, "flip_bit", (names[-1],))
-        if roll.random() < 0.3:
-            point = roll.choice(("log.after_segment_created", "log.after_segment_removed"))
-            yield Fault(at, "crash", (names[-1], point, 1, a_while(roll, 2.0), "cut_power"))
+        if rng.random() < 0.3:
+            point = rng.choice(("log.after_segment_created", "log.after_segment_removed"))
+            yield Fault(at, "crash", (names[-1], point, 1, a_while(rng, 2.0), "cut_power"))
 
 
-def crash(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def crash(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Kill nodes, or cut their power, when they reach randomly chosen crash points."""
-    for _ in range(roll.randint(1, 3)):
-        passes = roll.choice((1, 1, 2, 10, 100))
-        how = roll.choice(("kill", "cut_power"))
-        target = target_of(names, roll)
-        yield Fault(at, "crash", (target, roll.choice(points()), passes, a_while(roll, 3.0), how))
+    for _ in range(rng.randint(1, 3)):
+        passes = rng.choice((1, 1, 2, 10, 100))
+        how = rng.choice(("kill", "cut_power"))
+        target = target_of(names, rng)
+        yield Fault(at, "crash", (target, rng.choice(points()), passes, a_while(rng, 3.0), how))
 
 
-def crash_while_forming(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def crash_while_forming(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Like `crash`, but also crash nodes at the start of the run, while the cluster forms."""
-    for fault in crash(0.0, names, roll):
+    for fault in crash(0.0, names, rng):
         yield fault
-    for fault in crash(at, names, roll):
+    for fault in crash(at, names, rng):
         yield fault
 
 
-def add(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:  # noqa: ARG001 - a generator
+def add(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:  # noqa: ARG001 - a generator
     yield Fault(at, "add_member")
 
 
-def remove(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def remove(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     yield Fault(at, "add_member")
-    yield Fault(at + a_while(roll, 3.0), "remove_member", (target_of(names, roll),))
+    yield Fault(at + a_while(rng, 3.0), "remove_member", (target_of(names, rng),))
 
 
-def replace(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    yield Fault(at, "replace_member", (target_of(names, roll),))
+def replace(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    yield Fault(at, "replace_member", (target_of(names, rng),))
 
 
-def change_leader(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    for _ in range(roll.randint(1, 3)):
-        yield Fault(at, "change_leader", roll.choice(((), (roll.choice(names),))))
-        at += a_while(roll, 1.0)
+def change_leader(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    for _ in range(rng.randint(1, 3)):
+        yield Fault(at, "change_leader", rng.choice(((), (rng.choice(names),))))
+        at += a_while(rng, 1.0)
 
 
 # A membership change can finish only if the disks of all other members are intact. So a plan has

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from quorate.chaos.simulation.faults.crash_points import body_points
 from quorate.chaos.simulation.faults.fault import Fault
 from quorate.chaos.simulation.faults.generators import a_while, target_of
-from quorate.chaos.simulation.hosts.clock import Dice
+from quorate.chaos.simulation.hosts.clock import Rng
 
 # At these points, a node also changes which files hold its bodies.
 _SNAPSHOT_POINTS = (
@@ -19,38 +19,38 @@ _SNAPSHOT_POINTS = (
 )
 
 
-def damage(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def damage(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Damage packs of the last node, so that a majority of the disks stays intact."""
     if len(names) == 1:
         return
-    how, share = roll.choice(("flip", "flip", "cut", "lose")), roll.choice((0.1, 0.5, 1.0))
+    how, share = rng.choice(("flip", "flip", "cut", "lose")), rng.choice((0.1, 0.5, 1.0))
     yield Fault(at, "damage_packs", (names[-1], how, share))
-    if roll.random() < 0.5:
+    if rng.random() < 0.5:
         yield Fault(at + 0.001, "cut_power", (names[-1],))
-        yield Fault(at + a_while(roll, 2.0), "start_all")
+        yield Fault(at + a_while(rng, 2.0), "start_all")
 
 
-def damage_sender(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def damage_sender(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A leader with damaged packs must send a snapshot. The intact copy may be away meanwhile."""
-    behind, intact = roll.sample(names[:-1], 2)
+    behind, intact = rng.sample(names[:-1], 2)
     yield Fault(at, "change_leader", (names[-1],))
     yield Fault(at + 0.2, "kill", (behind,))
-    at += roll.uniform(1.0, 2.5)
-    yield Fault(at, "damage_packs", (names[-1], roll.choice(("flip", "lose")), 1.0))
+    at += rng.uniform(1.0, 2.5)
+    yield Fault(at, "damage_packs", (names[-1], rng.choice(("flip", "lose")), 1.0))
     yield Fault(at, "start_all")
-    if roll.random() < 0.5:
+    if rng.random() < 0.5:
         yield Fault(at + 0.01, "isolate", (intact,))
-        yield Fault(at + roll.uniform(1.0, 5.0), "heal", ("isolate",))
+        yield Fault(at + rng.uniform(1.0, 5.0), "heal", ("isolate",))
 
 
-def crash(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def crash(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """End a node while it writes, fetches or deletes bodies."""
-    point, passes = roll.choice((*body_points(), *_SNAPSHOT_POINTS)), roll.choice((1, 1, 3))
-    how = roll.choice(("kill", "cut_power"))
-    yield Fault(at, "crash", (target_of(names, roll), point, passes, a_while(roll, 3.0), how))
+    point, passes = rng.choice((*body_points(), *_SNAPSHOT_POINTS)), rng.choice((1, 1, 3))
+    how = rng.choice(("kill", "cut_power"))
+    yield Fault(at, "crash", (target_of(names, rng), point, passes, a_while(rng, 3.0), how))
 
 
-def fail_writes(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def fail_writes(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A disk has room for the log, but not for a pack."""
-    yield Fault(at, "refuse_packs", (target_of(names, roll),))
-    yield Fault(at + a_while(roll), "mend_disks")
+    yield Fault(at, "refuse_packs", (target_of(names, rng),))
+    yield Fault(at + a_while(rng), "mend_disks")

@@ -6,98 +6,98 @@ from collections.abc import Iterator
 
 from quorate.chaos.simulation.faults.fault import LEADER, Fault
 from quorate.chaos.simulation.faults.generators import an_error
-from quorate.chaos.simulation.hosts.clock import Dice
+from quorate.chaos.simulation.hosts.clock import Rng
 
 
-def late_echo(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def late_echo(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A deposed leader leads again, and then gets delayed replies to messages of its earlier term.
 
     All followers but one lose their connections to the leader. They elect another leader, which
     soon transfers leadership back to the first leader. The remaining follower notices neither
     election, and its replies are delayed.
     """
-    leader, follower = roll.sample(names, 2)
+    leader, follower = rng.sample(names, 2)
     others = [name for name in names if name not in (leader, follower)]
     yield Fault(at, "change_leader", (leader,))
     at += 0.2
     yield Fault(at, "slow_way", (follower, leader, 1.0, 1.5))
     for other in others:
         yield Fault(at, "slow_way", (other, follower, 0.9, 1.0))
-    at += roll.uniform(0.0, 0.3)
+    at += rng.uniform(0.0, 0.3)
     for other in others:
         yield Fault(at, "reset", (leader, other))
-    at += roll.uniform(0.1, 0.4)
+    at += rng.uniform(0.1, 0.4)
     yield Fault(at, "change_leader", (leader,))
-    yield Fault(at + roll.uniform(1.5, 3.0), "heal", ("slow_way",))
+    yield Fault(at + rng.uniform(1.5, 3.0), "heal", ("slow_way",))
 
 
-def late_vote(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def late_vote(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A late vote from an earlier election reaches a node that is standing for election again.
 
     The second election starts because the leader asks this node to take over. That request is
     delayed, so by the time it arrives, the leader has given up the transfer and has committed more
     entries.
     """
-    candidate, leader, voter = roll.sample(names, 3)
+    candidate, leader, voter = rng.sample(names, 3)
     yield Fault(at, "change_leader", (leader,))
     at += 0.3
     yield Fault(at, "slow_way", (voter, candidate, 1.5, 1.7))
     yield Fault(at + 0.01, "change_leader", (candidate,))
-    at += roll.uniform(0.1, 0.3)
+    at += rng.uniform(0.1, 0.3)
     yield Fault(at, "change_leader", (leader,))
-    at += roll.uniform(0.1, 0.3)
+    at += rng.uniform(0.1, 0.3)
     yield Fault(at, "slow_way", (leader, candidate, 0.6, 0.8))
     yield Fault(at + 0.01, "change_leader", (candidate,))
     yield Fault(at + 2.5, "heal", ("slow_way",))
 
 
-def begin_anew(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def begin_anew(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A leader restarts so quickly that an isolated follower does not notice.
 
     The follower has proposals that it has not yet seen applied, and sends them again to the
     leader's new process.
     """
-    leader, follower = roll.sample(names, 2)
+    leader, follower = rng.sample(names, 2)
     yield Fault(at, "change_leader", (leader,))
     at += 0.4
     for other in names:
         if other not in (leader, follower):
             yield Fault(at, "slow_way", (other, follower, 1.0, 1.5))
-    at += roll.uniform(0.1, 0.4)
+    at += rng.uniform(0.1, 0.4)
     yield Fault(at, "crash", (leader, "driver.after_durable_delivery", 1, 0.01, "kill"))
     yield Fault(at + 1.5, "heal", ("slow_way",))
 
 
-def stand_in_vain(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def stand_in_vain(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """The target of a leadership transfer dies before it requests votes.
 
     It has already raised its term, so it restarts with a later term than the other nodes.
     """
-    leader, heir = roll.sample(names, 2)
+    leader, heir = rng.sample(names, 2)
     yield Fault(at, "change_leader", (leader,))
     at += 0.5
     yield Fault(at, "crash", (heir, "driver.after_durable", 1, 0.2, "kill"))
     yield Fault(at, "change_leader", (heir,))
 
 
-def estrange(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def estrange(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Only one node loses its connection to the leader, briefly or for longer."""
-    one = roll.choice(names)
-    if roll.random() < 0.5:
+    one = rng.choice(names)
+    if rng.random() < 0.5:
         yield Fault(at, "cut", (LEADER, one))
-        yield Fault(at + roll.uniform(1.0, 4.0), "heal", ("cut",))
+        yield Fault(at + rng.uniform(1.0, 4.0), "heal", ("cut",))
     yield Fault(at, "reset", (LEADER, one))
 
 
-def usurp(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def usurp(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """The followers elect a new leader; the old leader is isolated and does not notice this yet."""
     for name in names:
         yield Fault(at, "reset", (LEADER, name))
     yield Fault(at + 0.01, "isolate", (LEADER,))
-    yield Fault(at + roll.uniform(0.5, 1.5), "heal", ("isolate",))
+    yield Fault(at + rng.uniform(0.5, 1.5), "heal", ("isolate",))
 
 
-def figure_eight(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def figure_eight(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Figure 8 of the Raft paper: an old term's entry can be lost even if a majority has it.
 
     Two leaders die, each with an entry that no other node has. The first leader returns, leads
@@ -108,12 +108,12 @@ def figure_eight(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     Startup affects the timing of these faults: if a node starts while another node is down, it
     waits a second for that node before it votes or replicates.
     """
-    first, *others = roll.sample(names, 3)
+    first, *others = rng.sample(names, 3)
     # Of these two nodes, the one whose name sorts first is the first to stand for election.
     second, follower = sorted(others)
     yield Fault(at, "change_leader", (first,))
-    at += roll.uniform(0.3, 0.6)
-    back = roll.uniform(0.4, 0.6)
+    at += rng.uniform(0.3, 0.6)
+    back = rng.uniform(0.4, 0.6)
     # A leader sends an entry before writing it to its own disk. The other nodes must not receive
     # the entry, so isolate the leader before it dies. The other nodes notice the crash once the
     # network is healed.
@@ -130,63 +130,63 @@ def figure_eight(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     yield Fault(at + 0.15, "crash", (first, "engine.after_apply", 1, 4.0, "kill"))
 
 
-def fall_behind(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def fall_behind(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A leader dies while its snapshot is newer than its follower's. The third node is isolated.
 
     The sequence begins by restarting the leader, because a restarted node takes its next snapshot
     sooner. Later the follower is killed just before the leader, so the follower lacks the leader's
     last entries. After its restart, the follower does not know how much of its log is committed.
     """
-    leader, follower, behind, *_ = roll.sample(names, len(names))
+    leader, follower, behind, *_ = rng.sample(names, len(names))
     yield Fault(at, "kill", (leader,))
     at += 0.1
     yield Fault(at, "start_all")
     at += 0.3
     yield Fault(at, "change_leader", (leader,))
-    at += roll.uniform(0.1, 0.3)
+    at += rng.uniform(0.1, 0.3)
     yield Fault(at, "isolate", (behind,))
-    at += roll.uniform(0.1, 0.6)
+    at += rng.uniform(0.1, 0.6)
     yield Fault(at, "kill", (follower,))
-    at += roll.uniform(0.02, 0.1)
+    at += rng.uniform(0.02, 0.1)
     yield Fault(at, "kill", (leader,))
     at += 0.1
     yield Fault(at, "start_all")
-    yield Fault(at + roll.uniform(0.5, 1.5), "heal", ("isolate",))
+    yield Fault(at + rng.uniform(0.5, 1.5), "heal", ("isolate",))
 
 
-def strand(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def strand(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """An isolated leader appends entries, dies, and restarts soon after the next election.
 
     After its restart, it does not know how much of its log is committed. So it may be sent a
     snapshot although its log has later entries, which were never committed.
     """
-    leader = roll.choice(names)
+    leader = rng.choice(names)
     yield Fault(at, "change_leader", (leader,))
-    at += roll.uniform(0.1, 0.4)
+    at += rng.uniform(0.1, 0.4)
     yield Fault(at, "isolate", (leader,))
-    at += roll.uniform(0.2, 0.4)
+    at += rng.uniform(0.2, 0.4)
     yield Fault(at, "kill", (leader,))
     yield Fault(at + 0.01, "heal", ("isolate",))
     for name in names:
         if name != leader:
             yield Fault(at + 0.02, "reset", (leader, name))
-    yield Fault(at + roll.uniform(0.1, 0.4), "start_all")
+    yield Fault(at + rng.uniform(0.1, 0.4), "start_all")
 
 
-def outrun(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def outrun(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A single-node cluster loses power during a write, while a new member catches up."""
     yield Fault(at, "add_member")
-    at += roll.uniform(0.1, 0.4)
+    at += rng.uniform(0.1, 0.4)
     yield Fault(at, "crash", (names[0], "storage.before_sync", 1, 0.3, "cut_power"))
 
 
-def lose_cache(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def lose_cache(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A node dies between write and sync, restarts, and loses power at its next sync.
 
     Another node is behind at this time, so a majority depends on data that the restarted node has
     only in its page cache.
     """
-    leader, victim, behind, *_ = roll.sample(names, len(names))
+    leader, victim, behind, *_ = rng.sample(names, len(names))
     yield Fault(at, "change_leader", (leader,))
     at += 0.4
     # Cut only the link between the nodes `leader` and `behind`. The node `victim` stays connected
@@ -194,106 +194,106 @@ def lose_cache(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     for direction in ((leader, behind), (behind, leader)):
         yield Fault(at, "cut", direction)
     yield Fault(at, "crash", (victim, "storage.before_sync", 1, 0.05, "kill"))
-    at += roll.uniform(0.2, 0.5)
+    at += rng.uniform(0.2, 0.5)
     yield Fault(at, "crash", (victim, "storage.before_sync", 1, 0.3, "cut_power"))
     # Kill the leader, because it would otherwise resend the entries that `victim` has lost.
     yield Fault(at + 0.15, "kill", (leader,))
-    yield Fault(at + roll.uniform(0.6, 1.0), "heal", ("cut",))
+    yield Fault(at + rng.uniform(0.6, 1.0), "heal", ("cut",))
     yield Fault(at + 2.0, "start_all")
 
 
-def vote_again(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def vote_again(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A new leader dies before it sends anything; its voters restart and are asked to vote again.
 
     The second vote request comes from the previous leader, which does not know the new leader's
     term.
     """
-    leader, *others = roll.sample(names, 3)
+    leader, *others = rng.sample(names, 3)
     yield Fault(at, "change_leader", (leader,))
     at += 0.4
     yield Fault(at, "isolate", (leader,))
     for other in others:
         yield Fault(at + 0.1, "crash", (other, "driver.after_durable", 1, 3.0, "kill"))
-    at += roll.uniform(1.0, 1.5)
+    at += rng.uniform(1.0, 1.5)
     for other in others:
         yield Fault(at, "crash", (other, "driver.before_tick", 1, 0.05, "kill"))
     yield Fault(at + 0.05, "heal", ("isolate",))
 
 
-def rot(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def rot(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Corrupt acknowledged entries on the last node's disk while another node lags behind.
 
     Then the leader, which has the only intact copy, is isolated. It would otherwise resend them.
     """
-    leader, behind = roll.sample(names[:-1], 2)
+    leader, behind = rng.sample(names[:-1], 2)
     yield Fault(at, "change_leader", (leader,))
     at += 0.3
     yield Fault(at, "isolate", (behind,))
-    at += roll.uniform(0.1, 1.0)
+    at += rng.uniform(0.1, 1.0)
     yield Fault(at, "kill", (names[-1],))
     yield Fault(at + 0.001, "flip_bit", (names[-1],))
     yield Fault(at + 0.01, "heal", ("isolate",))
     yield Fault(at + 0.01, "isolate", (leader,))
     yield Fault(at + 0.1, "start_all")
-    yield Fault(at + roll.uniform(2.0, 3.0), "heal", ("isolate",))
+    yield Fault(at + rng.uniform(2.0, 3.0), "heal", ("isolate",))
 
 
-def mislead(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def mislead(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A node with a wrong wall clock briefly leads. Sometimes all nodes are then killed."""
-    one, other = roll.sample(names, 2)
-    yield Fault(0.0, "skew", (one, an_error(roll)))  # This clock is wrong from the first entry on.
+    one, other = rng.sample(names, 2)
+    yield Fault(0.0, "skew", (one, an_error(rng)))  # This clock is wrong from the first entry on.
     # This step ends the previous clock error. If another node's clock is wrong, `skew` corrects
     # that clock instead of changing the clock of `other`.
     yield Fault(at - 1.0, "skew", (other, 0.0))
-    yield Fault(at, "skew", (other, an_error(roll)))
+    yield Fault(at, "skew", (other, an_error(rng)))
     yield Fault(at, "change_leader", (other,))
-    if roll.random() < 0.5:
-        at += roll.uniform(0.2, 0.6)
+    if rng.random() < 0.5:
+        at += rng.uniform(0.2, 0.6)
         for name in names:
             yield Fault(at, "kill", (name,))
-        yield Fault(at + roll.uniform(3.5, 5.0), "start_all")
+        yield Fault(at + rng.uniform(3.5, 5.0), "start_all")
 
 
 # *names* is not needed, because this fault affects all nodes.
-def mislead_all(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:  # noqa: ARG001
+def mislead_all(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:  # noqa: ARG001
     """All wall clocks are wrong by an hour for a while.
 
     An hour is shorter than the retention time, so no finished task is removed early.
     """
-    yield Fault(at, "skew_all", (roll.choice((-3.6e6, 3.6e6)),))
-    yield Fault(at + roll.uniform(1.0, 3.0), "skew_all", (0.0,))
+    yield Fault(at, "skew_all", (rng.choice((-3.6e6, 3.6e6)),))
+    yield Fault(at + rng.uniform(1.0, 3.0), "skew_all", (0.0,))
 
 
-def put_back(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def put_back(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """One node is restored from an older copy, and starts together with a node that was down."""
-    away, restored = roll.sample(names, 2)
-    how = away, restored, roll.uniform(2.5, 5.0), roll.uniform(0.1, 2.5)
-    kind = roll.choices(("others run", "only they know", "they are late"), weights=(1, 1, 2))[0]
+    away, restored = rng.sample(names, 2)
+    how = away, restored, rng.uniform(2.5, 5.0), rng.uniform(0.1, 2.5)
+    kind = rng.choices(("others run", "only they know", "they are late"), weights=(1, 1, 2))[0]
     if kind == "others run":
         yield Fault(at, "put_back_copy", how)
     elif kind == "only they know":
         # Nobody can detect the copy before they return, so they must be back within the timeout.
-        yield Fault(at, "put_back_copy_and_restart", (*how, roll.uniform(0.0, 4.0), 0.0))
+        yield Fault(at, "put_back_copy_and_restart", (*how, rng.uniform(0.0, 4.0), 0.0))
     else:
-        stays = roll.choice((0.3, how[2] - 1.0, how[2] - 0.3))
-        yield Fault(at, "put_back_copy_and_restart", (*how, roll.uniform(4.0, 11.0), stays))
+        stays = rng.choice((0.3, how[2] - 1.0, how[2] - 0.3))
+        yield Fault(at, "put_back_copy_and_restart", (*how, rng.uniform(4.0, 11.0), stays))
 
 
-def damage_late(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def damage_late(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A running node's files are damaged. Then a follower needs them, or the node itself does."""
-    bits = roll.choice((1, 3, 10))
-    if roll.random() < 0.5:
+    bits = rng.choice((1, 3, 10))
+    if rng.random() < 0.5:
         yield Fault(at, "damage_then_replace", (bits,))
     else:
-        yield Fault(at, "damage_then_restart", (roll.choice((LEADER, *names)), bits))
+        yield Fault(at, "damage_then_restart", (rng.choice((LEADER, *names)), bits))
 
 
 # *names* is not needed, because the fault chooses a follower.
-def return_from_afar(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:  # noqa: ARG001
+def return_from_afar(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:  # noqa: ARG001
     """A follower catches up over a slow link, once the state has grown to some megabytes."""
-    yield Fault(max(at, 7.0), "return_from_afar", (roll.choice((0.1, 0.25, 0.4)),))
+    yield Fault(max(at, 7.0), "return_from_afar", (rng.choice((0.1, 0.25, 0.4)),))
 
 
-def start_copy(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+def start_copy(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A running node is copied, and the copy runs at the same time."""
-    yield Fault(at, "start_copy", (roll.choice((LEADER, *names)),))
+    yield Fault(at, "start_copy", (rng.choice((LEADER, *names)),))

@@ -6,15 +6,15 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from quorate.chaos.simulation.faults.fault import LEADER, Argument, Fault
-from quorate.chaos.simulation.hosts.clock import Dice
+from quorate.chaos.simulation.hosts.clock import Rng
 
 if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.cluster import Cluster
 
 
-def fail_for_a_while(at: float, _names: list[str], roll: Dice) -> Iterator[Fault]:
+def fail_for_a_while(at: float, _names: list[str], rng: Rng) -> Iterator[Fault]:
     """Generate the fault."""
-    yield Fault(at, "fail_upkeep", (LEADER, roll.uniform(0.5, 2.5)))
+    yield Fault(at, "fail_upkeep", (LEADER, rng.uniform(0.5, 2.5)))
 
 
 def fail_upkeep(cluster: Cluster, name: Argument, seconds: Argument) -> None:

@@ -4,7 +4,7 @@ All future events are in one heap, ordered by time. An event belongs to a proces
 `SimulatedLoop`) or to the simulation itself. Events of a dead process never run; events of
 a paused process run when it resumes. Times are seconds since the start.
 
-Simulation code takes random numbers only from generators that `dice` creates, and never reads the
+Simulation code takes random numbers only from generators that `seeded_rng` creates, and never reads the
 real clock. Each component, such as the network or a disk, has its own generator. So if a fault is
 removed to shrink a failing plan, the components that it did not affect get the same random numbers
 as before.
@@ -24,10 +24,10 @@ if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.event_loop import SimulatedLoop
 
 
-Dice = random.Random
+Rng = random.Random
 
 
-def dice(seed: int, purpose: str) -> Dice:
+def seeded_rng(seed: int, purpose: str) -> Rng:
     """A random generator for *purpose*. The same seed gives the same numbers in every process."""
     # `Random` hashes a string seed with SHA-512, not with `hash()`, which differs between
     # processes.

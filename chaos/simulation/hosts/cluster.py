@@ -13,7 +13,7 @@ from quorate.chaos.simulation.faults import injector
 from quorate.chaos.simulation.faults.crash_points import Crashes
 from quorate.chaos.simulation.faults.fault import LEADER, Fault
 from quorate.chaos.simulation.faults.wording import REPAIRS, in_words
-from quorate.chaos.simulation.hosts.clock import World, dice
+from quorate.chaos.simulation.hosts.clock import World, seeded_rng
 from quorate.chaos.simulation.hosts.disk import Disk
 from quorate.chaos.simulation.hosts.network import BYTES_PER_SECOND, Link, Network
 from quorate.chaos.simulation.hosts.node import RAFT_PORT, NodeHost, SimulatedNode
@@ -34,7 +34,9 @@ class Cluster:
         self.world = world
         self.plan = plan
         self.network = Network(
-            world, dice(plan.seed, "network"), Link(plan.latency, plan.bytes_per_second, plan.split)
+            world,
+            seeded_rng(plan.seed, "network"),
+            Link(plan.latency, plan.bytes_per_second, plan.split),
         )
         self.judge = Judge(world, self.network)
         self.bodies = BodyPromises(self.judge, plan)
@@ -52,7 +54,7 @@ class Cluster:
         self.operator = Operator(world, self)
         self.retired: set[str] = set()  # Nodes whose hosts were removed permanently.
         self.clients: list[str] = []  # Names of client hosts, for faults between clients and nodes.
-        self._dice = dice(plan.seed, "supervisor")
+        self._rng = seeded_rng(plan.seed, "supervisor")
         self._leader: SimulatedNode = self.nodes[0]  # The latest known leader.
         # For each kind of fault, the (source, target) links that it blocks.
         self._cuts: dict[str, set[Direction]] = {}
@@ -62,8 +64,8 @@ class Cluster:
 
     def _host(self, name: str) -> NodeHost:
         seed = self.plan.seed
-        disk = Disk(dice(seed, f"disk of {name}"), sync_seconds=self.plan.sync_seconds)
-        return NodeHost(self.world, name, dice(seed, f"host {name}"), disk)
+        disk = Disk(seeded_rng(seed, f"disk of {name}"), sync_seconds=self.plan.sync_seconds)
+        return NodeHost(self.world, name, seeded_rng(seed, f"host {name}"), disk)
 
     def _node(self, name: str, members: Iterable[str], *, node_id: str = "") -> SimulatedNode:
         plan = self.plan
@@ -114,7 +116,7 @@ class Cluster:
             if node.has_exited or (self._is_healed and not node.is_up):
                 node.has_exited = False
                 again = node.renew if node.refuses_to_start else node.start
-                self.world.after(self._dice.uniform(*SUPERVISOR_SECONDS), again)
+                self.world.after(self._rng.uniform(*SUPERVISOR_SECONDS), again)
         self.world.after(0.1, self._supervise)
 
     # Nodes by role.

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from math import ceil
 from typing import TYPE_CHECKING
 
-from quorate.chaos.simulation.hosts.clock import Dice, Died
+from quorate.chaos.simulation.hosts.clock import Died, Rng
 from quorate.cluster.crash_points import reach
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ class File:
 class Disk:
     """The data directory of one host; it outlives the host's processes."""
 
-    def __init__(self, dice: Dice, *, sync_seconds: Seconds = (0.0003, 0.003)) -> None:
+    def __init__(self, rng: Rng, *, sync_seconds: Seconds = (0.0003, 0.003)) -> None:
         self.files: dict[str, File] = {}
         self.is_full = False
         self.refuses_packs = False  # Whether it is full only for packs.
@@ -54,22 +54,22 @@ class Disk:
         self.damage: list[str] = []  # Injected damage that may make the product refuse to start.
         self.originals: list[bytes] = []  # What each file contained before a fault damaged it.
         self.on_change: Callable[[], None] = lambda: None  # A file was replaced or removed.
-        self._dice = dice
+        self._rng = rng
         # How many more disk calls succeed before the process dies.
         self._calls_left: int | None = None
 
     def work_seconds(self) -> float:
         """The duration of the next disk operation."""
         low, high = self.sync_seconds
-        return low + (high - low) * self._dice.random()
+        return low + (high - low) * self._rng.random()
 
     # Crashes.
 
     def interrupt(self, work: Callable[[], object]) -> None:
         """Run a random part of *work*, a read or write in progress when its process died."""
-        if self._dice.random() < 0.3:
+        if self._rng.random() < 0.3:
             return  # The work had not started.
-        self._calls_left = self._dice.randrange(2)
+        self._calls_left = self._rng.randrange(2)
         try:
             work()
         except (Died, Exception):  # noqa: BLE001, S110 - The process that would get the error is dead.
@@ -86,8 +86,8 @@ class Disk:
             file.durable_bytes = len(file.content)
 
     def _tear(self, file: File, unsynced: int) -> None:
-        kept = self._dice.choice((0, unsynced, *(self._dice.randrange(unsynced) for _ in range(3))))
-        if self._dice.random() < 0.3:
+        kept = self._rng.choice((0, unsynced, *(self._rng.randrange(unsynced) for _ in range(3))))
+        if self._rng.random() < 0.3:
             file.content[file.durable_bytes + kept :] = bytes(unsynced - kept)
         else:
             del file.content[file.durable_bytes + kept :]
@@ -114,29 +114,29 @@ class Disk:
         names = [name for name, file in sorted(self.files.items()) if file.content]
         if not names:
             return None
-        name = self._dice.choice(names)
+        name = self._rng.choice(names)
         self.originals.append(bytes(self.files[name].content))
         return self._flip_bit_of(name)
 
     def damage_packs(self, how: str, share: float) -> int:
         """Flip a bit in a *share* of the packs, cut them short, or lose them. Return how many."""
         packs = sorted(n for n, file in self.files.items() if n.endswith(PACK) and file.content)
-        names = self._dice.sample(packs, ceil(len(packs) * share))
+        names = self._rng.sample(packs, ceil(len(packs) * share))
         for name in names:
             content = bytes(self.files[name].content)
             self.originals.append(content)
             if how == "flip":
                 self._flip_bit_of(name)
             elif how == "cut":
-                self.files[name] = File(content[: self._dice.randrange(len(content))])
+                self.files[name] = File(content[: self._rng.randrange(len(content))])
             else:
                 del self.files[name]
         return len(names)
 
     def _flip_bit_of(self, name: str) -> str:
         content = self.files[name].content
-        offset = self._dice.randrange(len(content))
-        content[offset] ^= 1 << self._dice.randrange(8)
+        offset = self._rng.randrange(len(content))
+        content[offset] ^= 1 << self._rng.randrange(8)
         where = f"bit flipped in {name} at byte {offset} of {len(content)}"
         self.damage.append(where)
         return where
@@ -156,7 +156,7 @@ class Disk:
             raise Died
         file = self.files[name]
         if self.is_full:
-            file.content += content[: self._dice.randrange(len(content) + 1)]
+            file.content += content[: self._rng.randrange(len(content) + 1)]
             raise OSError(errno.ENOSPC, "No space left on device", name)
         file.content += content
         reach("storage.before_sync")

@@ -11,7 +11,7 @@ from concurrent.futures import Executor, Future
 from pathlib import Path
 from typing import Any, TypeVar
 
-from quorate.chaos.simulation.hosts.clock import Dice, World
+from quorate.chaos.simulation.hosts.clock import Rng, World
 from quorate.chaos.simulation.hosts.disk import Disk, SimulatedStorage
 from quorate.cluster.errors import StorageError
 from quorate.cluster.histogram import Distribution
@@ -25,7 +25,7 @@ EPOCH_MS = 1_800_000_000_000  # The correct wall clock time when a simulation st
 class SimulatedHost:
     """The parts of a host that a replica uses."""
 
-    def __init__(self, world: World, name: str, dice: Dice, disk: Disk) -> None:
+    def __init__(self, world: World, name: str, rng: Rng, disk: Disk) -> None:
         self.name = name
         self.disk = disk
         # The histogram of sync times stays empty, because syncs of a simulated disk are not
@@ -33,7 +33,7 @@ class SimulatedHost:
         self.sync_seconds = Distribution()
         self.skew_ms = 0  # The error of the wall clock.
         self._world = world
-        self._dice = dice
+        self._rng = rng
 
     def open_storage(self, path: Path) -> Storage:  # noqa: ARG002 - a host has one directory here
         return SimulatedStorage(self.disk, self.name)
@@ -56,10 +56,10 @@ class SimulatedHost:
             raise StorageError(f"{storage.path(name)} cannot be written: {error}") from error
 
     def random(self) -> float:
-        return self._dice.random()
+        return self._rng.random()
 
     def token(self) -> str:
-        return f"{self._dice.getrandbits(64):016x}"
+        return f"{self._rng.getrandbits(64):016x}"
 
     def wall_ms(self) -> int:
         return EPOCH_MS + self._world.real_ms + self.skew_ms

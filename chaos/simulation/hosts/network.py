@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple, cast
 
-from quorate.chaos.simulation.hosts.clock import Dice, Event, World
+from quorate.chaos.simulation.hosts.clock import Event, Rng, World
 from quorate.chaos.simulation.hosts.event_loop import SimulatedLoop
 from quorate.chaos.simulation.hosts.streams import Closing, Connection, End, Opening, Stream
 
@@ -57,9 +57,9 @@ class ListeningPort:
 class Network:
     """All hosts, the links between them, and the open connections."""
 
-    def __init__(self, world: World, dice: Dice, link: Link) -> None:
+    def __init__(self, world: World, rng: Rng, link: Link) -> None:
         self.world = world
-        self.dice = dice
+        self.rng = rng
         self.usual = link
         # Link settings that override `usual`, by (source, target).
         self.unusual: dict[tuple[str, str], Link] = {}
@@ -139,7 +139,7 @@ class Network:
     def latency(self, source: str, target: str) -> float:
         """The delay of the next packet, in seconds."""
         low, high = self.link(source, target).latency
-        return low + (high - low) * self.dice.random()
+        return low + (high - low) * self.rng.random()
 
     def link(self, source: str, target: str) -> Link:
         """The current network conditions from *source* to *target*."""
@@ -175,7 +175,7 @@ class Network:
         self.cuts.difference_update(directions)
         for stream in self.holding:
             if not self.is_cut(stream.source, stream.target):
-                wait = self.dice.random() * RETRANSMIT_SECONDS
+                wait = self.rng.random() * RETRANSMIT_SECONDS
                 self.world.push(
                     self.world.now + wait,
                     Event(stream.receiver.process, stream.release_held, (), None),

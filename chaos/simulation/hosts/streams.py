@@ -85,8 +85,8 @@ class Stream:
         link = network.link(self.source, self.target)
         if type(item) is bytes:
             network.largest_frame = max(network.largest_frame, self._frame_sizes.of(item))
-            if link.split and len(item) > 1 and network.dice.random() < link.split:
-                cut = network.dice.randrange(1, len(item))
+            if link.split and len(item) > 1 and network.rng.random() < link.split:
+                cut = network.rng.randrange(1, len(item))
                 self._put(item[:cut], cut, link.bytes_per_second)
                 self._last_at += SPLIT_SECONDS
                 item = item[cut:]
@@ -106,7 +106,7 @@ class Stream:
 
     def break_off(self) -> None:
         """Drop a random amount from the end of the data in flight."""
-        lost = self._network.dice.randint(0, self._sent - self._arrived)
+        lost = self._network.rng.randint(0, self._sent - self._arrived)
         self._limit = self._sent - lost
 
     def _arrive(self, item: Item, number: int, sent_at: float) -> None:

@@ -22,7 +22,7 @@ from pysyncobj.journal import Journal, MemoryJournal
 from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
-from quorate.chaos.simulation.hosts.clock import Dice, World, dice
+from quorate.chaos.simulation.hosts.clock import Rng, World, seeded_rng
 from quorate.chaos.simulation.hosts.disk import Disk
 from quorate.chaos.simulation.hosts.event_loop import SimulatedLoop
 from quorate.chaos.simulation.hosts.host import SimulatedHost
@@ -222,7 +222,7 @@ class StockNode:
         self.upkeep_failures = SimpleNamespace(newest=None)  # It has no upkeep.
         self.name = name
         self.judge = defence.judge
-        self.host = SimulatedHost(defence.world, name, defence.dice, Disk(defence.dice))
+        self.host = SimulatedHost(defence.world, name, defence.rng, Disk(defence.rng))
         self.journal = KeptJournal()
         self.process: SimulatedLoop | None = None
         self.engine: StockEngine | None = None
@@ -289,16 +289,16 @@ class StockCluster:
         self, seed: int, *, dumps: Path | None = None, latency: tuple[float, float], **conf: Any
     ) -> None:
         self.world = World()
-        self.network = Network(self.world, dice(seed, "network"), Link(latency))
+        self.network = Network(self.world, seeded_rng(seed, "network"), Link(latency))
         self.judge = Judge(self.world, self.network)
         self.judge._slow_leaders.moved = lambda *_nodes: ()  # pysyncobj does not time its disk.
         self.names = ["node1", "node2", "node3"]
         self.acknowledged: list[bytes] = []
         self._dumps = dumps
         self._conf = conf
-        self.dice: Dice = dice(seed, "faults")
+        self.rng: Rng = seeded_rng(seed, "faults")
         pysyncobj.syncobj.monotonicTime = self.world.read_clock
-        pysyncobj.syncobj.random = dice(seed, "elections")
+        pysyncobj.syncobj.random = seeded_rng(seed, "elections")
         self.nodes = [StockNode(name, self) for name in self.names]
         for node in self.nodes:
             node.start()

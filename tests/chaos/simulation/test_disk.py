@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.chaos.simulation.hosts.clock import dice
+from quorate.chaos.simulation.hosts.clock import seeded_rng
 from quorate.chaos.simulation.hosts.disk import Disk, SimulatedStorage
 from quorate.cluster.snapshots.file import FrameDamaged
 
@@ -13,7 +13,7 @@ NAME = "1.log"
 
 @pytest.fixture(params=range(20))
 def disk(request: pytest.FixtureRequest) -> Disk:
-    disk = Disk(dice(request.param, "disk"))
+    disk = Disk(seeded_rng(request.param, "disk"))
     disk.create(NAME)
     disk.append(NAME, b"durable")
     return disk
@@ -50,7 +50,7 @@ def test_what_was_not_synced_is_torn_or_zeros_after_a_power_cut(disk: Disk) -> N
 def test_a_kill_keeps_what_was_written_as_not_yet_durable() -> None:
     outcomes = set()
     for seed in range(40):
-        disk = Disk(dice(seed, "disk"))
+        disk = Disk(seeded_rng(seed, "disk"))
         disk.create(NAME)
         disk.interrupt(lambda disk=disk: disk.append(NAME, b"under way"))  # type: ignore[misc]
         file = disk.files[NAME]

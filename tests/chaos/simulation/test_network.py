@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorate.chaos.simulation.hosts.clock import World, dice
+from quorate.chaos.simulation.hosts.clock import World, seeded_rng
 from quorate.chaos.simulation.hosts.event_loop import SimulatedLoop
 from quorate.chaos.simulation.hosts.network import Link, Network
 
@@ -37,7 +37,9 @@ class Pair:
 
     def __init__(self, *, split: float = 0.0) -> None:
         self.world = World()
-        self.network = Network(self.world, dice(1, "network"), Link((0.001, 0.02), split=split))
+        self.network = Network(
+            self.world, seeded_rng(1, "network"), Link((0.001, 0.02), split=split)
+        )
         self.here = SimulatedLoop(self.world, "here", sockets=self.network)
         self.there = SimulatedLoop(self.world, "there", sockets=self.network)
         self.near, self.far = Peer(), Peer()

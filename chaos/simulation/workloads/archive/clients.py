@@ -67,45 +67,45 @@ class Historian(Submitter):
         task_id = (
             command.tasks[0].id if isinstance(command, Submit) else getattr(command, "task_id", "")
         )
-        if task_id in self._rows and self.dice.random() < 0.5:
+        if task_id in self._rows and self.rng.random() < 0.5:
             return WithRows(command, self._rows[task_id])
         return command
 
     async def _add(self) -> None:
-        roll, task = self.dice, self._new_task()
-        extras = (task.extras or NO_EXTRAS)._replace(meta=roll.choice(_LABELS))
-        if self._old and roll.random() < 0.2:
-            extras = extras._replace(depends_on=(roll.choice(self._old).id,))
-        policy = task.spec.policy._replace(retention_ms=roll.choice(_RETENTIONS_MS))
+        rng, task = self.rng, self._new_task()
+        extras = (task.extras or NO_EXTRAS)._replace(meta=rng.choice(_LABELS))
+        if self._old and rng.random() < 0.2:
+            extras = extras._replace(depends_on=(rng.choice(self._old).id,))
+        policy = task.spec.policy._replace(retention_ms=rng.choice(_RETENTIONS_MS))
         task = task._replace(
             id=self._new_id(), spec=task.spec._replace(policy=policy), extras=extras
         )
         self._old.append(task)
-        if roll.random() < 0.3:
+        if rng.random() < 0.3:
             await self._read_rows(task.id)
         await self._send((task,))
-        if roll.random() < 0.5:
+        if rng.random() < 0.5:
             await self._propose(Cancel(task.id))
 
     async def _expire_keys(self) -> None:
         await self._propose(SetKeyRetention(2_000))  # The leader soon restores its own setting.
 
     def _new_id(self) -> str:
-        random_id = str(UUID(int=self.dice.getrandbits(128), version=4))
-        if self.dice.random() < 0.4:
+        random_id = str(UUID(int=self.rng.getrandbits(128), version=4))
+        if self.rng.random() < 0.4:
             return random_id
         times = [node.replica.machine.wall_time_ms for node in self.nodes if node.replica]
-        time = f"{abs(max(times, default=0) + self.dice.choice(_ID_OFFSETS_MS)):012x}"
+        time = f"{abs(max(times, default=0) + self.rng.choice(_ID_OFFSETS_MS)):012x}"
         return f"{time[:8]}-{time[8:]}-7{random_id[15:]}"
 
     async def _revisit(self) -> None:
         archived = [task for task in self._old if task.id in self._archived]
-        task = self.dice.choice(self.dice.choice((self._old, archived or self._old)))
+        task = self.rng.choice(self.rng.choice((self._old, archived or self._old)))
         await self.read(GetTask(task.id))
-        if task.id not in self._archived and self.dice.random() < 0.6:
+        if task.id not in self._archived and self.rng.random() < 0.6:
             await self._read_rows(task.id)
-        remove = self.dice.choice((RemoveDead, DeleteTask))
-        if kind := self.dice.choice((None, None, None, Retry, Retry, Cancel, remove)):
+        remove = self.rng.choice((RemoveDead, DeleteTask))
+        if kind := self.rng.choice((None, None, None, Retry, Retry, Cancel, remove)):
             await self._propose(kind(task.id))
         else:
             await self._send((task,))
@@ -116,22 +116,22 @@ class Historian(Submitter):
             self._archived |= {each.name for each in found if each.rows}
 
     async def _search(self) -> None:
-        roll = self.dice
-        queue, type_ = roll.choice((None, *QUEUES)), roll.choice((None, None, *TYPES))
+        rng = self.rng
+        queue, type_ = rng.choice((None, *QUEUES)), rng.choice((None, None, *TYPES))
         wanted = TaskFilter(
-            roll.choice(_STATUSES), queue, type_, meta=roll.choice(((), (), *_LABELS))
+            rng.choice(_STATUSES), queue, type_, meta=rng.choice(((), (), *_LABELS))
         )
         page = (await self.read(ListTasks(wanted, limit=5))).value
         if page is not None and page.next is not None:
             await self.read(ListTasks(wanted, limit=20, cursor=page.next))
         await self.read(
-            roll.choice((CountTasks(OperationKind.DELETE, wanted), ListDead(queue, type_)))
+            rng.choice((CountTasks(OperationKind.DELETE, wanted), ListDead(queue, type_)))
         )
 
     async def _act_on_many(self) -> None:
-        roll, name = self.dice, f"{self.name}-{next(self._operations)}"
-        wanted = TaskFilter(queue=roll.choice(QUEUES), meta=roll.choice(_LABELS))
-        action = roll.choice((OperationKind.RETRY, OperationKind.DELETE))
+        rng, name = self.rng, f"{self.name}-{next(self._operations)}"
+        wanted = TaskFilter(queue=rng.choice(QUEUES), meta=rng.choice(_LABELS))
+        action = rng.choice((OperationKind.RETRY, OperationKind.DELETE))
         await self._propose(ActOnTasks(name, action, wanted))
 
     async def _repeat_removal(self) -> None:
@@ -144,7 +144,7 @@ class Historian(Submitter):
             if isinstance(command, RemoveArchived)
         ]
         if removals:
-            await self._propose(self.dice.choice(removals))
+            await self._propose(self.rng.choice(removals))
 
     async def _propose(self, command: Command[Any]) -> None:
         await self.write_until_known(lambda _tag: command)

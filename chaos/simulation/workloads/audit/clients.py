@@ -28,16 +28,16 @@ class Auditor(Client):
             if self.knows(AUDIT_FROM):
                 await self._send(self._draw())
                 await self.read(ReadTrail(5))
-            if self.knows(MESSAGES_FROM) and self.dice.random() < 0.2:
+            if self.knows(MESSAGES_FROM) and self.rng.random() < 0.2:
                 await self.write(_message)
 
     async def _send(self, command: Command[Any]) -> None:
         await self.write_until_known(lambda _tag: command)
 
     def _draw(self) -> Command[Any]:
-        dice = self.dice
-        name, number = dice.choice(NAMES), dice.choice((1, 2))
-        options = tuple(TypeOptions(each, priority=dice.choice((1, 2))) for each in NAMES)
+        rng = self.rng
+        name, number = rng.choice(NAMES), rng.choice((1, 2))
+        options = tuple(TypeOptions(each, priority=rng.choice((1, 2))) for each in NAMES)
         draws: tuple[tuple[Command[Any], str | None, tuple[str, ...]], ...] = (
             (SetLimit(name, LimitSettings(number)), "ann", (name,)),
             (DeleteLimit(name), None, (name,)),
@@ -46,7 +46,7 @@ class Auditor(Client):
             (Announce(), "ann", ("",)),
             (Announce(), "shop", ("",) * FLOOD),
         )
-        command, by, targets = dice.choice(draws)
+        command, by, targets = rng.choice(draws)
         return Audited(command, command.op, by, tuple((each, "{}") for each in targets))
 
 

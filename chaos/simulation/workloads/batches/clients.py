@@ -27,7 +27,7 @@ class ItemSubmitter(Submitter):
         new = super()._new_task()
         if not self.knows(BATCH_HANDLERS_FROM):
             return new
-        return new._replace(spec=new.spec._replace(tenant=self.dice.choice(TENANTS)))
+        return new._replace(spec=new.spec._replace(tenant=self.rng.choice(TENANTS)))
 
 
 class BatchWorker(Worker):
@@ -40,7 +40,7 @@ class BatchWorker(Worker):
     async def _work(self, leases: tuple[Lease, ...]) -> bool:
         for _, group in groupby(leases, lambda each: each.batch[0] if each.batch else each.token):
             items = list(group)
-            if self.dice.random() < CRASHES:
+            if self.rng.random() < CRASHES:
                 return False
             raises = any(each.task_id.endswith(POISON) for each in items)
             await asyncio.gather(*map(self._fail if raises else self._complete, items))

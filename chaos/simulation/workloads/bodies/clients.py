@@ -32,14 +32,14 @@ class Archivist(Client):
             await self.rest(READ_SECONDS)
             asked = [each.asked for each in self.history.attempts if isinstance(each.asked, Submit)]
             if asked:
-                task = self.dice.choice(self.dice.choice(asked).tasks)
+                task = self.rng.choice(self.rng.choice(asked).tasks)
                 await self.read(GetTask(task.id), kind=RequestKind.STALE)
 
     async def _take_backups(self) -> None:
         while True:
             await self.rest(BACKUP_SECONDS)
             with suppress(QuorateError, NotServed, Broken, TimeoutError):
-                await self.back_up(self.pick(), stall_seconds=self.dice.choice(STALLS_SECONDS))
+                await self.back_up(self.pick(), stall_seconds=self.rng.choice(STALLS_SECONDS))
 
     async def back_up(self, node: SimulatedNode, *, stall_seconds: float = 0.0) -> None:
         """Take a backup from *node*, and have it checked. Raises as `ask`."""

@@ -48,9 +48,9 @@ class IdleFleet(Client):
         await self.write_until_known(partial(register, node=home.name), node=home)
         promised_until = 0.0
         while True:
-            pause = self.dice.choice(PAUSES)
+            pause = self.rng.choice(PAUSES)
             await asyncio.sleep(pause * self._interval_seconds)
-            home = self.pick() if self.dice.random() < 0.1 else home
+            home = self.pick() if self.rng.random() < 0.1 else home
             sent_at = self.world.now
             with suppress(NotServed, Broken, TimeoutError, QuorateError):
                 if not await self.ask(home, partial(self._beat, worker_id)):

@@ -36,7 +36,7 @@ class TaggedFleet(Client):
 
     async def _submit(self, tags: tuple[str, ...]) -> None:
         for burst in count():
-            await self.write_until_known(partial(self._burst, burst, self.dice.choice(tags)))
+            await self.write_until_known(partial(self._burst, burst, self.rng.choice(tags)))
             await self.rest(0.8)
 
     def _burst(self, burst: int, tag: str, attempt: str) -> Submit:

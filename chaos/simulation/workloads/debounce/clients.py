@@ -23,12 +23,12 @@ class Editor(Client):
             await self.rest(0.05)
             if not self.knows(DEBOUNCE_FROM):
                 continue
-            is_late = self.dice.random() < 0.3
-            edit = max(1, number - self.dice.randrange(RECENT)) if is_late else number
+            is_late = self.rng.random() < 0.3
+            edit = max(1, number - self.rng.randrange(RECENT)) if is_late else number
             task_id = await self._submit(edit)
             if task_id is not None and task_id not in tasks:
                 tasks.append(task_id)
-            if tasks and self.dice.random() < 0.3:
+            if tasks and self.rng.random() < 0.3:
                 await self._steer(tasks)
 
     async def _submit(self, edit: int) -> str | None:
@@ -48,6 +48,6 @@ class Editor(Client):
         return attempt.value.tasks[0].task_id if isinstance(attempt.value, Submitted) else None
 
     async def _steer(self, tasks: list[str]) -> None:
-        is_cancel = self.dice.random() < 0.3
-        command = Cancel(tasks[-1]) if is_cancel else Retry(self.dice.choice(tasks[-RECENT:]))
+        is_cancel = self.rng.random() < 0.3
+        command = Cancel(tasks[-1]) if is_cancel else Retry(self.rng.choice(tasks[-RECENT:]))
         await self.write(lambda _tag: command)

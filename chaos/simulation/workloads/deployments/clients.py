@@ -36,7 +36,7 @@ class DeployedWorker(Client):
         register = partial(Register, worker_id, queues=(self.name,), types=(), tags=(), slots=1)
         await self.write_until_known(partial(register, node=home.name), node=home)
         await self.write(lambda _tag: Offer(worker_id, 1, 1, is_standing=True))
-        is_stopping = self.dice.random() < 0.5 and self.knows(STOPPING_FROM)
+        is_stopping = self.rng.random() < 0.5 and self.knows(STOPPING_FROM)
         await self.write(lambda _tag: Drain(worker_id, is_stopping=is_stopping))
 
 
@@ -50,8 +50,8 @@ class Repeater(Client):
                 await self._repeat(f"{self.name}-{number}")
 
     async def _repeat(self, task_id: str) -> None:
-        change = self.dice.choice(("timeout", "priority", "data"))
-        has_key = change != "timeout" and self.dice.random() < 0.5
+        change = self.rng.choice(("timeout", "priority", "data"))
+        has_key = change != "timeout" and self.rng.random() < 0.5
         send = partial(self._submission, task_id, has_key=has_key)
         first = await self.write_until_known(partial(send, ""))
         if not isinstance(first.value, Submitted):

@@ -47,9 +47,9 @@ class Pruner(Client):
             return
         task = (await self.read(GetTask(added.task_id), kind=RequestKind.STALE)).value
         parent = task and task.extras and task.extras.parent
-        if parent and self.dice.random() < 0.5:
+        if parent and self.rng.random() < 0.5:
             await self._send(DeleteTask(parent, descendants_in=_EVERYWHERE))
-        elif self.dice.random() < 0.1:
+        elif self.rng.random() < 0.1:
             await self._send(ActOnTasks(name, OperationKind.CANCEL, TaskFilter()))
 
     async def _prune(self) -> None:
@@ -61,23 +61,23 @@ class Pruner(Client):
                 await self._send(command)
 
     async def _choose(self, name: str) -> Command[Any] | None:
-        roll = self.dice
-        wanted = TaskFilter(roll.choice(_STATUSES), roll.choice((None, *QUEUES)))
-        is_limited = wanted.queue is not None and roll.random() < 0.5
+        rng = self.rng
+        wanted = TaskFilter(rng.choice(_STATUSES), rng.choice((None, *QUEUES)))
+        is_limited = wanted.queue is not None and rng.random() < 0.5
         queues = (wanted.queue or "",) if is_limited else _EVERYWHERE
-        match roll.choices(("cancel", "delete", "purge", "one"), (2, 1, 0.5, 4))[0]:
+        match rng.choices(("cancel", "delete", "purge", "one"), (2, 1, 0.5, 4))[0]:
             case "cancel":
                 return ActOnTasks(name, OperationKind.CANCEL, wanted)
             case "delete":
                 return ActOnTasks(name, OperationKind.DELETE, wanted, descendants_in=queues)
             case "purge":
-                return PurgeQueue(name, roll.choice(QUEUES))
+                return PurgeQueue(name, rng.choice(QUEUES))
         query = ListTasks(TaskFilter(queue=wanted.queue, type=WORKFLOW), limit=40)
         page = (await self.read(query, kind=RequestKind.STALE)).value
         parents = [] if page is None else [each for each in page.tasks if each.children]
         if not parents:
             return None
-        task = roll.choice(parents)
+        task = rng.choice(parents)
         is_dead = task.status is TaskStatus.FAILED and not task.spec.is_child
         return (RemoveDead if is_dead else DeleteTask)(task.id, descendants_in=queues)
 

@@ -52,12 +52,12 @@ class Customer(Client):
         for lease in leases[1:]:
             await self._end(lease)
         await self.rest(1.0)
-        if self.dice.random() < 0.3:
+        if self.rng.random() < 0.3:
             await self._send(
                 ActOnTasks(f"{name}/all", OperationKind.DELETE, TaskFilter(queue=name))
             )
         await self._send(EraseTenant(name, tenant_in(name)))
-        if self.dice.random() < 0.5:
+        if self.rng.random() < 0.5:
             await self.write(lambda tag: Submit(self._tasks(name, TASKS, tag)))
         await self.rest(0.5)
         for lease in leases[:1]:
@@ -90,7 +90,7 @@ class Customer(Client):
 
     async def _end(self, lease: Lease) -> None:
         run, marker = (lease.task_id, lease.token), marker_of(tenant_in(lease.task_id))
-        if self.dice.random() < 0.3:
+        if self.rng.random() < 0.3:
             await self.write(lambda tag: Fail(*run, f"{tag}{SEPARATOR.decode()}{marker}"))
         else:
             await self.write(

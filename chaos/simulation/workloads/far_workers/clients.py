@@ -91,7 +91,7 @@ class FarWorker(Client):
     async def _work(self, worker_id: str, home: SimulatedNode) -> None:
         register = partial(Register, worker_id, queues=(self.name,), types=(), tags=(), slots=TASKS)
         await self.write_until_known(partial(register, node=home.name), node=home)
-        dies_at = self.world.now + self.dice.choice((math.inf, self.dice.uniform(0, 2)))
+        dies_at = self.world.now + self.rng.choice((math.inf, self.rng.uniform(0, 2)))
         link = _Link(self._session(worker_id), self.plan.knobs["client_bytes_per_second"], dies_at)
         starts = home.starts
         if home.serve(link.serve, lambda *_: None, lambda: None):

@@ -47,11 +47,11 @@ class LimitAdmin(Client):
             await self._send(SetLimit(name, self._limit()))
         while True:
             await self.rest(5 * self.plan.pause_seconds)
-            name, queue = self.dice.choice(LIMITS), self.dice.choice(QUEUES)
+            name, queue = self.rng.choice(LIMITS), self.rng.choice(QUEUES)
             commands = SetLimit(name, self._limit()), SetQueue(queue, self._queue(queue))
-            await self._send(self.dice.choice((*commands * 4, DeleteLimit(name))))
+            await self._send(self.rng.choice((*commands * 4, DeleteLimit(name))))
             if self.plan.chosen_retries and self.knows(PAUSES_FROM):
-                await self._send(ResumeLimit(LIMITS[0], self.dice.choice((None, *TENANTS))))
+                await self._send(ResumeLimit(LIMITS[0], self.rng.choice((None, *TENANTS))))
 
     async def _choose_names(self) -> None:
         while not self.knows(DUPLICATE_SCOPES_FROM):
@@ -60,43 +60,43 @@ class LimitAdmin(Client):
             await self.rest(self.plan.pause_seconds)
             task = self._named_task()
             await self._send(Submit((task,), visible=(task.spec.queue,)))
-            if self.dice.random() < 0.3:
+            if self.rng.random() < 0.3:
                 await self._send(Cancel(task.id))
-            if self.dice.random() < 0.05:
+            if self.rng.random() < 0.05:
                 # The leader soon restores its own setting, but the older keys are gone by then.
                 await self._send(SetKeyRetention(1_000))
 
     def _named_task(self) -> NewTask:
         self._tasks += 1
-        roll = self.dice
-        name: dict[str, Any] = roll.choice(
+        rng = self.rng
+        name: dict[str, Any] = rng.choice(
             (
                 {"idempotency": Idempotency("shared", b"body")},
                 {"unique": Unique(b"shared", UniqueAmong.RECENT, 3_000, in_queue=False)},
             )
         )
-        task_id, queue = f"{self.name}-{self._tasks}", roll.choice(QUEUES)
+        task_id, queue = f"{self.name}-{self._tasks}", rng.choice(QUEUES)
         return NewTask.of(task_id, "echo", b"", "text/plain", queue=queue, delay_ms=500, **name)
 
     async def _send(self, command: Command[Any]) -> None:
         await self.write_until_known(lambda _tag: command)
 
     def _limit(self) -> LimitSettings:
-        return LimitSettings(self.dice.choice((2, 3, None)), self._rate(), self.dice.random() < 0.3)
+        return LimitSettings(self.rng.choice((2, 3, None)), self._rate(), self.rng.random() < 0.3)
 
     def _queue(self, name: str) -> QueueSettings:
-        roll = self.dice
-        if roll.random() < 0.5:
+        rng = self.rng
+        if rng.random() < 0.5:
             return NO_SETTINGS
         return QueueSettings(
-            max_concurrency=roll.choice((None, 1, 4)),
+            max_concurrency=rng.choice((None, 1, 4)),
             rate=self._rate(),
             # The writes that test each node after the last fault go to the default queue.
-            max_length=None if name == DEFAULT_QUEUE else roll.choice((None, 200)),
-            weight=roll.choice((1, 3)),
-            tenant_concurrency=roll.choice((None, 1, 2)),
-            tenant_weights=roll.choice(((), ((TENANTS[1] or "", 2),))),
+            max_length=None if name == DEFAULT_QUEUE else rng.choice((None, 200)),
+            weight=rng.choice((1, 3)),
+            tenant_concurrency=rng.choice((None, 1, 2)),
+            tenant_weights=rng.choice(((), ((TENANTS[1] or "", 2),))),
         )
 
     def _rate(self) -> Rate | None:
-        return self.dice.choice((None, None, Rate(10, 1_000, 2)))
+        return self.rng.choice((None, None, Rate(10, 1_000, 2)))

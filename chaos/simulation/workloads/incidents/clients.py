@@ -30,27 +30,27 @@ class Responder(Client):
         for number in count(1):
             await self.rest(0.05)
             if self.knows(INCIDENTS_FROM):
-                await self.dice.choice((*[self._submit] * 4, self._act, self._hasten))(number)
+                await self.rng.choice((*[self._submit] * 4, self._act, self._hasten))(number)
 
     async def _submit(self, number: int) -> None:
-        roll = self.dice
-        error = f"{roll.choice(_SERVICES)} answered HTTP {roll.choice(_CODES)}"
-        data = {FAILING: error, "order": roll.choice(_ORDERS), "note": "x" * roll.choice((0, 600))}
-        policy = Policy(roll.choice((1, 2)), Backoff(initial_ms=BACKOFF_MS))
+        rng = self.rng
+        error = f"{rng.choice(_SERVICES)} answered HTTP {rng.choice(_CODES)}"
+        data = {FAILING: error, "order": rng.choice(_ORDERS), "note": "x" * rng.choice((0, 600))}
+        policy = Policy(rng.choice((1, 2)), Backoff(initial_ms=BACKOFF_MS))
         payload = json.dumps(data).encode()
         new = partial(NewTask.of, f"{self.name}-{number}", "echo", payload, JSON, policy=policy)
         await self.write_until_known(lambda tag: Submit((new(submitted_by=tag),)))
 
     async def _hasten(self, number: int) -> None:
-        command = RunNow(f"{self.name}-{number - self.dice.randrange(12)}")
+        command = RunNow(f"{self.name}-{number - self.rng.randrange(12)}")
         await self.write(lambda _tag: command)
 
     async def _act(self, number: int) -> None:
-        roll = self.dice
-        action = roll.choice((OperationKind.DELETE, OperationKind.RETRY, OperationKind.RUN_NOW))
+        rng = self.rng
+        action = rng.choice((OperationKind.DELETE, OperationKind.RETRY, OperationKind.RUN_NOW))
         status = RETRYING if action is OperationKind.RUN_NOW else FAILED
-        wanted = TaskFilter(status, arguments=(("order", str(roll.choice(_ORDERS))),))
-        if status is FAILED and roll.random() < 0.6:
-            group = f"{roll.choice(_SERVICES)} answered HTTP …"
-            wanted = TaskFilter(status, error_group=group, error_variant=roll.choice(_CODES))
+        wanted = TaskFilter(status, arguments=(("order", str(rng.choice(_ORDERS))),))
+        if status is FAILED and rng.random() < 0.6:
+            group = f"{rng.choice(_SERVICES)} answered HTTP …"
+            wanted = TaskFilter(status, error_group=group, error_variant=rng.choice(_CODES))
         await self.write(lambda _tag: ActOnTasks(f"{self.name}-op{number}", action, wanted))

@@ -36,7 +36,7 @@ class Maintainer(Client):
         while self.world.now < self.plan.seconds:
             await self.rest(HELD_SECONDS)
             if self.knows(MAINTENANCE_FROM):
-                await self.dice.choice((self._hold, self._hold, self._refuse))()
+                await self.rng.choice((self._hold, self._hold, self._refuse))()
                 await self._lift()
         while self.knows(MAINTENANCE_FROM) and not self.is_done:
             await self.rest(0.2)
@@ -45,18 +45,18 @@ class Maintainer(Client):
 
     async def _hold(self) -> None:
         await self._send(self._operation(), BeginMaintenance(self.name))
-        for _ in range(self.dice.randint(1, 3)):
+        for _ in range(self.rng.randint(1, 3)):
             await self.rest(HELD_SECONDS / 2)
-            if self.dice.random() < 0.3:
+            if self.rng.random() < 0.3:
                 await self._send(self._operation())
             elif (asked := await self.read(ListOperations())).outcome is Outcome.OK and asked.value:
-                await self._send(CancelOperation(self.dice.choice(asked.value).id))
+                await self._send(CancelOperation(self.rng.choice(asked.value).id))
 
     async def _refuse(self) -> None:
         """Take the type from a recent task, so that children and notifications are refused too."""
         asked = await self.read(ListTasks(limit=10))
         if asked.outcome is Outcome.OK and asked.value.tasks:
-            await self._send(RefuseType(self.dice.choice(asked.value.tasks).type))
+            await self._send(RefuseType(self.rng.choice(asked.value.tasks).type))
             await self.rest(HELD_SECONDS)
 
     async def _lift(self) -> bool:
@@ -77,10 +77,10 @@ class Maintainer(Client):
 
     def _operation(self) -> Command[Any]:
         self._operations += 1
-        name, queue = f"{self.name}-{self._operations}", self.dice.choice(QUEUES)
-        if self.dice.random() < 0.3:
+        name, queue = f"{self.name}-{self._operations}", self.rng.choice(QUEUES)
+        if self.rng.random() < 0.3:
             return PurgeQueue(name, queue)
-        action = self.dice.choice((OperationKind.RETRY, OperationKind.DELETE))
+        action = self.rng.choice((OperationKind.RETRY, OperationKind.DELETE))
         return ActOnTasks(name, action, TaskFilter(queue=queue))
 
 

@@ -30,11 +30,11 @@ class Sender(Client):
             await self.rest(0.08)
             if not self.knows(MESSAGES_FROM):
                 continue
-            is_repeated = self.dice.random() < 0.2
-            message = max(1, number - self.dice.randrange(RECENT)) if is_repeated else number
+            is_repeated = self.rng.random() < 0.2
+            message = max(1, number - self.rng.randrange(RECENT)) if is_repeated else number
             if isinstance(sent := await self._send(message), Sent):
                 tasks.append(sent.task_id)
-            if tasks and self.dice.random() < 0.3:
+            if tasks and self.rng.random() < 0.3:
                 await self._steer(tasks)
 
     async def _send(self, number: int) -> object:
@@ -55,8 +55,8 @@ class Sender(Client):
         return (await self.write_until_known(command)).value
 
     async def _steer(self, tasks: list[str]) -> None:
-        is_cancel = self.dice.random() < 0.3
-        command = Cancel(tasks[-1]) if is_cancel else Retry(self.dice.choice(tasks[-RECENT:]))
+        is_cancel = self.rng.random() < 0.3
+        command = Cancel(tasks[-1]) if is_cancel else Retry(self.rng.choice(tasks[-RECENT:]))
         await self.write(lambda _tag: command)
 
 
@@ -74,8 +74,8 @@ class ChatWorker(Worker):
 
     async def _finish(self, lease: Lease) -> None:
         await self.rest(0.1)
-        run, read = (lease.task_id, lease.token), ((NAME, self.dice.choice((0, 0, 1, 1, 3))),)
-        if self.dice.random() < 0.2:
+        run, read = (lease.task_id, lease.token), ((NAME, self.rng.choice((0, 0, 1, 1, 3))),)
+        if self.rng.random() < 0.2:
             await self.write_until_known(lambda tag: Fail(*run, tag, retry=False))
         else:
             await self.write_until_known(lambda tag: Complete(*run, self.body(tag), read=read))

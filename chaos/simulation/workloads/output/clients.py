@@ -24,25 +24,25 @@ class Emitter(Worker):
         offsets = {Emit: 0, KeepLogs: 0}
         # The check of a workflow's output assumes that no batch is dropped.
         emits = self.knows(OUTPUT_FROM) and lease.type != WORKFLOW
-        for _ in range(self.dice.randint(0, 4) if emits else 0):
-            kind = self.dice.choice((Emit, Emit, KeepLogs))
+        for _ in range(self.rng.randint(0, 4) if emits else 0):
+            kind = self.rng.choice((Emit, Emit, KeepLogs))
             first = offsets[kind]
-            offsets[kind] += self.dice.randint(1, 3)
+            offsets[kind] += self.rng.randint(1, 3)
             values = tuple(
                 self.body(f"{kind.op[0]}{lease.token}/{number}")
                 if self.plan.body_bytes
                 else (b"%d/%d" % (lease.token, number)).ljust(
-                    self.dice.choice(LINE_BYTES) if kind is KeepLogs else 0
+                    self.rng.choice(LINE_BYTES) if kind is KeepLogs else 0
                 )
                 for number in range(first, offsets[kind])
             )
-            if self.dice.random() >= SKIPPED:
+            if self.rng.random() >= SKIPPED:
                 await self._send(kind(lease.task_id, lease.token, first, values))
         await super()._finish(lease)
 
     async def _send(self, batch: Emit | KeepLogs) -> None:
-        for _ in range(2 if self.dice.random() < REPEATED else 1):
-            await self.rest(self.dice.choice((0.02,) * 9 + (1.5,)))
+        for _ in range(2 if self.rng.random() < REPEATED else 1):
+            await self.rest(self.rng.choice((0.02,) * 9 + (1.5,)))
             await self.write_until_known(lambda _tag: batch)
 
 
@@ -61,9 +61,9 @@ class Follower(Client):
     async def _follow(self, task_id: str) -> None:
         cursor = BEGINNING
         for _ in range(POLLS_MAX):
-            query = GetOutput(task_id, cursor, self.dice.choice((1, 2, 100)))
+            query = GetOutput(task_id, cursor, self.rng.choice((1, 2, 100)))
             read = await self.read(
-                query, kind=self.dice.choice((RequestKind.READ, RequestKind.STALE))
+                query, kind=self.rng.choice((RequestKind.READ, RequestKind.STALE))
             )
             if read.outcome is Outcome.OK:
                 if read.value is None or read.value.status.is_final:

@@ -30,15 +30,15 @@ class Deployer(Client):
             await self.rest(self.plan.pause_seconds)
         while True:
             await self.rest(self.plan.pause_seconds)
-            await self._send(draw_change(self.dice))
+            await self._send(draw_change(self.rng))
 
     async def _send(self, command: Command[Any]) -> None:
         await self.write_until_known(lambda _tag: command)
 
 
-def draw_change(roll: Random) -> Command[Any]:
+def draw_change(rng: Random) -> Command[Any]:
     """A random command for the limit, the queue or the schedule."""
-    number, owners = roll.choice((1, 2)), roll.choice(OWNERS)
+    number, owners = rng.choice((1, 2)), rng.choice(OWNERS)
     spec = TaskSpec(TYPES[0], "text/plain", schedule=NAME)
     draws: tuple[tuple[int, Command[Any]], ...] = (
         (6, SetLimit(NAME, LimitSettings(number), owners=owners)),
@@ -50,9 +50,9 @@ def draw_change(roll: Random) -> Command[Any]:
                 NAME, Definition(Timing(every_ms=number * 1_000), b"", spec), owners=owners
             ),
         ),
-        (9, Disown(roll.choice(list(Kind)), NAME, owners)),
+        (9, Disown(rng.choice(list(Kind)), NAME, owners)),
         (1, DeleteLimit(NAME)),
         (1, SetQueue(NAME, NO_SETTINGS, owners=owners)),
         (1, DeleteSchedule(NAME)),
     )
-    return roll.choices([command for _, command in draws], [weight for weight, _ in draws])[0]
+    return rng.choices([command for _, command in draws], [weight for weight, _ in draws])[0]

@@ -43,7 +43,7 @@ class Prefetcher(Client):
         offer = Offer(worker_id, 1, 1, is_standing=True, ahead=((TYPE, 3),), ahead_timeouts=True)
         await self.write_until_known(lambda _tag: offer)
         while (held := await self.read(HeldLeases(worker_id))).outcome is Outcome.OK and held.value:
-            fate = self.dice.choice(("completes", "completes", "hangs", "kills"))
+            fate = self.rng.choice(("completes", "completes", "hangs", "kills"))
             if fate == "kills":
                 return
             await self._run(worker_id, home.name, held.value[0], hangs=fate == "hangs")

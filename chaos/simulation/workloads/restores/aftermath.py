@@ -11,7 +11,7 @@ from itertools import count, permutations
 from typing import TYPE_CHECKING, Any
 
 from quorate.chaos.simulation.clients.caller import Broken, Caller, NotServed
-from quorate.chaos.simulation.hosts.clock import World, dice
+from quorate.chaos.simulation.hosts.clock import World, seeded_rng
 from quorate.chaos.simulation.hosts.disk import Disk, SimulatedStorage
 from quorate.chaos.simulation.hosts.network import Link, Network
 from quorate.chaos.simulation.hosts.node import RAFT_PORT, NodeHost, SimulatedNode
@@ -77,13 +77,13 @@ class _Site:
 
     def __init__(self, run: Simulation) -> None:
         self._plan = plan = run.plan
-        self._dice = dice(plan.seed, "aftermath")
+        self._rng = seeded_rng(plan.seed, "aftermath")
         self.world = World()
-        self._network = Network(self.world, self._dice, Link(plan.latency, split=plan.split))
+        self._network = Network(self.world, self._rng, Link(plan.latency, split=plan.split))
         self.findings: list[Finding] = []
         self.retired: set[SimulatedNode] = set()
         self._names = [node.name for node in run.cluster.nodes]
-        self._is_replacing, self._has_secret = self._dice.choice(
+        self._is_replacing, self._has_secret = self._rng.choice(
             ((True, True), (True, True), (True, False), (False, True))
         )
         self._nodes = {
@@ -93,28 +93,28 @@ class _Site:
         for node, former in zip(self._nodes[OLD], run.cluster.nodes, strict=True):
             node.host.disk.put_back(former.host.disk.copy())
         self._booted: list[SimulatedNode] = []
-        self._writer = _Writer(self.world, self._network, "writer", self._booted, self._dice)
+        self._writer = _Writer(self.world, self._network, "writer", self._booted, self._rng)
         self._writer.known, self._writer.written_to = KnownCluster(), []
-        self._new_id = self._rescue(self._dice.randrange(len(self._names)))
+        self._new_id = self._rescue(self._rng.randrange(len(self._names)))
 
     def play(self, reboots: int) -> None:
         """Form the new cluster. Only the last boot has empty disks, which take others' places."""
         self._writer.begin()
         self._boot([NEW] * len(self._names))
         for left in reversed(range(reboots)):
-            volumes = self._dice.choice(((OLD, NEW), (OLD, NEW), (OLD,)))
-            mix = [self._dice.choice(volumes) for _ in self._names]
+            volumes = self._rng.choice(((OLD, NEW), (OLD, NEW), (OLD,)))
+            mix = [self._rng.choice(volumes) for _ in self._names]
             if not left:
-                mix = self._dice.sample([EMPTY, OLD, *[NEW] * (len(mix) - 2)], len(mix))
+                mix = self._rng.sample([EMPTY, OLD, *[NEW] * (len(mix) - 2)], len(mix))
             self._boot(mix)
 
     def _node(self, name: str, volume: str) -> SimulatedNode:
         plan = self._plan
-        disk = Disk(self._dice, sync_seconds=plan.sync_seconds)
+        disk = Disk(self._rng, sync_seconds=plan.sync_seconds)
         node = SimulatedNode(
             self.world,
             self._network,
-            NodeHost(self.world, name, self._dice, disk),
+            NodeHost(self.world, name, self._rng, disk),
             {each: f"{each}:{RAFT_PORT}" for each in self._names},
             self,
             node_id=name,
@@ -150,10 +150,10 @@ class _Site:
         old = {node.name: node for node in nodes if node in self._nodes[OLD]}
         new = {node.name for node in nodes if node in self._nodes[NEW]}
         cuts = [(a, b) for a, b in permutations(self._names, 2) if (a in new) != (b in new)]
-        self._network.cut(cuts if EMPTY in mix or self._dice.random() < 0.5 else ())
+        self._network.cut(cuts if EMPTY in mix or self._rng.random() < 0.5 else ())
         for node in nodes:
-            world.after(self._dice.random(), node.start)
-        world.run(world.now + self._dice.uniform(1, 8))
+            world.after(self._rng.random(), node.start)
+        world.run(world.now + self._rng.uniform(1, 8))
         self._network.heal(cuts)
         world.run(world.now + MEET_SECONDS)
         if self._is_replacing and self._has_secret and NEW in mix:

@@ -39,8 +39,8 @@ class ScheduleAdmin(Client):
             await self._send(self._put(name))
         while True:
             await self.rest(3 * self.plan.pause_seconds)
-            name = self.dice.choice(NAMES)
-            command = self.dice.choice(makes)(name)
+            name = self.rng.choice(NAMES)
+            command = self.rng.choice(makes)(name)
             await self._send(command)
             if isinstance(command, PauseSchedule):
                 await asyncio.sleep(PAUSED_SECONDS)
@@ -50,22 +50,22 @@ class ScheduleAdmin(Client):
         await self.write_until_known(lambda _tag: command)
 
     def _put(self, name: str) -> PutSchedule:
-        roll = self.dice
+        rng = self.rng
         left_out = QUEUE_LEFT_OUT if name == NAMES[0] else 0  # This one follows its type.
         spec = TaskSpec(
-            TYPES[0], "text/plain", roll.choice(QUEUES), left_out=left_out, schedule=name
+            TYPES[0], "text/plain", rng.choice(QUEUES), left_out=left_out, schedule=name
         )
         if name != NAMES[-1]:
             spec = spec._replace(policy=Policy(max_attempts=1, timeout_ms=TIMEOUT_MS))
         return PutSchedule(
             name,
             Definition(
-                Timing(every_ms=roll.choice((50, 50, 100, 1_000))),
+                Timing(every_ms=rng.choice((50, 50, 100, 1_000))),
                 b"",
                 spec,
-                overlap=roll.choice(list(Overlap)),
-                catch_up=roll.choice(list(CatchUp)),
-                jitter_ms=roll.choice((0, 0, 40)),
+                overlap=rng.choice(list(Overlap)),
+                catch_up=rng.choice(list(CatchUp)),
+                jitter_ms=rng.choice((0, 0, 40)),
             ),
         )
 

@@ -28,42 +28,42 @@ _WIDE = "\N{SLIGHTLY SMILING FACE}"  # It takes four bytes in UTF-8.
 _TYPE = _WIDE * 255
 
 
-def up_to(roll: Random, limit: int) -> int:
+def up_to(rng: Random, limit: int) -> int:
     """A size from 1 to *limit*. One in three is the limit, and all magnitudes occur."""
-    return limit if roll.random() < 1 / 3 else round(float(limit) ** roll.random())
+    return limit if rng.random() < 1 / 3 else round(float(limit) ** rng.random())
 
 
-def text(roll: Random, characters_max: int, *, start: str = "") -> str:
+def text(rng: Random, characters_max: int, *, start: str = "") -> str:
     """A text that begins with *start*."""
-    return start.ljust(up_to(roll, characters_max), roll.choice(("x", _WIDE)))
+    return start.ljust(up_to(rng, characters_max), rng.choice(("x", _WIDE)))
 
 
-def meta(roll: Random) -> tuple[tuple[str, str], ...]:
+def meta(rng: Random) -> tuple[tuple[str, str], ...]:
     """Metadata of up to 64 members. Half of all draws have the largest size."""
-    if roll.random() < 0.5:
+    if rng.random() < 0.5:
         return tuple((f"{at}".ljust(256, _WIDE), _WIDE * 1_024) for at in range(64))
-    members = range(up_to(roll, 64))
-    return tuple((text(roll, 256, start=f"{at}-"), text(roll, 1_024)) for at in members)
+    members = range(up_to(rng, 64))
+    return tuple((text(rng, 256, start=f"{at}-"), text(rng, 1_024)) for at in members)
 
 
-def tags(roll: Random) -> tuple[str, ...]:
+def tags(rng: Random) -> tuple[str, ...]:
     """What a task requires of its worker."""
-    return tuple(text(roll, 128, start=f"{at:02}") for at in range(up_to(roll, 32)))
+    return tuple(text(rng, 128, start=f"{at:02}") for at in range(up_to(rng, 32)))
 
 
-def large_task(roll: Random, task_id: str, queue: str) -> NewTask:
+def large_task(rng: Random, task_id: str, queue: str) -> NewTask:
     """A task whose own fields are large."""
     return NewTask.of(
         task_id,
-        text(roll, 255),
-        roll.randbytes(up_to(roll, BODY_BYTES_MAX)),
+        text(rng, 255),
+        rng.randbytes(up_to(rng, BODY_BYTES_MAX)),
         "application/octet-stream",
         queue=queue,
         policy=Policy(max_attempts=1, ttl_ms=1_000),
-        meta=meta(roll),
-        tenant=text(roll, 128),
-        key=text(roll, 255, start=task_id),
-        argument=text(roll, 255),
+        meta=meta(rng),
+        tenant=text(rng, 128),
+        key=text(rng, 255, start=task_id),
+        argument=text(rng, 255),
     )
 
 
@@ -92,19 +92,19 @@ class Maximizer(Submitter):
         await asyncio.gather(*(self.repeat(job, seconds) for job, seconds in pauses.items()))
 
     async def _set_options(self) -> None:
-        roll = self.dice
+        rng = self.rng
         options = TypeOptions(
-            _TYPE, UNSERVED, ttl_ms=up_to(roll, 3_000), requires=tags(roll), meta=meta(roll)
+            _TYPE, UNSERVED, ttl_ms=up_to(rng, 3_000), requires=tags(rng), meta=meta(rng)
         )
         await self._propose(SetTypeOptions((_TYPE,), (options,)))
 
     async def _submit_large(self) -> None:
-        await self._send((large_task(self.dice, self._name(), self.dice.choice(QUEUES)),))
+        await self._send((large_task(self.rng, self._name(), self.rng.choice(QUEUES)),))
 
     async def _submit_tiny(self) -> None:
         """Each tenant has a spec of its own, and each spec has all the options of the type."""
-        tenants = self.dice.choice((1, 2, self.plan.burst))
-        ids = [self._name() for _ in range(self.dice.randint(1, self.plan.burst))]
+        tenants = self.rng.choice((1, 2, self.plan.burst))
+        ids = [self._name() for _ in range(self.rng.randint(1, self.plan.burst))]
         self._tiny += ids
         tasks = (
             NewTask.of(
@@ -116,18 +116,18 @@ class Maximizer(Submitter):
 
     async def _put_schedule(self) -> None:
         spec = TaskSpec(_TYPE, "text/plain", left_out=ALL_LEFT_OUT, schedule=self.name)
-        payload = self.dice.randbytes(up_to(self.dice, BODY_BYTES_MAX))
+        payload = self.rng.randbytes(up_to(self.rng, BODY_BYTES_MAX))
         timing = Timing(every_ms=8_000)
         await self._propose(PutSchedule(self.name, Definition(timing, payload, spec)))
 
     async def _touch_some(self) -> None:
         """Several blocks are then due for a rewrite at the same time."""
         acts = (DeleteTask, DeleteTask, Retry)
-        chosen = self.dice.choices(self._tiny, k=4)
-        await asyncio.gather(*(self._propose(self.dice.choice(acts)(each)) for each in chosen))
+        chosen = self.rng.choices(self._tiny, k=4)
+        await asyncio.gather(*(self._propose(self.rng.choice(acts)(each)) for each in chosen))
 
     async def _act_on_many(self) -> None:
-        action = self.dice.choice((OperationKind.RETRY, OperationKind.DELETE))
+        action = self.rng.choice((OperationKind.RETRY, OperationKind.DELETE))
         await self._propose(ActOnTasks(self._name(), action, TaskFilter(queue=UNSERVED)))
 
     async def _delete_damaged(self) -> None:

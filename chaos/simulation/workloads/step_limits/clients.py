@@ -9,7 +9,7 @@ from typing import Any
 
 from quorate.chaos.simulation.clients.clients import TENANTS, Client
 from quorate.chaos.simulation.clients.worker import Worker
-from quorate.chaos.simulation.hosts.clock import dice
+from quorate.chaos.simulation.hosts.clock import seeded_rng
 from quorate.chaos.simulation.workloads.uploads.clients import Uploading
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
@@ -51,12 +51,12 @@ class AgentUser(Client):
             await self._send(self._setting(name))
         for number in count():
             await self.rest(self.plan.pause_seconds)
-            await self._submit(f"{self.name}-{number}", self.dice.choice(TENANTS))
-            if self.dice.random() < DISTURBED:
-                await self._send(Cancel(f"{self.name}-{self.dice.randint(0, number)}", force=True))
-            if self.dice.random() < DISTURBED:
-                name = self.dice.choice([*RATES])
-                await self._send(self.dice.choice((DeleteLimit, ResumeLimit, ResumeLimit))(name))
+            await self._submit(f"{self.name}-{number}", self.rng.choice(TENANTS))
+            if self.rng.random() < DISTURBED:
+                await self._send(Cancel(f"{self.name}-{self.rng.randint(0, number)}", force=True))
+            if self.rng.random() < DISTURBED:
+                name = self.rng.choice([*RATES])
+                await self._send(self.rng.choice((DeleteLimit, ResumeLimit, ResumeLimit))(name))
                 await self._send(self._setting(name))
 
     async def _submit(self, task_id: str, tenant: str | None) -> None:
@@ -67,7 +67,7 @@ class AgentUser(Client):
         await self.write_until_known(lambda _tag: command)
 
     def _setting(self, name: str) -> SetLimit:
-        rate = self.dice.choice(RATES[name])
+        rate = self.rng.choice(RATES[name])
         return SetLimit(name, LimitSettings(rate=rate, per_tenant=name == PER_TENANT))
 
 
@@ -93,12 +93,12 @@ class AgentWorker(Worker, Uploading):
         step = await self._step(lease, name)
         if step is not None and step.status is not OPEN:
             return True
-        limits = dice(0, lease.task_id).choice(DEMANDS)
+        limits = seeded_rng(0, lease.task_id).choice(DEMANDS)
         attempt = NewAttempt(1, limits=limits)
         while step is None or step.until_ms is None:
             if not await self._add(lease, NewStep(name, attempt=attempt)):
                 return False
-            if self.dice.random() < REPEATED:
+            if self.rng.random() < REPEATED:
                 await self.rest(0.5)
                 continue
             step = await self._step(lease, name)
@@ -110,13 +110,13 @@ class AgentWorker(Worker, Uploading):
         return False
 
     async def _end_call(self, lease: Lease, name: str, attempt: NewAttempt) -> bool:
-        if self.dice.random() < PAUSING:
+        if self.rng.random() < PAUSING:
             chosen: dict[str, Any] = {"retry_after_ms": 1_500, "counts": False}
             await self._add(lease, NewStep(name, error="busy", attempt=attempt._replace(**chosen)))
             chosen |= {"pause": attempt.limits[0][0], "step": name}
             await self.write_until_known(partial(Fail, lease.task_id, lease.token, **chosen))
             return False
-        if self.dice.random() < UPLOADED:
+        if self.rng.random() < UPLOADED:
             ticket = await self.upload(f"{lease.token}{name}", lease.task_id)
             if ticket and await self._add(lease, NewStep(name, ticket, uploaded_by=self.name)):
                 return True

@@ -22,17 +22,17 @@ class StoreUser(Client):
         sent: list[Write] = []
         while True:
             await self.rest(PAUSE_SECONDS)
-            bucket, roll = self.dice.choice(BUCKETS), self.dice.random()
-            if roll < 0.35 or not self.knows(STORE_FROM):
+            bucket, rng = self.rng.choice(BUCKETS), self.rng.random()
+            if rng < 0.35 or not self.knows(STORE_FROM):
                 await self._read(bucket)
-            elif roll < 0.45 and sent:
-                await self._send(self.dice.choice(sent))
+            elif rng < 0.45 and sent:
+                await self._send(self.rng.choice(sent))
             else:
                 sent.append(self._new_write(bucket, f"{self.name}-{len(sent)}"))
                 await self._send(sent[-1])
 
     async def _read(self, bucket: str) -> None:
-        known, choice = self._known[bucket], self.dice.choice
+        known, choice = self._known[bucket], self.rng.choice
         changes = ReadKeys(bucket, tuple((key, known.get(key)) for key in KEYS))
         page = ListKeys(bucket, choice((1, 3)), choice((None, *KEYS)), choice(("", *KEYS)))
         attempt = await self.read(choice((changes, changes, page)))
@@ -45,15 +45,15 @@ class StoreUser(Client):
             self._known[write.bucket][write.key] = reply.version
 
     def _new_write(self, bucket: str, write_id: str) -> Write:
-        roll, choice = self.dice.random(), self.dice.choice
+        rng, choice = self.rng.random(), self.rng.choice
         key, value = choice(KEYS), self.body(write_id)
         if_version = choice((None, 0, self._known[bucket].get(key)))
-        if roll < 0.03:
+        if rng < 0.03:
             return ClearBucket(bucket, write_id)
-        if roll < 0.2:
+        if rng < 0.2:
             return DeleteKey(bucket, key, write_id, if_version)
         is_evictable = choice((False, True))
-        if roll < 0.5:  # These pile up until the quota is reached.
+        if rng < 0.5:  # These pile up until the quota is reached.
             return PutKey("results", write_id, value, "text/plain", write_id, None, is_evictable)
-        options = choice((None, None, 100, 1_000)), is_evictable, roll > 0.9, if_version
+        options = choice((None, None, 100, 1_000)), is_evictable, rng > 0.9, if_version
         return PutKey(bucket, key, value, "text/plain", write_id, *options)

@@ -53,8 +53,8 @@ class Broadcaster(Client):
     async def _publish(self, numbers: Iterator[int], replica: Replica) -> None:
         if replica.settings.newest_version < TOPICS_FROM:
             return
-        for _ in range(self.dice.choice(BURSTS)):
-            content = (b"%d" % next(numbers)).ljust(self.dice.choice(SIZES))
+        for _ in range(self.rng.choice(BURSTS)):
+            content = (b"%d" % next(numbers)).ljust(self.rng.choice(SIZES))
             replica.topics.publish(Message(f"{self.name}.{replica.node_id}", content))
         for_peers = (len(self.nodes) - 1) * (UNSENT_BYTES_MAX + MESSAGE_BYTES_MAX)
         if replica.topics.size > BUFFER_BYTES_MAX + for_peers:
@@ -66,7 +66,7 @@ class Broadcaster(Client):
         newest: dict[str, int] = {}
         unbroken: set[str] = set()  # The topics that have had a message since the last gap.
         while not self.process.is_dead:
-            await asyncio.sleep(self.dice.choice(STALLS_SECONDS))
+            await asyncio.sleep(self.rng.choice(STALLS_SECONDS))
             page = buffer.page(prefix, await buffer.wait(prefix, position, 1.0))
             position = page.next
             if page.follows_gap:

@@ -26,8 +26,8 @@ class Uploading(Client):
     async def upload(self, upload_id: str, result_of: str | None = None) -> bytes | None:
         """Send an upload, and return its ticket unless that has failed."""
         numbers = []
-        for number in range(self.dice.randint(1, CHUNKS_MAX)):
-            numbers += [number] * self.dice.choices((1, 2, 0), (1, ODD, ODD / 2))[0]
+        for number in range(self.rng.randint(1, CHUNKS_MAX)):
+            numbers += [number] * self.rng.choices((1, 2, 0), (1, ODD, ODD / 2))[0]
         tickets = []
         for number in numbers:
             content = self.body(f"{self.name} {upload_id} {number}")
@@ -43,7 +43,7 @@ class Uploading(Client):
         return (await self.write_until_known(lambda _tag: command)).value
 
     def is_odd(self) -> bool:
-        return self.dice.random() < ODD
+        return self.rng.random() < ODD
 
     async def wait_for_rules(self) -> None:
         while not self.knows(LARGE_FROM):
@@ -55,7 +55,7 @@ class Uploader(Uploading):
 
     async def run(self) -> None:
         await self.wait_for_rules()
-        roll = self.dice
+        rng = self.rng
         for number in count():
             await self.rest(self.plan.pause_seconds)
             ticket = await self.upload(f"u{number}")
@@ -63,11 +63,11 @@ class Uploader(Uploading):
                 await self.send(DropUpload(self.name, f"u{number}"))
             if ticket is not None:
                 await self._submit(f"{self.name}-{number}", ticket)
-            earlier = f"{self.name}-{roll.randint(0, number)}"
-            await self.read(GetChunk(earlier, roll.randrange(2), roll.random() < 0.5))
+            earlier = f"{self.name}-{rng.randint(0, number)}"
+            await self.read(GetChunk(earlier, rng.randrange(2), rng.random() < 0.5))
 
     async def _submit(self, task_id: str, ticket: bytes) -> None:
-        policy = Policy(retention_ms=self.dice.choice(RETENTIONS_MS))
+        policy = Policy(retention_ms=self.rng.choice(RETENTIONS_MS))
         spec = TaskSpec(TYPES[0], "text/plain", QUEUES[0], policy=policy, is_large=True)
         extras = Extras(submitted_by="stranger" if self.is_odd() else self.name)
         new = NewTask(task_id, ticket, spec, extras=extras)
@@ -89,7 +89,7 @@ class LargeWorker(Worker, Uploading):
     async def _finish(self, lease: Lease) -> None:
         if lease.payload_bytes:
             await self.read(GetChunk(lease.task_id, 0))
-        if self.dice.random() < 0.5 and (
+        if self.rng.random() < 0.5 and (
             ticket := await self.upload(f"r{lease.token}", lease.task_id)
         ):
             await self.send(Complete(lease.task_id, lease.token, ticket, uploaded_by=self.name))

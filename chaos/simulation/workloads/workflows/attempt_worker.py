@@ -12,7 +12,7 @@ from math import inf
 from typing import Any, NoReturn
 
 from quorate.chaos.simulation.clients.padding import label_of
-from quorate.chaos.simulation.hosts.clock import dice
+from quorate.chaos.simulation.hosts.clock import seeded_rng
 from quorate.chaos.simulation.workloads.workflows.programs import Kind, Wait
 from quorate.chaos.simulation.workloads.workflows.step_worker import (
     Killed,
@@ -53,14 +53,14 @@ class AttemptWorker(StepWorker):
 
     def __init__(self, *given: Any) -> None:
         super().__init__(*given)
-        self._modernity = self.dice.random()
+        self._modernity = self.rng.random()
 
     async def run(self) -> None:
         share = OUTDATED / 3 if self.plan.knobs["has_trees"] else OUTDATED
         newer = SECOND_REPLAY if self._modernity < 2 * share else self.plan.newest_replay
         self.replay = FIRST_REPLAY if self._modernity < share else newer
         if self.plan.newest_replay >= THIRD_REPLAY:
-            self.code = dice(0, self.name).choice("uvw")
+            self.code = seeded_rng(0, self.name).choice("uvw")
         if self.plan.knobs["has_trees"] and self.plan.step_workers > 1:
             self.slots = 8  # Otherwise few trees would end.
         await super().run()
@@ -84,9 +84,9 @@ class _AttemptRun(Run):
 
     async def _wait(self, label: str, wait: Wait) -> bool:
         self._raised = None
-        if self._dice.random() < TIMED:
+        if self._rng.random() < TIMED:
             await self._add([NewStep(f"{TIMER_PREFIX}{label}#1", sleep_ms=0)])
-            if self._dice.random() < 0.5:
+            if self._rng.random() < 0.5:
                 await self._end(partial(Fail, *self._run))
         return await super()._wait(label, wait)
 
@@ -100,8 +100,8 @@ class _AttemptRun(Run):
         return step is None or (step.status is OPEN and step.until_ms is None)
 
     async def _call_all(self, names: list[str], *, continues: bool) -> None:
-        limits = NewAttempt(1, self._dice.choice((0, 0, 1, 3)), self._dice.choice(BACKOFFS))
-        if self._is_compensating or self._is_deadly or self._dice.random() < ANNOUNCED:
+        limits = NewAttempt(1, self._rng.choice((0, 0, 1, 3)), self._rng.choice(BACKOFFS))
+        if self._is_compensating or self._is_deadly or self._rng.random() < ANNOUNCED:
             begun = [NewStep(name, attempt=self._next(name, limits)) for name in names]
             await self._add(begun, continues=continues)
         if self._is_deadly and not self._program.emits:  # The others kill it after their steps.
@@ -115,7 +115,7 @@ class _AttemptRun(Run):
 
     async def _attempt(self, name: str, attempt: NewAttempt) -> NewStep:
         outcome = await self._have_effect(name)
-        (end,) = self._dice.choices([*ENDS], [*ENDS.values()])
+        (end,) = self._rng.choices([*ENDS], [*ENDS.values()])
         if end == "crashes":
             await self._end(partial(Fail, *self._run, has_crashed=True))
         if end == "hangs":
@@ -123,31 +123,31 @@ class _AttemptRun(Run):
         if end in ("returns", "hangs"):
             return NewStep(name, self._worker.body(outcome))
         if end == "snoozes":
-            attempt = attempt._replace(counts=False, retry_after_ms=self._dice.choice((0, 400)))
+            attempt = attempt._replace(counts=False, retry_after_ms=self._rng.choice((0, 400)))
         elif attempt.number >= (attempt.max_attempts or self._lease.max_attempts):
             return NewStep(name, error=outcome, exception=self._worker.body(outcome))
         self._raised = name, attempt
         return NewStep(name, error=outcome, attempt=attempt)
 
     async def _suspend(self, until: tuple[tuple[str, ...], ...]) -> NoReturn:
-        if self._raised is None or self._dice.random() < 0.3:
+        if self._raised is None or self._rng.random() < 0.3:
             await super()._suspend(until)
         name, attempt = self._raised
         await self._end(
             partial(
                 Fail,
                 *self._run,
-                retry=not attempt.counts or self._dice.random() < 0.8,  # Middleware may give up.
+                retry=not attempt.counts or self._rng.random() < 0.8,  # Middleware may give up.
                 retry_after_ms=attempt.retry_after_ms,
                 counts=attempt.counts,
                 step=name,
-                cursor=self._copy.cursor if self._dice.random() < 0.8 else None,
+                cursor=self._copy.cursor if self._rng.random() < 0.8 else None,
             )
         )
 
     async def _send(self, make: Callable[[str], Command[Any]]) -> None:
-        warnings = (f"warning {self._dice.randrange(3)}",) * (self._dice.random() < WARNED)
-        untimed_ms = self._dice.choice((0, 0, 300))
+        warnings = (f"warning {self._rng.randrange(3)}",) * (self._rng.random() < WARNED)
+        untimed_ms = self._rng.choice((0, 0, 300))
 
         def with_newer_fields(tag: str) -> Command[Any]:
             command = make(tag)
@@ -181,11 +181,11 @@ class _TreeRun(_AttemptRun):
         if not self._worker.knows(CHILD_IDS_FROM):
             return ()
         keys = [self._key_of(new.name) for new in news if new.task is not None]
-        return tuple(f"child-{dice(0, key).getrandbits(48):x}" for key in keys)
+        return tuple(f"child-{seeded_rng(0, key).getrandbits(48):x}" for key in keys)
 
     async def _attempt(self, name: str, attempt: NewAttempt) -> NewStep:
         new = await super()._attempt(name, attempt)
-        return new._replace(is_uncertain=new.error is not None and self._dice.random() < UNCERTAIN)
+        return new._replace(is_uncertain=new.error is not None and self._rng.random() < UNCERTAIN)
 
     async def _add(self, news: list[NewStep], *, continues: bool = False) -> None:
         knobs = self._worker.plan.knobs
@@ -203,13 +203,13 @@ class _TreeRun(_AttemptRun):
 
     def _may_say_more(self) -> bool:
         page = self._lease.steps
-        return page is not None and bool(page.resumable) and self._dice.random() < 0.5
+        return page is not None and bool(page.resumable) and self._rng.random() < 0.5
 
     def _seed_of(self, name: str) -> int:
         # A stop at a later child must wait for the earlier ones, which have been resumed.
         share = CHANGED * (1 if name.endswith("#1") else 4)
-        is_changed = dice(self._lease.token, name).random() < share
-        return dice(int(is_changed), f"{self._lease.task_id} {name}").getrandbits(32)
+        is_changed = seeded_rng(self._lease.token, name).random() < share
+        return seeded_rng(int(is_changed), f"{self._lease.task_id} {name}").getrandbits(32)
 
     def _marked(self, new: NewStep, command: AddSteps) -> NewStep:
         new = super()._marked(new, command)

@@ -78,41 +78,41 @@ class WorkflowUser(Client):
 
     async def _submit(self) -> None:
         """Submit a few tasks, which may depend on each other and on an older task."""
-        roll = self.dice
+        rng = self.rng
         known = await self._some_task((None,))
         tasks: list[NewTask] = []
-        for _ in range(roll.choice((1, 1, 2, 3))):
+        for _ in range(rng.choice((1, 1, 2, 3))):
             task = new_workflow(
                 self,
                 self._new_name(),
                 depth=0,
-                limits=some_limits(roll),
-                holds_key=roll.random() < 0.1,
-                unique=roll.choice((*[None] * 4, *_UNIQUE)),
-                depends_on=tuple(each for each in known if roll.random() < 0.35),
-                runs_anyway=roll.random() < 0.5,
+                limits=some_limits(rng),
+                holds_key=rng.random() < 0.1,
+                unique=rng.choice((*[None] * 4, *_UNIQUE)),
+                depends_on=tuple(each for each in known if rng.random() < 0.35),
+                runs_anyway=rng.random() < 0.5,
             )
             tasks.append(task)
             known.append(task.id)
         await self._send(Submit(tuple(tasks)))
 
     async def _signal(self) -> None:
-        if self._signals and self.dice.random() < REPEATED:
-            await self._send(self.dice.choice(self._signals))
+        if self._signals and self.rng.random() < REPEATED:
+            await self._send(self.rng.choice(self._signals))
             return
         for task_id in await self._some_task(_UNFINISHED):
             name = self._new_name()
-            signal = Signal(task_id, self.dice.choice(SIGNALS), self.body(name), signal_id=name)
+            signal = Signal(task_id, self.rng.choice(SIGNALS), self.body(name), signal_id=name)
             self._signals.append(signal)
             await self._send(signal)
-            kind = self.dice.choice((GetSteps, GetOutput))
+            kind = self.rng.choice((GetSteps, GetOutput))
             await self.read(kind(task_id), kind=RequestKind.STALE)
 
     async def _wake(self) -> None:
         if not self.knows(WAKING_FROM):
             return
-        if self.dice.random() < 0.2:
-            wanted = TaskFilter(TaskStatus.BLOCKED, self.dice.choice(QUEUES))
+        if self.rng.random() < 0.2:
+            wanted = TaskFilter(TaskStatus.BLOCKED, self.rng.choice(QUEUES))
             await self._send(ActOnTasks(self._new_name(), OperationKind.WAKE, wanted))
             return
         for task_id in await self._some_task(_UNFINISHED):
@@ -122,11 +122,11 @@ class WorkflowUser(Client):
         # The children of steps that were just discarded may still be undoing their work.
         recent = [each.asked for each in self.history.attempts[-100:]]
         discarding = [each for each in recent if isinstance(each, Restart | Retry)]
-        if discarding and self.dice.random() < 0.3:
-            await self._send(Cancel(self.dice.choice(discarding).task_id, force=True))
+        if discarding and self.rng.random() < 0.3:
+            await self._send(Cancel(self.rng.choice(discarding).task_id, force=True))
             return
         for task_id in await self._some_task(_UNFINISHED):
-            await self._send(Cancel(task_id, force=self.dice.random() < 0.3))
+            await self._send(Cancel(task_id, force=self.rng.random() < 0.3))
 
     async def _retry(self) -> None:
         for task_id in await (
@@ -134,8 +134,8 @@ class WorkflowUser(Client):
         ):
             page = (await self.read(GetSteps(task_id))).value
             share = 0.15 if self.plan.knobs["has_trees"] else 0.4
-            has_start = page is not None and page.steps and self.dice.random() < share
-            start = self.dice.choice(page.steps).name if has_start else None
+            has_start = page is not None and page.steps and self.rng.random() < share
+            start = self.rng.choice(page.steps).name if has_start else None
             discards = bool(start) and self.knows(DISCARDED_SIGNALS_FROM) and self._count % 3 > 0
             retry = Retry(task_id, from_step=start, discards_signals=discards)
             if self.plan.newest_replay >= THIRD_REPLAY and self.knows(THIRD_REPLAY_FROM):
@@ -146,41 +146,41 @@ class WorkflowUser(Client):
         for task_id in await self._some_root() if self.knows(FORWARD_RESUME_FROM) else ():
             page = (await self.read(GetSteps(task_id))).value
             if page is not None and page.steps:
-                start = self.dice.choice(page.steps).name
+                start = self.rng.choice(page.steps).name
                 await self._send(Retry.resuming(task_id, start, keeps_keys=True))
 
     async def _with_choices(self, retry: Retry) -> Retry:
         """Follow the advice of a stopped retry, or keep the keys."""
         task = (await self.read(GetTask(retry.task_id), kind=RequestKind.STALE)).value
-        error = task.error if task is not None and self.dice.random() < 0.7 else None
+        error = task.error if task is not None and self.rng.random() < 0.7 else None
         anew = AnewOptions.from_error(error).task_ids
-        keeps_keys = retry.from_step is None and self.dice.random() < 0.4
+        keeps_keys = retry.from_step is None and self.rng.random() < 0.4
         if self.plan.knobs["has_mending"] and self.knows(CHILD_RETRIES_FROM):
-            retry = replace(retry, visible=self.dice.choice((None, None, QUEUES[:1])))
+            retry = replace(retry, visible=self.rng.choice((None, None, QUEUES[:1])))
         return replace(retry, anew=tuple(anew), keeps_keys=keeps_keys)
 
     async def _mend(self) -> None:
         """Retry a task that is usually a child, or many failed tasks."""
         if not self.knows(CHILD_RETRIES_FROM):
             return
-        is_alone = self.dice.random() < 0.2
-        if self.dice.random() < 0.2:
+        is_alone = self.rng.random() < 0.2
+        if self.rng.random() < 0.2:
             await self._send(self._bulk_retry())
-        if self.dice.random() < 0.3:
+        if self.rng.random() < 0.3:
             await self._go_forward()
         for task_id in await self._some_task(_RETRYABLE):
             await self._send(await self._with_choices(Retry(task_id, may_be_alone=is_alone)))
 
     def _bulk_retry(self) -> ActOnTasks | RetryDead:
-        keeps_keys = self.knows(BULK_KEYS_FROM) and self.dice.random() < 0.6
-        kind = self.dice.choice(_BULK_RETRIES)
+        keeps_keys = self.knows(BULK_KEYS_FROM) and self.rng.random() < 0.6
+        kind = self.rng.choice(_BULK_RETRIES)
         if kind is OperationKind.RETRY_DEAD:
             return RetryDead(self._new_name(), keeps_keys=keeps_keys)
         wanted = TaskFilter(TaskStatus.FAILED)
         return ActOnTasks(self._new_name(), kind, wanted, keeps_keys=keeps_keys)
 
     async def _erase(self) -> None:
-        if self.knows(CHILD_RETRIES_FROM) and (tenant := self.dice.choice(TENANTS)):
+        if self.knows(CHILD_RETRIES_FROM) and (tenant := self.rng.choice(TENANTS)):
             await self._send(EraseTenant(self._new_name(), tenant))
 
     async def _delete(self) -> None:
@@ -189,16 +189,16 @@ class WorkflowUser(Client):
 
     async def _some_task(self, statuses: tuple[TaskStatus | None, ...]) -> list[str]:
         """The id of one workflow with one of the *statuses*, or none."""
-        wanted = TaskFilter(status=self.dice.choice(statuses), type=WORKFLOW)
+        wanted = TaskFilter(status=self.rng.choice(statuses), type=WORKFLOW)
         page = (await self.read(ListTasks(wanted, limit=10), kind=RequestKind.STALE)).value
-        return [self.dice.choice(page.tasks).id] if page is not None and page.tasks else []
+        return [self.rng.choice(page.tasks).id] if page is not None and page.tasks else []
 
     async def _some_root(self) -> list[str]:
         """Like `_some_task`, for a retryable task that is no child."""
-        wanted = TaskFilter(status=self.dice.choice(_RETRYABLE), type=WORKFLOW)
+        wanted = TaskFilter(status=self.rng.choice(_RETRYABLE), type=WORKFLOW)
         page = (await self.read(ListTasks(wanted, limit=30), kind=RequestKind.STALE)).value
         roots = [] if page is None else [each.id for each in page.tasks if not each.spec.is_child]
-        return [self.dice.choice(roots)] if roots else []
+        return [self.rng.choice(roots)] if roots else []
 
     async def _send(self, command: Command[Any]) -> None:
         await self.write_until_known(lambda _tag: command)

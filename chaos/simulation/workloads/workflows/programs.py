@@ -9,7 +9,7 @@ from typing import Any, Literal, NamedTuple
 
 from quorate.chaos.simulation.clients.clients import DEMANDS, QUEUES, TENANTS, Client
 from quorate.chaos.simulation.clients.padding import label_of
-from quorate.chaos.simulation.hosts.clock import Dice, dice
+from quorate.chaos.simulation.hosts.clock import Rng, seeded_rng
 from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, Backoff, NewTask, Notify, Policy
 
 WORKFLOW, DELIVERY = "workflow", "delivery"  # Task types.
@@ -62,81 +62,81 @@ class Program(NamedTuple):
 def program_of(payload: bytes) -> Program:
     """The program of the task that `new_workflow` has given this *payload*."""
     depth, seed, family = map(int, label_of(payload).split())
-    roll = dice(seed, "third replay")
-    program = _program(dice(seed, "program"), depth, family)
-    return program._replace(has_patch=roll.random() < 0.3, only_cleans_up=roll.random() < 0.3)
+    rng = seeded_rng(seed, "third replay")
+    program = _program(seeded_rng(seed, "program"), depth, family)
+    return program._replace(has_patch=rng.random() < 0.3, only_cleans_up=rng.random() < 0.3)
 
 
-def _program(roll: Dice, depth: int, family: int) -> Program:
+def _program(rng: Rng, depth: int, family: int) -> Program:
     if family == _TREE:
-        is_leaf = depth == DEPTH_MAX or roll.random() < 0.6 * depth
-        stages = (_OF_SAGAS[0], _OF_SAGAS[1]) if is_leaf else (roll.choice(_OF_TREES),)
-        undoing = _OF_SAGAS[:1] * (roll.random() < (0.4 if is_leaf else 0.1))
-        return Program(depth, stages, undoing, 0, False, roll.random() < 0.4, roll.random() < 0.7)
+        is_leaf = depth == DEPTH_MAX or rng.random() < 0.6 * depth
+        stages = (_OF_SAGAS[0], _OF_SAGAS[1]) if is_leaf else (rng.choice(_OF_TREES),)
+        undoing = _OF_SAGAS[:1] * (rng.random() < (0.4 if is_leaf else 0.1))
+        return Program(depth, stages, undoing, 0, False, rng.random() < 0.4, rng.random() < 0.7)
     if family == _SAGA:
-        waits = tuple(roll.choices(_OF_SAGAS, k=3))
-        return Program(depth, waits[:2], waits[2:], 0, roll.random() < 0.1, roll.random() < 0.3)
+        waits = tuple(rng.choices(_OF_SAGAS, k=3))
+        return Program(depth, waits[:2], waits[2:], 0, rng.random() < 0.1, rng.random() < 0.3)
     return Program(
         depth,
-        tuple(_wait(roll, depth) for _ in range(roll.randint(1, 3) - bool(depth))),
-        tuple(_wait(roll, depth + 1) for _ in range(roll.choice((0, 1, 1, 2)))),
-        restarts=roll.choice((0, 0, 0, 1, 2)),
-        is_deadly=roll.random() < 0.08,
-        emits=roll.random() < 0.5,
-        forwards=roll.random() < 0.7,
+        tuple(_wait(rng, depth) for _ in range(rng.randint(1, 3) - bool(depth))),
+        tuple(_wait(rng, depth + 1) for _ in range(rng.choice((0, 1, 1, 2)))),
+        restarts=rng.choice((0, 0, 0, 1, 2)),
+        is_deadly=rng.random() < 0.08,
+        emits=rng.random() < 0.5,
+        forwards=rng.random() < 0.7,
     )
 
 
-def _wait(roll: Dice, depth: int) -> Wait:
+def _wait(rng: Rng, depth: int) -> Wait:
     kinds = [kind for kind in _MIXED if kind != "child" or depth < DEPTH_MAX]
-    several, signal = tuple(roll.choices(kinds, k=roll.randint(2, 3))), roll.choice(SIGNALS)
+    several, signal = tuple(rng.choices(kinds, k=rng.randint(2, 3))), rng.choice(SIGNALS)
     waits = {
         Wait(("function",)): 3,
-        Wait((roll.choice(kinds[1:]),)): 3,
+        Wait((rng.choice(kinds[1:]),)): 3,
         Wait(several): 3,
         Wait(several, is_race=True): 2,
         Wait(("signal", "sleep"), is_race=True, signal=signal): 2,  # A signal with a timeout.
         Wait(("signal",), signal=signal): 0 if depth else 1,
     }
-    return roll.choices([*waits], [*waits.values()])[0]
+    return rng.choices([*waits], [*waits.values()])[0]
 
 
 def new_workflow(
     client: Client, task_id: str, *, depth: int, seed: int | None = None, **options: Any
 ) -> NewTask:
     """A task with a random program and random options, besides the given *options*."""
-    roll = client.dice
-    seed = roll.getrandbits(32) if seed is None else seed
+    rng = client.rng
+    seed = rng.getrandbits(32) if seed is None else seed
     has_sagas, has_trees = client.plan.knobs["has_sagas"], client.plan.knobs["has_trees"]
     payload = client.body(f"{depth} {seed} {has_sagas + has_trees}")
     if has_sagas:  # Few options, so that most of them run.
         policy = Policy(
-            1 if has_trees else roll.randint(1, 3),
+            1 if has_trees else rng.randint(1, 3),
             Backoff(initial_ms=200),
-            roll.choice((None, 400)),
+            rng.choice((None, 400)),
         )
         place: dict[str, Any] = {"queue": QUEUES[0]}
         if depth and client.plan.knobs["has_mending"]:
-            place = {"queue": roll.choice(QUEUES), "tenant": roll.choice(TENANTS)}
+            place = {"queue": rng.choice(QUEUES), "tenant": rng.choice(TENANTS)}
         return NewTask.of(task_id, WORKFLOW, payload, "text/plain", policy=policy, **place)
     new = NewTask.of(
         task_id,
         WORKFLOW,
         payload,
         "text/plain",
-        queue=roll.choice(QUEUES),
-        priority=roll.choice((8, 9, 9)),  # Otherwise a backlog of other tasks would hold it up.
-        delay_ms=roll.choice((0, 0, 0, 0, 800)),
+        queue=rng.choice(QUEUES),
+        priority=rng.choice((8, 9, 9)),  # Otherwise a backlog of other tasks would hold it up.
+        delay_ms=rng.choice((0, 0, 0, 0, 800)),
         policy=Policy(
-            max_attempts=roll.choice((1, 2)),
+            max_attempts=rng.choice((1, 2)),
             backoff=Backoff(initial_ms=200),
-            timeout_ms=roll.choice((None, None, 700)),
-            ttl_ms=roll.choice((None, None, None, 100, 1_500)),
-            retention_ms=roll.choice((1, 1_000, *[Policy().retention_ms] * 3)),
+            timeout_ms=rng.choice((None, None, 700)),
+            ttl_ms=rng.choice((None, None, None, 100, 1_500)),
+            retention_ms=rng.choice((1, 1_000, *[Policy().retention_ms] * 3)),
         ),
-        tenant=roll.choice((None, None, *TENANTS)),
-        key=roll.choice((*[None] * 7, "a", "w", "w")),
-        notify=roll.choice((None, None, Notify(DELIVERY), Notify(DELIVERY, ("failed",)))),
+        tenant=rng.choice((None, None, *TENANTS)),
+        key=rng.choice((*[None] * 7, "a", "w", "w")),
+        notify=rng.choice((None, None, Notify(DELIVERY), Notify(DELIVERY, ("failed",)))),
         **options,
     )
     if depth and new.spec.policy.retention_ms == Policy().retention_ms:
@@ -144,6 +144,6 @@ def new_workflow(
     return new
 
 
-def some_limits(roll: Dice) -> tuple[tuple[str, int], ...]:
+def some_limits(rng: Rng) -> tuple[tuple[str, int], ...]:
     """The units of limits that a workflow needs. Most need none."""
-    return roll.choice(((), (), (), *DEMANDS))
+    return rng.choice(((), (), (), *DEMANDS))

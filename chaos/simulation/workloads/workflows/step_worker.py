@@ -88,7 +88,7 @@ class StepWorker(Worker):
 
     def __init__(self, *given: Any) -> None:
         super().__init__(*given)
-        self.slots = self.dice.choice((1, 2, 6))
+        self.slots = self.rng.choice((1, 2, 6))
         self.copies: dict[str, _Copy] = {}  # Of the tasks that it has suspended.
 
     def new_run(self, lease: Lease) -> Run:
@@ -99,9 +99,9 @@ class StepWorker(Worker):
         await self.rest(self.plan.pause_seconds / 2)
 
     async def _work(self, leases: tuple[Lease, ...]) -> bool:
-        is_dying = self.dice.random() < CRASHED
+        is_dying = self.rng.random() < CRASHED
         try:
-            async with asyncio.timeout(self.dice.uniform(0, 0.1) if is_dying else None):
+            async with asyncio.timeout(self.rng.uniform(0, 0.1) if is_dying else None):
                 await asyncio.gather(*map(self._finish, leases))
         except (TimeoutError, Killed):
             return False
@@ -119,7 +119,7 @@ class Run:
     """One run of a workflow's handler, from the top, by the first version of replays."""
 
     def __init__(self, worker: StepWorker, lease: Lease) -> None:
-        self._worker, self._dice, self._lease = worker, worker.dice, lease
+        self._worker, self._rng, self._lease = worker, worker.rng, lease
         self._run = lease.task_id, lease.token
         self._program = program_of(lease.payload)
         self._copy = _Copy()
@@ -137,7 +137,7 @@ class Run:
         if self._copy.restarts < self._program.restarts:
             read = tuple(self._read.items())
             await self._end(lambda tag: Restart(*self._run, self._worker.body(tag), read=read))
-        size = self._dice.choice(RESULT_BYTES)
+        size = self._rng.choice(RESULT_BYTES)
         await self._end(lambda tag: Complete(*self._run, self._worker.body(tag).ljust(size)))
 
     async def _compensate(self) -> NoReturn:
@@ -190,13 +190,13 @@ class Run:
 
     async def _start(self, kinds: dict[str, Kind]) -> None:
         """Add the children and sleeps that are missing, and then run the missing functions."""
-        if self._dice.random() < RELEASED:
+        if self._rng.random() < RELEASED:
             await self._end(lambda _tag: Release(*self._run))
         missing = {name: kind for name, kind in kinds.items() if name not in self._copy.steps}
         children = [name for name, kind in missing.items() if kind == "child"]
         news = [NewStep(name, task=number) for number, name in enumerate(children)]
         for name, kind in missing.items():
-            length_ms = self._dice.choice(SLEEPS_MS)
+            length_ms = self._rng.choice(SLEEPS_MS)
             if kind == "sleep":
                 news.append(NewStep(name, sleep_ms=length_ms))
             elif kind == "date":
@@ -231,13 +231,13 @@ class Run:
         calls.append(FunctionCall(*self._run, name, self._key_of(name)))
         outcome = f"call {len(calls)}"
         # Another branch of the handler may emit while the function runs.
-        await self._emit(*self._dice.choice(((name,), (name, name), (name, None, name))))
-        await self._worker.rest(self._dice.choice(FUNCTION_SECONDS))
+        await self._emit(*self._rng.choice(((name,), (name, name), (name, None, name))))
+        await self._worker.rest(self._rng.choice(FUNCTION_SECONDS))
         return outcome
 
     async def _call(self, name: str) -> NewStep:
         outcome = await self._have_effect(name)
-        if self._dice.random() >= FAILED:
+        if self._rng.random() >= FAILED:
             return NewStep(name, self._worker.body(outcome))
         if self._lease.attempt < self._lease.max_attempts:
             await self._end(partial(Fail, *self._run))
@@ -268,7 +268,7 @@ class Run:
                 "",
                 depth=depth,
                 seed=self._seed_of(new.name),
-                limits=some_limits(self._dice),
+                limits=some_limits(self._rng),
             )
             for new in news
             if new.task is not None
@@ -313,7 +313,7 @@ class Run:
             await self._read_on()
 
     async def _read_on(self, *, from_start: bool = False) -> None:
-        known, limit = self._copy.cursor, self._dice.choice((2, 100))
+        known, limit = self._copy.cursor, self._rng.choice((2, 100))
         query = GetSteps(self._lease.task_id, None if from_start else known, limit)
         page = (await self._worker.read(query, kind=RequestKind.STALE)).value
         if page is None or (known is not None and page.next.epoch != known.epoch):
@@ -325,7 +325,7 @@ class Run:
             await self._read_on()
 
     async def _suspend(self, until: tuple[tuple[str, ...], ...]) -> NoReturn:
-        cursor = self._dice.choice((None, self._copy.cursor))
+        cursor = self._rng.choice((None, self._copy.cursor))
         self._worker.copies[self._lease.task_id] = self._copy
         await self._end(lambda _tag: Suspend(*self._run, until, cursor))
 
@@ -334,7 +334,7 @@ class Run:
         raise RunEnded
 
     async def _send(self, make: Callable[[str], Command[Any]]) -> None:
-        for repeats in range(2 if self._dice.random() < REPEATED else 1):
+        for repeats in range(2 if self._rng.random() < REPEATED else 1):
             if repeats:
                 await self._worker.rest(REPEAT_SECONDS)
             reply = (await self._worker.write_until_known(make)).value
