@@ -105,7 +105,7 @@ class Stored:
         self.payload = payload
         self.content_type = content_type
 
-    def written_in(self, format_: Format) -> bytes:
+    def serialize(self, format_: Format) -> bytes:
         """The payload in the given format."""
         if self.content_type == format_:
             return self.payload
@@ -128,7 +128,7 @@ async def serialize(value: object, format_: Format) -> bytes:
     stored: list[Stored] = []
     write(value, enc_hook=stored.append)
     size = sum(len(each.payload) for each in stored if each.content_type != format_)
-    converting = (msgspec.Raw(each.written_in(format_)) for each in stored)
+    converting = (msgspec.Raw(each.serialize(format_)) for each in stored)
     payloads = (
         converting if size <= INLINE_BYTES_MAX else iter(await run_on_thread(list, converting))
     )

@@ -237,7 +237,7 @@ def test_no_python_code_runs_for_each_value_of_usual_data(levels, sent_in, read_
     body = json.dumps(data).encode() if sent_in is Format.JSON else msgpack.packb(data)
 
     with counting_steps() as steps:
-        Stored(encode(decode(body, sent_in), sent_in), sent_in).written_in(read_in)
+        Stored(encode(decode(body, sent_in), sent_in), sent_in).serialize(read_in)
 
     assert steps.total < 500
 
