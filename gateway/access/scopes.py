@@ -317,7 +317,7 @@ async def answer(
     for item in declared.scope(query):
         await _check(replica, caller, item)
     if Hides.COUNTS in declared.hides:
-        return cast("Answered[A]", await visible_counts(read, caller.may_use, reading))
+        return cast("QueryResult[A]", await visible_counts(read, caller.may_use, reading))
     limited: Any = query
     if Hides.RECORDS in declared.hides:
         limited = replace(limited, sees=caller.may_use)

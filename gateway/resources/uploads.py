@@ -151,7 +151,7 @@ def _existing(query: GetChunk, answered: QueryResult[Chunk | None]) -> QueryResu
         if query.step is not None and "#" not in query.step:
             what += f"; a name that was used twice needs its number, as in {query.step}#1"
         raise Problem("result_unknown", f"{step}task {query.task_id} has no {what}")
-    return cast("Answered[Chunk]", answered)
+    return cast("QueryResult[Chunk]", answered)
 
 
 @resource.metrics
