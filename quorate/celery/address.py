@@ -21,11 +21,11 @@ _OTHER_CHARACTER = re.compile(r"[^A-Za-z0-9._:-]")
 
 @dataclass(frozen=True, slots=True)
 class Address:
-    """What a URL says."""
+    """A parsed `quorate://` URL."""
 
     urls: tuple[str, ...]
     token: str | None = field(repr=False)
-    prefix: str  # Of all names. It comes from the path.
+    prefix: str  # From the URL's path. The names of all queues, buckets and topics start with it.
     priority: str = "rabbitmq"
     ca_file: str | None = None
     client_cert: str | None = None
@@ -38,14 +38,14 @@ class Address:
         return valid_name(f"{self.prefix}celery.{name}")
 
     def topic(self, exchange: str, routing_key: str) -> str:
-        """The beginning of a routing key gives the beginning of its topic."""
+        """The topic of a routing key. A prefix of the key maps to a prefix of the topic."""
         name = self.bucket(exchange.removeprefix("celery."))
         return f"{name}:{_escaped(routing_key)}"[:NAME_CHARACTERS_MAX]
 
 
 @lru_cache(maxsize=64)
 def address_of(text: str) -> Address:
-    """Read a URL, or several that `;` separates. The first has the token, the path and options.
+    """Parse one URL, or several separated by `;`. The first has the token, path and options.
 
     Raises:
         ConfigurationError: the text is invalid.
@@ -63,7 +63,7 @@ def address_of(text: str) -> Address:
             raise ConfigurationError(f"unknown URL option {name!r}; use {', '.join(_OPTIONS)}")
         if name == "priority" and value not in ("rabbitmq", "redis"):
             raise ConfigurationError(f"priority must be rabbitmq or redis, not {value!r}")
-    prefix = path and f"{unquote(path.rstrip('/'))}."
+    prefix = f"{unquote(path.rstrip('/'))}." if path else ""
     return Address(parse_urls(dict.fromkeys(urls)), unquote(token) or None, prefix, **options)
 
 

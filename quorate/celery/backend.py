@@ -1,4 +1,7 @@
-"""Celery's result backend on the store. Celery makes one for each thread, so it owns nothing."""
+"""Celery's result backend, which keeps results in the cluster's key-value store.
+
+Celery creates one backend for each thread, so a backend shares the process's connection.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ from quorate.celery.values import Value, Values, ttl_of
 from quorate.celery.watches import LATE_SECONDS, Watch
 from quorate.former_names import current_name, released_name
 
-INTERVAL_SECONDS = 1.0  # How often `get` calls `on_interval`, which looks for failed parents.
+INTERVAL_SECONDS = 1.0  # How often `get` calls `on_interval`, which checks for failed parents.
 
 log = logging.getLogger(__name__)
 
@@ -105,7 +108,7 @@ class Backend(KeyValueStoreBackend):
         return partial(self._results.put, valid_name(key), value, ttl=ttl_of(seconds), **options)
 
     def _write(self, send: Callable[..., Any], *args: object) -> Any:
-        """As with Redis, the retry policy is for writes, and a read fails at once."""
+        """Run a write with retries. As with Redis, a read has no retries and fails at once."""
         return retrying(partial(self._link.run, send, *args), self._retry_policy)
 
     # Waiting.
@@ -125,7 +128,8 @@ class Backend(KeyValueStoreBackend):
         for each in self._as_they_end(leaves_of(result), **options):
             if id(each) in own:
                 yield each.id, each._cache
-        yield from ((e.id, list(e.results)) for e in result.results if isinstance(e, ResultSet))
+        groups = (child for child in result.results if isinstance(child, ResultSet))
+        yield from ((group.id, list(group.results)) for group in groups)
 
     def add_pending_result(self, result: Any, weak: bool = False) -> Any:
         """With gevent, the callbacks of `then` run although nobody calls `get`.
@@ -169,6 +173,7 @@ class Backend(KeyValueStoreBackend):
                 raise exceptions.TimeoutError("The operation timed out.")
 
     def _ends(self, results: list[Any], value: Value, on_message: Any) -> bool:
+        """Pass a stored *value* to the *results* that wait for it. Returns whether it is final."""
         meta = self.decode_result(value)
         if on_message:
             on_message(meta)
@@ -218,6 +223,7 @@ class Backend(KeyValueStoreBackend):
         return Chord(self._link, group_id, expires)
 
     def _in_order(self, outcomes: list[Value | None]) -> list[object]:
+        """The results by their index in the header. Raises `ChordError` if a member has failed."""
         members = sorted(map(self.decode, outcomes), key=lambda m: (m[0] is None, m[0] or 0))
         for _, task_id, state, result in members:
             if state in states.PROPAGATE_STATES:
@@ -243,7 +249,7 @@ def _caused(what: str, cause: BaseException) -> Exception:
 
 
 def _briefly(look_at_parents: Any) -> Any:
-    """`get` looks for failed parents again and again. An outage must not end or prolong it."""
+    """`get` checks for failed parents periodically. An outage must not end or prolong `get`."""
 
     @wraps(look_at_parents)
     def look(result: Any) -> None:

@@ -15,7 +15,7 @@ from quorate.celery.link import Link
 from quorate.cluster.errors import QuorateError
 from quorate.protocol.wire.ids import new_id
 
-HELD_SECONDS = 120.0  # For how long a temporary binding outlasts a process that has died.
+HELD_SECONDS = 120.0  # A temporary binding expires this long after its last renewal.
 RENEW_SECONDS = 10.0
 RELEASE_SECONDS = 2.0
 _PREFIX_CHARACTERS_MAX = 100  # The end of a long key is a digest.
@@ -36,7 +36,7 @@ class Binding(NamedTuple):
 
     @property
     def head(self) -> str:
-        """A text with which all matching routing keys begin."""
+        """The prefix that all matching routing keys share."""
         return "" if self.type == "fanout" else re.split(r"\.?[*#]", self.pattern)[0]
 
     def matches(self, routing_key: str) -> bool:
@@ -53,7 +53,8 @@ class Bindings:
 
     def __init__(self, link: Link) -> None:
         self._bucket = link.bucket("bindings")
-        # Each channel has its own key for a temporary binding, which ends with the last of them.
+        # The key and the renewal task of each temporary binding. Each channel stores a separate
+        # key, so the binding lasts until the last channel has released it.
         self._held: dict[Binding, tuple[str, asyncio.Task[None]]] = {}
 
     @property
@@ -100,7 +101,7 @@ class Bindings:
                 log.warning("cannot renew a binding of %s: %s", binding.queue, error)
 
     async def _stop_renewing(self, is_meant: Callable[[Binding], bool]) -> list[str]:
-        """Returns the keys, without those that a forked process has inherited."""
+        """Stop the matching renewals, and return their keys, except those inherited by a fork."""
         loop = asyncio.get_running_loop()
         held = [self._held.pop(each) for each in list(self._held) if is_meant(each)]
         own = {key: renewing for key, renewing in held if renewing.get_loop() is loop}

@@ -1,4 +1,4 @@
-"""Messages for topics. One that is too large for a topic waits in the store for its readers."""
+"""Sends messages through topics. A message that is too large for a topic goes through the store."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from quorate.celery.values import PART_BYTES, Values
 from quorate.cluster.errors import OutcomeUnknown
 from quorate.protocol.wire.ids import new_id
 
-CONTROL = ".pidbox"  # The end of the names of the exchanges and queues for remote control.
+CONTROL = ".pidbox"  # The suffix of the exchanges and queues for Celery's remote control.
 KEPT_SECONDS = 300
 
 
 def is_for_events(exchange: str) -> bool:
-    """Whether Celery sends its events to this exchange. A transport is not told its application."""
+    """Whether any Celery app sends its events to *exchange*. A transport does not know its app."""
     return exchange.endswith("celeryev") or any(
         app.configured and app.conf.event_exchange == exchange for app in _get_active_apps().copy()
     )
@@ -37,7 +37,7 @@ async def broadcast(link: Link, envelope: Envelope) -> None:
 
 
 async def received(link: Link, data: Any) -> Envelope:
-    """The message that `broadcast` has published as *data*. Raises ValueError if there is none."""
+    """Decode *data* that `broadcast` has published. Raises ValueError if that is impossible."""
     match data:
         case {"stored": str(key)}:
             (content,) = await Values(link, "broadcasts").get_many([key])

@@ -1,7 +1,8 @@
 """A chord in the store: its size, and the set of members that have ended.
 
-Every step can be repeated. The member that fills the set claims the chord, submits the body, and
-deletes the chord. If it dies in between, it is delivered again and finds its own claim.
+A member is a task of the chord's header. Every operation is safe to repeat. The last member to end
+claims the chord, submits the body, and deletes the chord. If its worker dies in between, the member
+is delivered again and finds its own claim.
 """
 
 from __future__ import annotations
@@ -32,17 +33,17 @@ class Chord:
 
     async def end_member(self, task_id: str, outcome: Value) -> list[Value | None] | None:
         """Store a member's first outcome. If it must submit the body, return all outcomes."""
-        ended = self._ended
-        count = (await ended.put(valid_name(task_id), outcome, ttl=self.ttl, final=True)).count
+        write = await self._ended.put(valid_name(task_id), outcome, ttl=self.ttl, final=True)
         chord = await self._chords.get(self._key)
-        if chord is None or count < chord.value["size"]:
+        if chord is None or write.count < chord.value["size"]:
             return None
         size = chord.value["size"] + await self._added.count()
-        if count < size or chord.value.get("claimed_by", task_id) != task_id:
+        if write.count < size or chord.value.get("claimed_by", task_id) != task_id:
             return None
         # Read before the claim, which fails if another member has begun to delete the chord.
-        entries = sorted([each async for each in ended.bucket.entries()], key=lambda e: e.version)
-        outcomes = [await ended.whole(each) for each in entries]
+        entries = [entry async for entry in self._ended.bucket.entries()]
+        entries.sort(key=lambda entry: entry.version)
+        outcomes = [await self._ended.whole(entry) for entry in entries]
         claim = chord.value | {"claimed_by": task_id}
         won = await self._chords.put(self._key, claim, ttl=self.ttl, if_version=chord.version)
         return outcomes if won else None

@@ -1,4 +1,8 @@
-"""The consumers of one channel. Stored queues share sessions; other queues have listeners."""
+"""The consumers of one kombu channel.
+
+Messages of a stored queue are Quorate tasks, which the channel's sessions lease (`leasing.py`).
+Messages of other queues arrive through topics (`listeners.py`).
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,7 @@ from quorate.cluster.constants import WORKER_QUEUES_MAX
 from quorate.worker.outcomes import Completed, Failed
 from quorate.worker.retry import SECONDS_MAX, Retry
 
-EARLY_SECONDS_MAX = 1.0  # A task may wait so long for its eta in a worker's slot.
+EARLY_SECONDS_MAX = 1.0  # How long a task may wait for its eta in a worker's slot.
 
 
 class Consumer(NamedTuple):
@@ -126,7 +130,8 @@ class Consumers:
             delivery.end(RETURNED)
 
     def _deliver(self, delivery: Delivery) -> None:
-        consumer, envelope = self._by_queue.get(delivery.queue), delivery.envelope
+        consumer = self._by_queue.get(delivery.queue)
+        envelope = delivery.envelope
         if consumer is None or delivery.has_ended or envelope is None:
             delivery.end(RETURNED)
             return

@@ -41,10 +41,10 @@ class Delivery:
     envelope: Envelope | None = None
     obstacle: Obstacle | None = None
     is_delivered: bool = False
-    is_for_worker: bool = False  # Otherwise, its consumer uses only kombu.
+    is_for_worker: bool = False  # The consumer is a Celery worker, not a plain kombu program.
     has_eta: bool = False
-    has_own_strategy: bool = False  # Its task replaces Celery's way from a message to the pool.
-    has_request: bool = False  # If so, the request reports the end, and not the acknowledgement.
+    has_own_strategy: bool = False  # The task class replaces Celery's default `Strategy`.
+    has_request: bool = False  # Celery's `Request` reports the outcome, so an ack is ignored.
     is_in_pool: bool = False
     has_started: bool = False
     has_ended: bool = False

@@ -32,7 +32,7 @@ Send = Callable[[], Coroutine[Any, Any, object]]  # It must be safe to repeat.
 
 
 class Pipeline:
-    """The writes that are not confirmed yet."""
+    """The writes that one call on many tasks has sent, and the cluster has not yet confirmed."""
 
     def __init__(self) -> None:
         self.is_open = True  # A copy of the context may outlive the call.
@@ -44,7 +44,8 @@ class Pipeline:
     def add(self, link: Link, send: Send) -> None:
         if len(self._sent) >= IN_FLIGHT_MAX:
             self.flush()
-        self._link, self.retry_policy = link, wishes.get().retry_policy
+        self._link = link
+        self.retry_policy = wishes.get().retry_policy
         self._sent[send] = link.begin(send())
 
     def flush(self) -> None:
@@ -58,7 +59,8 @@ class Pipeline:
                 raise error
 
     async def _confirm(self, send: Send) -> None:
-        first, self._sent[send] = self._sent.get(send), None
+        first = self._sent.get(send)
+        self._sent[send] = None
         await (send() if first is None else asyncio.wrap_future(first))
         self._sent.pop(send, None)
 
@@ -78,7 +80,8 @@ class ReadAhead:
         """
         if (backend.url, key) not in self._read:
             ahead = map(backend.get_key_for_task, islice(self._task_ids, self._count))
-            keys, self._count = list(dict.fromkeys([key, *ahead])), READ_MAX
+            keys = list(dict.fromkeys([key, *ahead]))
+            self._count = READ_MAX
             for each, value in zip(keys, backend.mget(keys), strict=True):
                 self._read[backend.url, each] = value
         return self._read.pop((backend.url, key))

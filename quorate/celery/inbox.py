@@ -25,7 +25,7 @@ class Inbox:
         self.urgent: deque[Work] = deque()
         self._reader, self._writer = socket_pair()
         self._is_signalled = False
-        # The I/O thread may write for as long as it knows this object.
+        # There is no `close`: the I/O thread may write for as long as it refers to this object.
         for each in (self._reader, self._writer):
             weakref.finalize(self, each.close).atexit = False
 
@@ -67,6 +67,6 @@ class Inbox:
         with suppress(BlockingIOError):
             self._reader.recv(1_024)
         self._is_signalled = False
-        if len(self.urgent) + len(self.tasks):  # It has arrived meanwhile.
+        if len(self.urgent) + len(self.tasks):  # Work has arrived meanwhile.
             self.signal()
         return None

@@ -22,13 +22,13 @@ from quorate.logs import Rarely
 from quorate.worker.session.description import Description
 
 PREFETCH_MAX = 10 * SLOTS_MAX  # Each session has a process for its heartbeats.
-FULL_SHARE = 0.9  # Some slots are always being refilled.
+FULL_SHARE = 0.9  # Sessions count as full from this share, as some slots are always being refilled.
 
 log = logging.getLogger(__name__)
 
 
 class Leasing:
-    """Use it on the thread that drains the connection."""
+    """Leases a channel's tasks. Use it on the thread that drains the connection."""
 
     def __init__(self, link: Link, inbox: Inbox, deliver: Callable[[Delivery], None]) -> None:
         self.worker: Any = None  # Celery's `Consumer`, unless the program uses only kombu.
@@ -48,15 +48,17 @@ class Leasing:
         return [each for session in sessions for each in session.deliveries.copy().values()]
 
     def set_prefetch_count(self, count: int) -> None:
-        """It applies from the next `serve`.
+        """Set the prefetch count, which applies from the next `serve`.
 
-        A worker adds 1 for each task with an eta. Such a task is due when it arrives, so this lasts
-        only a moment, and is not worth a new session.
+        A worker adds 1 for each task with an eta. Such a task is due when it arrives, so the
+        increase lasts only a moment, and is not worth a new session.
         """
         self._count = count
         if self.worker is not None:
             added = count - self.worker.initial_prefetch_count
-            etas = sum(each.has_eta for each in self.deliveries()) if added > self._raised_by else 0
+            etas = 0
+            if added > self._raised_by:
+                etas = sum(delivery.has_eta for delivery in self.deliveries())
             self._raised_by = min(max(self._raised_by, added - etas), added)
 
     def serve(self, names: Iterable[str]) -> None:
@@ -69,7 +71,7 @@ class Leasing:
             self._wanted = wanted
 
     def grow(self) -> None:
-        """Add a session if the program holds all that the others can lease, and wants more."""
+        """Add a session if the active ones are full, and the prefetch count allows more tasks."""
         slots = len(self._active) * SLOTS_MAX
         if self._wanted is None or self._wanted.slots <= slots or self._inbox.tasks:
             return
@@ -83,8 +85,9 @@ class Leasing:
 
     def retire(self) -> None:
         """Lease no more tasks."""
-        active, self._active, self._wanted = self._active, [], None
-        self._retired = [each for each in self._retired if not each.running.done()] + active
+        active, self._active = self._active, []
+        self._wanted = None
+        self._retired = [old for old in self._retired if not old.running.done()] + active
         for session in active:
             self._link.run(session.retire)
 

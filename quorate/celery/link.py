@@ -59,7 +59,7 @@ class Link:
         self._patience: Patience | None = None
 
     def limited(self, patience: Patience) -> Link:
-        """The same client for an application's calls, which may be cancelled at any point."""
+        """A copy that shares the client, and may cancel a call at any point if it times out."""
         link = copy(self)
         link._patience = patience
         return link
@@ -68,11 +68,11 @@ class Link:
         return self.client.bucket(self.address.bucket(name))
 
     def keep_running(self) -> None:
-        """Call it before work is started that goes on in the background."""
+        """Start the I/O thread. Call this before starting work that goes on in the background."""
         _portal.start()
 
     def submit_directly(self, task: Object, extras: Mapping[str, object]) -> DirectCall | None:
-        """`Caller.submit_directly`, except with a timeout, and in a task, where `run` repeats."""
+        """Try `Caller.submit_directly`. None with a timeout or in a task, which both need `run`."""
         has_timeout = wishes.get().seconds or (self._patience and self._patience.seconds)
         if has_timeout or get_current_worker_task() is not None:
             return None
@@ -80,21 +80,22 @@ class Link:
         return caller.submit_directly(task, extras) if caller else None
 
     def begin(self, work: Coroutine[Any, Any, T]) -> Future[T]:
-        """Start *work* on the thread."""
+        """Start *work* on the I/O thread."""
         return _portal.begin(work)
 
     def run(
         self, work: Callable[P, Coroutine[Any, Any, T]], *args: P.args, **kwargs: P.kwargs
     ) -> T:
-        """Run *work* on the thread, and wait for it.
+        """Run *work* on the I/O thread, and wait for it.
 
-        In a task, it is repeated until an outage is over. Celery would otherwise drop the task's
-        result, or the rest of its chain. Only the task's function can set a timeout for this.
+        In a task, *work* is repeated until an outage is over. Otherwise Celery would drop the
+        task's result, or the rest of its chain. Only the task's function can set a timeout for it.
 
         Raises:
             OperationalError: the cluster refused a request, or is unavailable.
         """
-        task, seconds = get_current_worker_task(), wishes.get().seconds
+        task = get_current_worker_task()
+        seconds = wishes.get().seconds
         is_in_task = task is not None and not task.request.is_eager
         is_spared = is_in_task and self._patience is not None and has_function_ended()
         waits = is_spared or (is_in_task and not seconds)

@@ -62,9 +62,10 @@ class Listener:
     async def _read(self, binding: Binding, messages: Subscription) -> None:
         while True:
             try:
-                if (packed := (await anext(messages)).data) is None:
-                    continue  # A publisher has tried its rights.
-                envelope = await received(self._link, packed)
+                message = await anext(messages)
+                if message.data is None:
+                    continue  # A publisher has sent it only to check its permissions.
+                envelope = await received(self._link, message.data)
             except QuorateError as error:
                 self._rarely.warn(f"cannot listen to {binding.exchange}", error)
                 await asyncio.sleep(AGAIN_SECONDS)

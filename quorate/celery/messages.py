@@ -19,7 +19,7 @@ Object = dict[str, Any]
 
 CANCELLED = "celery.cancelled"  # The type of the notification about a cancelled task.
 OTHER = "celery.message"  # The type of messages whose headers name no task.
-# A property with a UUIDv7. It tells a repeated request from a second message with the same id.
+# A property with a UUIDv7. It distinguishes a repeated request from a new message with the same id.
 SENT = "quorate_id"
 RUNS_AS = "quorate_task"  # A property of a delivered message: the id of its task in Quorate.
 OPTIONS = ("key", "key_on_failure", "tenant", "limits", "meta", "retention")
@@ -27,7 +27,7 @@ PRIORITY_MAX = 9
 TYPE_CHARACTERS_MAX = 255  # A longer name stays whole in the headers.
 _LATEST = datetime(9999, 12, 30, tzinfo=UTC)  # Rounding `datetime.max` up would overflow.
 
-# Values that are left out of a stored task. Waiting tasks depend on them, so they never change.
+# Defaults that are left out of a stored task. Stored tasks depend on them, so they must not change.
 _USUAL_HEADERS: Object = {
     **dict.fromkeys(("shadow", "eta", "expires", "group", "group_index", "parent_id")),
     "lang": "py",
@@ -55,7 +55,7 @@ class Envelope(NamedTuple):
         return str(self.headers.get("id") or self.properties.get("correlation_id"))
 
     def packed(self) -> Object:
-        """Headers may have any value that kombu's JSON has, such as a date."""
+        """The stored form. It uses kombu's JSON, because headers may have values such as dates."""
         return {"body": self.body, "envelope": json.dumps(self[1:], separators=(",", ":"))}
 
     @classmethod
@@ -100,7 +100,7 @@ def submission_of(envelope: Envelope, queue: str, address: Address) -> Object:
 
 
 def own_id(headers: Object) -> str | None:
-    """Celery's id, if the task in Quorate may have it too."""
+    """Celery's id, if the Quorate task can use it too. Retries and replacements repeat an id."""
     if headers.get("retries") or headers.get("replaced_task_nesting"):
         return None
     return normalized(str(headers.get("id")))
@@ -147,7 +147,8 @@ def _envelope_of_arguments(task: Mapping[str, Any], queue: str) -> Envelope:
             shown = {"args": repr(tuple(args)), "kwargs": repr(kwargs)}
             headers = _usual_headers(task["type"], task["id"], shown) | {"id": task["id"]}
             del headers["ignore_result"]  # The task's own setting applies.
-            body, properties = json.dumps([args, kwargs, {}]), {"correlation_id": task["id"]}
+            body = json.dumps([args, kwargs, {}])
+            properties = {"correlation_id": task["id"]}
             return Envelope(body, "application/json", "utf-8", headers, properties, "", queue)
     raise ValueError(
         f'the data of a Celery task must be {{"args": […], "kwargs": {{…}}}}, not {data!r:.80}'

@@ -1,7 +1,7 @@
 """How long a caller waits for the cluster, according to Celery's and kombu's settings.
 
-An election is waited for, unless the caller has set a timeout. A cluster that is down is not: as
-with other brokers, the call fails, and the caller's retry policy decides.
+A call waits out an election, unless the caller has set a timeout. If the whole cluster is down, the
+call fails as with other brokers, and the caller's retry policy decides.
 """
 
 from __future__ import annotations
@@ -21,18 +21,18 @@ from quorate.cluster.errors import OutcomeUnknown
 T = TypeVar("T")
 
 CONNECT_SECONDS = 4.0
-PROBE_SECONDS = 1.0  # How often a call without an answer looks whether any node is left.
+PROBE_SECONDS = 1.0  # How often a waiting call checks whether any node accepts connections.
 
 
 class Patience(NamedTuple):
-    """The limits of one attempt."""
+    """The timeouts of one attempt, from the application's settings."""
 
     seconds: float | None
     connect_seconds: float
 
 
 class Wishes(NamedTuple):
-    """The arguments of the present call."""
+    """The timeout and the retry policy that the caller has passed to the current call."""
 
     seconds: float | None = None
     retry_policy: Mapping[str, Any] | None = None
@@ -42,7 +42,7 @@ wishes = ContextVar("wishes", default=Wishes())  # noqa: B039 - It is immutable.
 
 
 def of_broker(connection: Any) -> Patience:
-    """The options have the names that the transports for Redis and RabbitMQ read."""
+    """Read a connection's timeouts, by the option names of the Redis and RabbitMQ transports."""
     option = connection.transport_options.get
     seconds = _least(*map(option, ("socket_timeout", "read_timeout", "write_timeout")))
     connect = option("socket_connect_timeout") or connection.connect_timeout
@@ -55,7 +55,7 @@ def of_backend(settings: Any) -> Patience:
 
 
 class Watchdog:
-    """Ends the calls to one cluster whose patience is over. Use it on the I/O thread."""
+    """Cancels calls that time out or whose cluster is down. Use it on the I/O thread."""
 
     def __init__(self, urls: tuple[str, ...]) -> None:
         self._urls = urls
@@ -63,7 +63,7 @@ class Watchdog:
         self._probed_at = 0.0
 
     async def run(self, work: Callable[[], Awaitable[T]], patience: Patience) -> T:
-        """Raises `OutcomeUnknown` if it has cancelled *work*."""
+        """Await *work*. Raises `OutcomeUnknown` if the watchdog has cancelled it."""
         loop = asyncio.get_running_loop()
         limit = asyncio.timeout(patience.seconds)
         is_down = has_ended = False
@@ -76,7 +76,8 @@ class Watchdog:
             nonlocal timer, is_down
             if has_ended or limit.expired() or found.cancelled():
                 return
-            if is_down := not found.result():
+            is_down = not found.result()
+            if is_down:
                 limit.reschedule(loop.time())
             else:
                 timer = loop.call_later(PROBE_SECONDS, probe)
@@ -118,12 +119,12 @@ async def _accepts(url: str, seconds: float) -> bool:
 
 
 def _least(*seconds: Any) -> float | None:
-    """Airflow's settings, for example, are texts."""
+    """The shortest timeout that is set. Settings may be strings, as they are with Airflow."""
     return min((float(each) for each in seconds if each), default=None)
 
 
 def _with_wishes(publish: Any) -> Any:
-    """kombu passes a timeout to the publish, but not to the connection and declarations before."""
+    """kombu passes a timeout to the publish, but not to the connect and declares before it."""
 
     @wraps(publish)
     def call(*args: Any, **options: Any) -> Any:

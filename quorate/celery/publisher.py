@@ -1,4 +1,4 @@
-"""Sends a message to where it belongs: to queues as a task, or to a topic."""
+"""Publishes a kombu message: as a task to each bound queue, or to a topic."""
 
 from __future__ import annotations
 
@@ -88,6 +88,7 @@ class Publisher:
     async def _store(
         self, task: Object, headers: Object, spare_id: str, sent: DirectCall | None = None
     ) -> None:
+        """Submit *task* with Celery's id if possible, and otherwise with *spare_id*."""
         call = partial(self._link.client._caller.call, "submit", extras=_EXTRAS)
         if task_id := own_id(headers):
             try:
@@ -105,8 +106,8 @@ class Publisher:
     async def _control(self, envelope: Envelope) -> None:
         link = self._link
         if task_ids := revoked_by(envelope):
-            # A refused call must revoke nothing, so an empty message tries the token's rights.
-            # The real one comes last, because a worker that misses it must find the ids.
+            # A refused call must revoke nothing, so an empty message checks permissions first.
+            # The real message comes last, because a worker that misses it must find the ids.
             await link.client.publish(link.address.topic(envelope.exchange, envelope.routing_key))
             await Revocations(link).keep(task_ids)
         await broadcast(link, envelope)
@@ -125,5 +126,6 @@ class Publisher:
 
     async def _flush(self) -> None:
         loop = asyncio.get_running_loop()
-        if own := [each for each in self._events if each.get_loop() is loop]:  # Not the parent's.
-            await asyncio.wait(own, timeout=FLUSH_SECONDS)
+        # After a fork, the set may also have tasks of the parent's loop.
+        if pending := [task for task in self._events if task.get_loop() is loop]:
+            await asyncio.wait(pending, timeout=FLUSH_SECONDS)

@@ -34,7 +34,7 @@ from quorate.conversion.scrubbing import scrubbed
 from quorate.worker.outcomes import Completed, Failed, Outcome
 
 TEXT_CHARACTERS_MAX = 7_000  # Of an error or a traceback. Each may take four bytes.
-RESULT_CHARACTERS_MAX = 100_000  # Of the text that a task shows. The backend has the whole result.
+RESULT_CHARACTERS_MAX = 100_000  # Of the result's text in the task. The backend has all of it.
 
 Gossip.compatible_transports.add("quorate")
 Mingle.compatible_transports.add("quorate")
@@ -55,8 +55,8 @@ def is_reconnecting(worker: Any) -> bool:
 def hand_over(worker: Any, name: str, delivery: Delivery, receive: Callable[[], object]) -> None:
     """Call *receive*, which passes a message to the strategy of the task *name*.
 
-    Another strategy than Celery's, such as that of celery-batches, may run a task without asking
-    its request. So it gets no task that must not start.
+    A custom strategy, such as that of celery-batches, may run a task without calling its request.
+    So a task that must not start goes to Celery's default strategy instead.
     """
     own = worker.strategies.get(name)
     if own is None or getattr(own, "__module__", None) == strategy.__name__:
@@ -83,6 +83,8 @@ def outcome_without_request(delivery: Delivery, *, is_readable: bool) -> Outcome
 
 
 class _Reporting(Request):
+    """Mixed into the class of each Celery request, to report the outcome to its `Delivery`."""
+
     delivery: Delivery
     _is_requeued = _is_revoking = False
     _despite_loss: Outcome | None = None  # Its process was lost, but Celery reports no failure.
@@ -189,6 +191,7 @@ class _Reporting(Request):
             self._end(outcome)
 
     def _end_lost_run(self) -> None:
+        """End a task whose earlier worker was lost: with its stored success, or as a failure."""
         backend = self.task.backend
         stored = backend.get_task_meta(self.id) if isinstance(backend, Backend) else {}
         if stored.get("status") == states.SUCCESS:
@@ -203,13 +206,13 @@ class _Reporting(Request):
             self.on_failure(ExceptionInfo())
 
     def _finish_success(self, result: object) -> str:
-        """Tell the chord, which a lost run may not have done. Returns the result as text."""
+        """Notify the chord, which a lost run may not have done. Returns the result as text."""
         if isinstance(backend := self.task.backend, Backend):  # Others would count it twice.
             backend.mark_as_done(self.id, result, self._context, store_result=False)
         return repr(result)[: self.task.resultrepr_maxsize]
 
     def _expects(self, kind: type, error: BaseException) -> bool:
-        """Whether `throws` names it. *kind* is right even if Celery could not pickle the error."""
+        """Whether `throws` lists *error*. *kind* is its class even if Celery cannot pickle it."""
         throws = self.task.throws or ()
         named = throws if isinstance(throws, Collection) else [throws]
         bases = (*kind.__mro__, *type(error).__mro__)

@@ -1,7 +1,7 @@
 """Keeps revocations in the store. Celery itself has them only in the memory of running workers.
 
-Each id has a key. A caller that revokes many ids stores only their list, which counts from then on.
-A worker later makes the keys, and deletes the list.
+Each revoked id has a key. A caller that revokes many ids stores them as one list, which takes
+effect at once. A worker later creates the keys, and deletes the list.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ from quorate.protocol.wire.ids import new_id, unix_ms_of, wall_ms
 KEPT = timedelta(days=30)
 # For how long a worker relies on the broadcasts alone, after it has found no revocations at all.
 EMPTY_SECONDS = 1.0
-KEYS_MAX = 100  # How many keys are made at once.
+KEYS_MAX = 100  # How many keys are created at once.
 LISTS = "_list."  # No id has a key that begins with an underscore.
-TURN = "_turn"  # The worker that has made this key works on the lists.
+TURN = "_turn"  # A lock: only the worker that has created this key unpacks the lists.
 TURN_SECONDS = 60
 
 log = logging.getLogger(__name__)
@@ -51,7 +51,7 @@ class Revocations:
         self._client = link.client
         self._values = Values(link, "revoked")
         self._bucket = self._values.bucket
-        self._lists: dict[str, set[str]] = {}  # By their keys, which have their times.
+        self._lists: dict[str, set[str]] = {}  # By key. A key includes the list's time.
         self._unpacking: asyncio.Task[None] | None = None
         self._counted_at = float("-inf")
         self._count = 0
@@ -84,7 +84,9 @@ class Revocations:
         return {by_key[key]: entry.value for key, entry in found.items()}
 
     async def _look(self) -> None:
-        self._count, lists = await self._bucket.count(), {}
+        """Count the keys, read new lists, and start to unpack the lists."""
+        self._count = await self._bucket.count()
+        lists = {}
         if self._count:
             query = {"bucket": self._bucket.name, "prefix": LISTS, "values": "false"}
             async for entry in self._client._all("keys", "entries", query):
@@ -107,7 +109,8 @@ class Revocations:
                 for start in range(0, len(task_ids), KEYS_MAX):
                     some = task_ids[start : start + KEYS_MAX]
                     times = await self._times_of(some)  # A later revocation must stay.
-                    await self._keep_each([e for e in some if times.get(e, 0) <= at_ms], at_ms)
+                    older = [task_id for task_id in some if times.get(task_id, 0) <= at_ms]
+                    await self._keep_each(older, at_ms)
                     await self._bucket.put(TURN, None, ttl=TURN_SECONDS)
                 await self._values.delete(key)
             await self._bucket.delete(TURN)
@@ -130,4 +133,6 @@ def _time_of_list(key: str) -> int:
 
 def _sent_ms(envelope: Envelope) -> int:
     sent = envelope.properties.get(SENT)
-    return (sent and unix_ms_of(sent)) or 0
+    if not sent:
+        return 0
+    return unix_ms_of(sent) or 0

@@ -29,7 +29,7 @@ def sanitize_url(url: str, mask: str = "**") -> str:
 
 
 def _sanitizing(sanitize_others: Any) -> Any:
-    """kombu's function fails on several hosts.
+    """Wrap kombu's `sanitize_url`, which fails on a URL with several hosts.
 
     The patch cannot wait for the backend's import: `celery report` shows its URL without that.
     """
@@ -69,7 +69,7 @@ def _celery_state() -> Any:
 
 
 class _AfterCelery:
-    """Celery's own import loads this module. So this finder, which finds nothing, waits for it."""
+    """An import hook that finds no modules. It waits for Celery, whose import loads this module."""
 
     def find_spec(self, *_: object, **__: object) -> None:
         if state := _celery_state():
@@ -79,7 +79,7 @@ class _AfterCelery:
 
 
 sys.meta_path = [_AfterCelery(), *sys.meta_path]
-# It has hooks for forks. If it were imported during one, only half of them would run.
+# This module registers fork hooks. If it were imported during a fork, only half of them would run.
 import_module("concurrent.futures.thread")
 before_fork(_before_fork)
 TRANSPORT_ALIASES.update(dict.fromkeys(SCHEMES, "quorate.celery.transport:Transport"))

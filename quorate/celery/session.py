@@ -24,7 +24,7 @@ from quorate.worker.outcomes import Completed, Failed, Outcome
 from quorate.worker.session.description import Description
 from quorate.worker.session.session_driver import SessionDriver
 
-MARK_SECONDS = 0.02  # Shorter tasks are not worth a write.
+MARK_SECONDS = 0.02  # A task is marked as started after this time. Shorter ones save the write.
 GATHER_SECONDS = 0.02  # Outcomes that nothing waits for are gathered, to share one write.
 CLOSE_SECONDS = 5.0
 
@@ -60,7 +60,10 @@ class ConsumerSession(SessionDriver):
         self._arrived: asyncio.Queue[Delivery] = asyncio.Queue()
         self._unmarked: deque[tuple[float, Delivery]] = deque()
         self._ended: deque[tuple[Delivery, Outcome]] = deque()
-        self._will_mark = self._will_report = self._is_gathering = self._is_retired = False
+        self._will_mark = False  # `_mark` is scheduled.
+        self._will_report = False  # `_report` is scheduled to run at once.
+        self._is_gathering = False  # `_report` is scheduled to run after `GATHER_SECONDS`.
+        self._is_retired = False
 
     async def start(self) -> None:
         self._loop = asyncio.get_running_loop()
@@ -141,7 +144,7 @@ class ConsumerSession(SessionDriver):
     def _on_cancelled(self, token: int, _status: int, _answer: object) -> None:
         self._finish(token, REVOKED)
 
-    # What `SessionDriver` leaves open.
+    # The hooks of `SessionDriver`.
 
     async def _run(self) -> None:
         try:
@@ -182,7 +185,7 @@ class ConsumerSession(SessionDriver):
             batch += [self._arrived.get_nowait() for _ in range(self._arrived.qsize())]
             for delivery in batch:
                 await self._open(delivery)
-            opened = {each: each.envelope for each in batch if each.envelope is not None}
+            opened = {item: item.envelope for item in batch if item.envelope is not None}
             try:
                 found = await self._revocations.find(list(opened.values()))
             except OUTAGES:

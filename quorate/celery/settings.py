@@ -19,7 +19,7 @@ _SHARED = "each process has one connection to a node, which it checks and renews
 _LISTENED = "these messages reach only those who listen at that moment"
 _RPC = "it applies only to rpc://"
 
-# Each setting has what applies instead.
+# The ignored settings, each with advice on what applies instead.
 OF_BROKER = {
     "broker_use_ssl": _TLS,
     "broker_failover_strategy": "the client finds the leader among all nodes",
@@ -70,7 +70,7 @@ log = logging.getLogger(__name__)
 
 
 def report_for_broker() -> None:
-    """A transport is not told its application, so this looks at all that use Quorate."""
+    """Check every Celery app that uses Quorate, because a transport does not know its app."""
     for conf in [app.conf for app in _get_active_apps().copy() if app.configured]:
         if re.search(r"\bquorates?://", f"{conf.broker_read_url} {conf.broker_write_url}"):
             for name, advice in _ignored_by_broker(conf):
@@ -79,8 +79,9 @@ def report_for_broker() -> None:
 
 def report_for_backend(conf: Any) -> None:
     name = "result_backend_transport_options"
-    for found in (*_changed(conf, OF_BACKEND), *_others(name, conf.get(name), _BACKEND_OPTIONS)):
-        _warn_once(*found)
+    ignored = (*_changed(conf, OF_BACKEND), *_others(name, conf.get(name), _BACKEND_OPTIONS))
+    for setting, advice in ignored:
+        _warn_once(setting, advice)
 
 
 def _ignored_by_broker(conf: Any) -> Iterator[tuple[str, str]]:

@@ -22,12 +22,13 @@ from celery.exceptions import SoftTimeLimitExceeded
 from kombu.asynchronous import get_event_loop
 
 ATTEMPT_SECONDS = 120.0  # Longer than any attempt to reach the cluster.
-GRACE_SECONDS = 2.0  # For the way to the next request, or to the end of the task.
+GRACE_SECONDS = 2.0  # Time to reach the next request, or the end of the task.
 AGAIN_SECONDS = 0.5
 _PLACES = 1 << 16
 _ENDINGS = {("celery.app.task", "retry"), ("celery.app.task", "replace")}
 
-# Until when each process is spared, by its id. A worker shares this memory with its forks.
+# Until when each process is spared from the hard limit, by its pid modulo `_PLACES`.
+# A worker shares this memory with its forks.
 _spared_until = memoryview(mmap.mmap(-1, 8 * _PLACES)).cast("d")
 
 
@@ -46,7 +47,7 @@ def has_function_ended() -> bool:
 
 @contextmanager
 def spared() -> Iterator[None]:
-    """Postpone the kill at a hard limit. A limit that raises ends only the `with` block."""
+    """Postpone the kill at a hard limit. The exception of a limit ends only the `with` block."""
     place = os.getpid() % _PLACES
     of_gevent = getattr(sys.modules.get("gevent"), "Timeout", SoftTimeLimitExceeded)
     _spared_until[place] = time.monotonic() + ATTEMPT_SECONDS

@@ -43,7 +43,7 @@ class _Unreadable(queue_declare_ok_t):
 
 
 class Channel(base.StdChannel):
-    """kombu passes many arguments by name, so they have its names."""
+    """An AMQP channel. Parameters have kombu's names, because kombu passes many by keyword."""
 
     def __init__(self, connection: Transport) -> None:
         self.connection = connection
@@ -93,7 +93,8 @@ class Channel(base.StdChannel):
         if self._needs_listener(binding):
             self._consumers.listen(binding)
             return
-        # Nothing may fill the queue of a subscriber that is gone. A direct binding is an address.
+        # A temporary topic binding expires, so that a dead subscriber's queue does not fill up.
+        # A direct binding is only an address, so it stays.
         is_held = queue in self._temporary and binding.type == "topic"
         if is_held:
             self._link.keep_running()
@@ -120,16 +121,16 @@ class Channel(base.StdChannel):
             return
         if options.get("if_empty") or options.get("if_unused"):
             _, messages, consumers = self.queue_declare(queue, passive=True)
-            if (options.get("if_empty") and messages) or (
-                options.get("if_unused") and consumers != 0
-            ):
+            if options.get("if_empty") and messages:
+                return
+            if options.get("if_unused") and consumers != 0:
                 return
         self._link.run(self._bindings.remove, lambda each: each.queue == queue)
         if not options.get("if_empty"):  # A message may have arrived meanwhile.
             self.queue_purge(queue)
 
     async def _counts(self, queue: str, *, is_needed: bool) -> Any:
-        """A queue's messages and consumers."""
+        """The reply to `queue_declare`, with the queue's counts of messages and consumers."""
         try:
             found = await self._link.client.queue(self._link.address.queue(queue))
         except RequestRefused as error:

@@ -1,4 +1,4 @@
-"""Serialized results in the store. One that is too large for a key is a list of further keys."""
+"""Stores serialized values of any size. A large value is split into parts under further keys."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def ttl_of(expires: float | str | None) -> float | None:
 
 
 class Values:
-    """One bucket."""
+    """A bucket whose entries hold either a value, or the list of the keys of its parts."""
 
     def __init__(self, link: Link, name: str) -> None:
         self.bucket = link.bucket(name)

@@ -11,13 +11,13 @@ from quorate.celery.link import OUTAGES
 from quorate.celery.values import Value, Values
 
 WATCHED_MAX = 100  # Tasks end roughly in order, so only the first keys are watched all the time.
-ALL_SECONDS = 1.0  # How often the others are read.
-PAUSE_SECONDS_A_KEY = 0.0005  # Between two polls, so that each finds several results.
+ALL_SECONDS = 1.0  # How often all keys are read.
+PAUSE_SECONDS_A_KEY = 0.0005  # Between two polls, so that a poll finds several results.
 LATE_SECONDS = 2.0  # How much longer than its wait a poll may hold up the caller.
 
 
 class Watch:
-    """The keys that one caller waits for. The caller deletes them from `versions`."""
+    """The keys that one caller waits for. The caller deletes finished keys from `versions`."""
 
     def __init__(self, values: Values, keys: Iterable[str]) -> None:
         self.versions = dict.fromkeys(keys, 0)
