@@ -40,17 +40,17 @@ class Address:
     def topic(self, exchange: str, routing_key: str) -> str:
         """The topic of a routing key. A prefix of the key maps to a prefix of the topic."""
         name = self.bucket(exchange.removeprefix("celery."))
-        return f"{name}:{_escaped(routing_key)}"[:NAME_CHARACTERS_MAX]
+        return f"{name}:{_escape(routing_key)}"[:NAME_CHARACTERS_MAX]
 
 
 @lru_cache(maxsize=64)
-def address_of(text: str) -> Address:
+def parse_address(text: str) -> Address:
     """Parse one URL, or several separated by `;`. The first has the token, path and options.
 
     Raises:
         ConfigurationError: the text is invalid.
     """
-    parts = [_parts_of(url.strip()) for url in text.split(";") if url.strip()] or [_parts_of("")]
+    parts = [_split_url(url.strip()) for url in text.split(";") if url.strip()] or [_split_url("")]
     urls = [
         f"{SCHEMES[scheme]}://{host}" + ("" if ":" in host.rpartition("]")[2] else f":{PORT}")
         for scheme, _, hosts, _, _ in parts
@@ -73,7 +73,7 @@ def without_token(url: str) -> str:
 
 def valid_name(text: str) -> str:
     """*text* as the name of a queue, a bucket or a key. Most names stay as they are."""
-    name = _escaped(text)
+    name = _escape(text)
     if not name[:1].isalnum():
         name = f"x{name}"
     if len(name) > NAME_CHARACTERS_MAX:
@@ -82,13 +82,13 @@ def valid_name(text: str) -> str:
     return name
 
 
-def _escaped(text: str) -> str:
-    return _OTHER_CHARACTER.sub(lambda found: f"_{ord(found[0]):x}_", text)
+def _escape(text: str) -> str:
+    return _OTHER_CHARACTER.sub(lambda match: f"_{ord(match[0]):x}_", text)
 
 
-def _parts_of(url: str) -> tuple[str, ...]:
-    if found := _URL.fullmatch(url):
-        return found.groups("")
+def _split_url(url: str) -> tuple[str, ...]:
+    if match := _URL.fullmatch(url):
+        return match.groups("")
     raise ConfigurationError(
         f"{sanitize_url(url)!r} is not a valid URL, expected one like quorate://node1:5000,node2:5000"
     )

@@ -20,12 +20,12 @@ from celery.result import AsyncResult, GroupResult, ResultSet, allow_join_result
 from celery.utils.functional import _regen
 from kombu.utils.compat import detect_environment
 
-from quorate.celery.address import address_of, valid_name
+from quorate.celery.address import parse_address, valid_name
 from quorate.celery.chords import Chord
 from quorate.celery.groups import Send, leaves_of, read_ahead, send_soon
 from quorate.celery.link import OUTAGES, ClusterUnavailable, link_to, retrying
 from quorate.celery.messages import Object
-from quorate.celery.patience import Wishes, of_backend, wishes
+from quorate.celery.patience import CallOptions, backend_timeouts, call_options
 from quorate.celery.settings import report_for_backend
 from quorate.celery.values import Value, Values, ttl_of
 from quorate.celery.watches import LATE_SECONDS, Watch
@@ -46,10 +46,10 @@ class Backend(KeyValueStoreBackend):
 
     def __init__(self, app: Any, url: str | None = None, **options: Any) -> None:
         super().__init__(app, url=url or app.conf.broker_url, **options)
-        self._unlimited = link_to(address_of(self.url))
-        self._link = self._unlimited.limited(of_backend(app.conf))
-        given = app.conf.get("result_backend_transport_options") or {}
-        self._retry_policy = self.retry_policy | given.get("retry_policy", {})
+        self._unlimited = link_to(parse_address(self.url))
+        self._link = self._unlimited.with_timeouts(backend_timeouts(app.conf))
+        transport_options = app.conf.get("result_backend_transport_options") or {}
+        self._retry_policy = self.retry_policy | transport_options.get("retry_policy", {})
         self._results = Values(self._link, "results")
         self._waiters: dict[str, Any] = {}  # See `add_pending_result`.
         report_for_backend(app.conf)
@@ -69,14 +69,14 @@ class Backend(KeyValueStoreBackend):
     # Keys.
 
     def get(self, key: str) -> Value | None:
-        ahead = read_ahead.get()
-        return ahead.get(self, key) if ahead else self.mget([key])[0]
+        prefetched = read_ahead.get()
+        return prefetched.get(self, key) if prefetched else self.mget([key])[0]
 
     def mget(self, keys: Iterable[str]) -> list[Value | None]:
         return self._link.run(self._results.get_many, list(map(valid_name, keys)))
 
     def set(self, key: str, value: Value) -> None:
-        self._write(self._putting(key, value, self.expires))
+        self._write(self._prepare_put(key, value, self.expires))
 
     def delete(self, key: str) -> None:
         send_soon(self._link, partial(self._results.delete, valid_name(key)))
@@ -96,14 +96,16 @@ class Backend(KeyValueStoreBackend):
             seconds = self.prepare_expires(self.app.conf.get("result_failure_expires"))
         key = self.get_key_for_task(task_id)
         is_success = state == states.SUCCESS
-        put = self._putting(key, self.encode(meta), seconds, final=is_success, linger=is_success)
+        put = self._prepare_put(
+            key, self.encode(meta), seconds, final=is_success, linger=is_success
+        )
         if state == states.REVOKED and request is None:  # It may be one of thousands.
             send_soon(self._link, put)
         else:
             self._write(put)
         return result
 
-    def _putting(self, key: str, value: Value, seconds: float | None, **options: bool) -> Send:
+    def _prepare_put(self, key: str, value: Value, seconds: float | None, **options: bool) -> Send:
         options.setdefault("evictable", True)
         return partial(self._results.put, valid_name(key), value, ttl=ttl_of(seconds), **options)
 
@@ -118,16 +120,16 @@ class Backend(KeyValueStoreBackend):
     ) -> Any:
         if waiter := self._waiters.pop(result.id, None):
             waiter.kill(block=False)
-        for _ in self._as_they_end([result], **options):
+        for _ in self._iter_finished([result], **options):
             pass
         return result.maybe_throw(propagate=propagate, callback=callback)
 
     def iter_native(self, result: Any, **options: Any) -> Iterator[tuple[str, Any]]:
         """Yield a group's results as they end. Nested groups come last, and are ready by then."""
-        own = {id(each) for each in result.results}
-        for each in self._as_they_end(leaves_of(result), **options):
-            if id(each) in own:
-                yield each.id, each._cache
+        direct_ids = {id(child) for child in result.results}
+        for leaf in self._iter_finished(leaves_of(result), **options):
+            if id(leaf) in direct_ids:
+                yield leaf.id, leaf._cache
         groups = (child for child in result.results if isinstance(child, ResultSet))
         yield from ((group.id, list(group.results)) for group in groups)
 
@@ -144,7 +146,7 @@ class Backend(KeyValueStoreBackend):
         self._waiters.pop(result.id, None)
         self.wait_for_pending(result, propagate=False)
 
-    def _as_they_end(
+    def _iter_finished(
         self,
         results: Iterable[Any],
         timeout: float | None = None,
@@ -164,7 +166,7 @@ class Backend(KeyValueStoreBackend):
         while watch.versions:
             seconds = min(max(until - time.monotonic(), 0), INTERVAL_SECONDS)
             for key, value in self._unlimited.run(watch.changes, seconds):
-                if value is not None and self._ends(waiting[key], value, on_message):
+                if value is not None and self._deliver_value(waiting[key], value, on_message):
                     del watch.versions[key]
                     yield from waiting[key]
             if on_interval:  # Also at the end, so that the error of a parent goes first.
@@ -172,7 +174,7 @@ class Backend(KeyValueStoreBackend):
             if watch.versions and time.monotonic() >= until:
                 raise exceptions.TimeoutError("The operation timed out.")
 
-    def _ends(self, results: list[Any], value: Value, on_message: Any) -> bool:
+    def _deliver_value(self, results: list[Any], value: Value, on_message: Any) -> bool:
         """Pass a stored *value* to the *results* that wait for it. Returns whether it is final."""
         meta = self.decode_result(value)
         if on_message:
@@ -186,10 +188,12 @@ class Backend(KeyValueStoreBackend):
     def apply_chord(self, header_result_args: Any, _body: object, **_: object) -> None:
         """Save the structure of a header with nested groups. A generator must stay unread."""
         group_id, members = header_result_args
-        if not isinstance(members, _regen) and any(isinstance(m, GroupResult) for m in members):
+        if not isinstance(members, _regen) and any(
+            isinstance(member, GroupResult) for member in members
+        ):
             saved = self.encode({"result": self.app.GroupResult(group_id, members).as_tuple()})
             key = self.get_key_for_group(group_id)
-            self._write(self._putting(key, saved, self._chord(group_id).ttl, evictable=False))
+            self._write(self._prepare_put(key, saved, self._chord(group_id).ttl, evictable=False))
 
     def set_chord_size(self, group_id: str, chord_size: int) -> None:
         self._write(self._chord(group_id).set_size, chord_size)
@@ -209,11 +213,15 @@ class Backend(KeyValueStoreBackend):
         restore = partial(self.restore_group, request.group, cache=False)
         header = retrying(restore, self._retry_policy)
         try:
-            body.delay(self._in_order(outcomes) if header is None else self._joined(header))
+            body.delay(
+                self._ordered_results(outcomes) if header is None else self._join_header(header)
+            )
         except Exception as error:
             log.exception("chord %s has failed", request.group)
-            is_known = isinstance(error, exceptions.ChordError)
-            self.chord_error_from_stack(body, error if is_known else _caused("Join error:", error))
+            is_chord_error = isinstance(error, exceptions.ChordError)
+            self.chord_error_from_stack(
+                body, error if is_chord_error else _chord_error("Join error:", error)
+            )
         self._write(chord.delete)
         if header is not None:
             self.save_group(request.group, header)  # From now on, it expires like a result.
@@ -222,15 +230,15 @@ class Backend(KeyValueStoreBackend):
         expires = self.prepare_expires(self.app.conf.get("result_chord_expires"))
         return Chord(self._link, group_id, expires)
 
-    def _in_order(self, outcomes: list[Value | None]) -> list[object]:
+    def _ordered_results(self, outcomes: list[Value | None]) -> list[object]:
         """The results by their index in the header. Raises `ChordError` if a member has failed."""
         members = sorted(map(self.decode, outcomes), key=lambda m: (m[0] is None, m[0] or 0))
         for _, task_id, state, result in members:
             if state in states.PROPAGATE_STATES:
-                raise _caused(f"Dependency {task_id} raised", self.exception_to_python(result))
+                raise _chord_error(f"Dependency {task_id} raised", self.exception_to_python(result))
         return [result for *_, result in members]
 
-    def _joined(self, header: Any) -> object:
+    def _join_header(self, header: Any) -> object:
         with allow_join_result():
             return header.join_native(timeout=self.app.conf.result_chord_join_timeout)
 
@@ -242,27 +250,27 @@ def _with_module(stored: Any, rename: Callable[[str], str]) -> Any:
     return stored
 
 
-def _caused(what: str, cause: BaseException) -> Exception:
+def _chord_error(what: str, cause: BaseException) -> Exception:
     error: Exception = exceptions.ChordError(f"{what} {cause!r}")
     error.__cause__ = cause
     return error
 
 
-def _briefly(look_at_parents: Any) -> Any:
+def _ignoring_outages(check_parents: Any) -> Any:
     """`get` checks for failed parents periodically. An outage must not end or prolong `get`."""
 
-    @wraps(look_at_parents)
-    def look(result: Any) -> None:
-        token = wishes.set(Wishes(LATE_SECONDS))
+    @wraps(check_parents)
+    def check(result: Any) -> None:
+        token = call_options.set(CallOptions(LATE_SECONDS))
         try:
-            look_at_parents(result)
+            check_parents(result)
         except ClusterUnavailable as error:
             if not isinstance(error.__cause__, OUTAGES):
                 raise  # A parent has failed with this error.
         finally:
-            wishes.reset(token)
+            call_options.reset(token)
 
-    return look
+    return check
 
 
-AsyncResult._maybe_reraise_parent_error = _briefly(AsyncResult._maybe_reraise_parent_error)
+AsyncResult._maybe_reraise_parent_error = _ignoring_outages(AsyncResult._maybe_reraise_parent_error)

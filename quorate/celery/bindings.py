@@ -41,7 +41,7 @@ class Binding(NamedTuple):
 
     def matches(self, routing_key: str) -> bool:
         if self.type == "topic":
-            return _compiled(self.pattern).fullmatch(f".{routing_key}") is not None
+            return _compile_pattern(self.pattern).fullmatch(f".{routing_key}") is not None
         return self.type == "fanout" or routing_key == self.pattern
 
 
@@ -62,8 +62,8 @@ class Bindings:
         return bool(self._held)
 
     async def add(self, binding: Binding) -> None:
-        known = await self._bucket.get(binding.key)
-        if known is None or known.value != list(binding):
+        stored = await self._bucket.get(binding.key)
+        if stored is None or stored.value != list(binding):
             await self._bucket.put(binding.key, list(binding))
 
     async def hold(self, binding: Binding) -> None:
@@ -75,22 +75,26 @@ class Bindings:
 
     async def release(self, consumed: set[str]) -> None:
         """End the temporary bindings of the queues *consumed*, and let the others expire."""
-        keys = await self._stop_renewing(lambda each: each.queue in consumed)
+        keys = await self._stop_renewing(lambda binding: binding.queue in consumed)
         await self._stop_renewing(lambda _: True)
         with suppress(QuorateError, TimeoutError):  # They expire too.
             async with asyncio.timeout(RELEASE_SECONDS):
                 await asyncio.gather(*map(self._bucket.delete, keys))
 
-    async def remove(self, is_meant: Callable[[Binding], bool]) -> None:
-        await self._stop_renewing(is_meant)
+    async def remove(self, predicate: Callable[[Binding], bool]) -> None:
+        await self._stop_renewing(predicate)
         async for entry in self._bucket.entries():
-            if is_meant(Binding(*entry.value)):
+            if predicate(Binding(*entry.value)):
                 await self._bucket.delete(entry.key)
 
     async def matching(self, exchange: str, routing_key: str) -> list[Binding]:
         prefix = valid_name(f"{exchange}::")[:_PREFIX_CHARACTERS_MAX]
-        found = [Binding(*entry.value) async for entry in self._bucket.entries(prefix)]
-        return [each for each in found if each.exchange == exchange and each.matches(routing_key)]
+        bindings = [Binding(*entry.value) async for entry in self._bucket.entries(prefix)]
+        return [
+            binding
+            for binding in bindings
+            if binding.exchange == exchange and binding.matches(routing_key)
+        ]
 
     async def _renew(self, key: str, binding: Binding) -> None:
         while True:
@@ -100,19 +104,19 @@ class Bindings:
             except QuorateError as error:
                 log.warning("cannot renew a binding of %s: %s", binding.queue, error)
 
-    async def _stop_renewing(self, is_meant: Callable[[Binding], bool]) -> list[str]:
+    async def _stop_renewing(self, predicate: Callable[[Binding], bool]) -> list[str]:
         """Stop the matching renewals, and return their keys, except those inherited by a fork."""
         loop = asyncio.get_running_loop()
-        held = [self._held.pop(each) for each in list(self._held) if is_meant(each)]
-        own = {key: renewing for key, renewing in held if renewing.get_loop() is loop}
-        for renewing in own.values():
-            renewing.cancel()
-        await asyncio.gather(*own.values(), return_exceptions=True)
-        return list(own)
+        held = [self._held.pop(binding) for binding in list(self._held) if predicate(binding)]
+        renewals = {key: renewal for key, renewal in held if renewal.get_loop() is loop}
+        for renewal in renewals.values():
+            renewal.cancel()
+        await asyncio.gather(*renewals.values(), return_exceptions=True)
+        return list(renewals)
 
 
 @lru_cache(maxsize=1_024)
-def _compiled(pattern: str) -> re.Pattern[str]:
+def _compile_pattern(pattern: str) -> re.Pattern[str]:
     """In AMQP, `*` is one word, and `#` any number of words."""
     words = pattern.split(".")
     return re.compile("".join(_WILDCARDS.get(word) or re.escape(f".{word}") for word in words))

@@ -36,7 +36,7 @@ async def broadcast(link: Link, envelope: Envelope) -> None:
         await link.client.publish(link.address.topic(envelope.exchange, envelope.routing_key), data)
 
 
-async def received(link: Link, data: Any) -> Envelope:
+async def decode_broadcast(link: Link, data: Any) -> Envelope:
     """Decode *data* that `broadcast` has published. Raises ValueError if that is impossible."""
     match data:
         case {"stored": str(key)}:

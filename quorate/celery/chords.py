@@ -43,7 +43,7 @@ class Chord:
         # Read before the claim, which fails if another member has begun to delete the chord.
         entries = [entry async for entry in self._ended.bucket.entries()]
         entries.sort(key=lambda entry: entry.version)
-        outcomes = [await self._ended.whole(entry) for entry in entries]
+        outcomes = [await self._ended.assemble(entry) for entry in entries]
         claim = chord.value | {"claimed_by": task_id}
         won = await self._chords.put(self._key, claim, ttl=self.ttl, if_version=chord.version)
         return outcomes if won else None

@@ -78,7 +78,7 @@ class Consumers:
             self._link.run(self.listeners[queue].consume, partial(self._deliver_broadcast, queue))
 
     def cancel(self, tag: str) -> None:
-        for queue in [queue for queue, each in self._by_queue.items() if each.tag == tag]:
+        for queue in [queue for queue, consumer in self._by_queue.items() if consumer.tag == tag]:
             got_tasks = self._gets_tasks(queue)
             del self._by_queue[queue]
             self.stop_listening(queue)
@@ -86,7 +86,7 @@ class Consumers:
                 continue
             self._leasing.retire()
             if self._leasing.worker is not None:  # Others need not wait for its running tasks.
-                self._give_back(lambda each: not (each.queue in self._by_queue or each.may_run))
+                self._give_back(lambda task: not (task.queue in self._by_queue or task.may_run))
             if self._by_queue:  # Later, because a shutdown cancels the other queues too.
                 self._inbox.put_urgent(self.adjust)
 
@@ -117,16 +117,16 @@ class Consumers:
             self.stop_listening(queue)
         self._by_queue.clear()
         self._leasing.retire()
-        goes_on = requests.is_reconnecting(self._leasing.worker)
-        self._give_back(lambda each: not (goes_on and each.has_started))
-        if not goes_on:
+        is_reconnecting = requests.is_reconnecting(self._leasing.worker)
+        self._give_back(lambda delivery: not (is_reconnecting and delivery.has_started))
+        if not is_reconnecting:
             self._leasing.close()
 
     def _gets_tasks(self, queue: str) -> bool:
         return queue not in self.listeners or queue in self._stored
 
-    def _give_back(self, is_meant: Callable[[Delivery], bool]) -> None:
-        for delivery in filter(is_meant, self._leasing.deliveries()):
+    def _give_back(self, predicate: Callable[[Delivery], bool]) -> None:
+        for delivery in filter(predicate, self._leasing.deliveries()):
             delivery.end(RETURNED)
 
     def _deliver(self, delivery: Delivery) -> None:

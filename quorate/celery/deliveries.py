@@ -43,7 +43,7 @@ class Delivery:
     is_delivered: bool = False
     is_for_worker: bool = False  # The consumer is a Celery worker, not a plain kombu program.
     has_eta: bool = False
-    has_own_strategy: bool = False  # The task class replaces Celery's default `Strategy`.
+    has_custom_strategy: bool = False  # The task class replaces Celery's default `Strategy`.
     has_request: bool = False  # Celery's `Request` reports the outcome, so an ack is ignored.
     is_in_pool: bool = False
     has_started: bool = False
@@ -52,7 +52,7 @@ class Delivery:
     @property
     def may_run(self) -> bool:
         """Whether it is too late to keep the task from starting."""
-        is_followed = self.is_for_worker and not self.has_own_strategy
+        is_followed = self.is_for_worker and not self.has_custom_strategy
         return self.is_in_pool if is_followed else self.is_delivered
 
     @property

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Iterable
 from typing import Any
 
-from quorate.celery.address import address_of
+from quorate.celery.address import parse_address
 from quorate.celery.link import link_to
 from quorate.celery.messages import Object
 from quorate.celery.scheme import SCHEMES
@@ -17,7 +17,7 @@ class Broker:
     """What Flower needs of a broker. The fields are those of RabbitMQ's management API."""
 
     def __init__(self, url: str) -> None:
-        self._link = link_to(address_of(url))
+        self._link = link_to(parse_address(url))
 
     async def queues(self, names: Iterable[str]) -> list[Object]:
         return await asyncio.to_thread(lambda: list(map(self._queue, names)))

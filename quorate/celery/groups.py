@@ -20,7 +20,7 @@ from celery.result import ResultSet
 from celery.worker import control
 
 from quorate.celery.link import Link, retrying
-from quorate.celery.patience import wishes
+from quorate.celery.patience import call_options
 from quorate.celery.values import Value
 from quorate.runtime import forks
 
@@ -45,7 +45,7 @@ class Pipeline:
         if len(self._sent) >= IN_FLIGHT_MAX:
             self.flush()
         self._link = link
-        self.retry_policy = wishes.get().retry_policy
+        self.retry_policy = call_options.get().retry_policy
         self._sent[send] = link.begin(send())
 
     def flush(self) -> None:
@@ -79,11 +79,11 @@ class ReadAhead:
         A cached value is returned only once, so that polling sees fresh values.
         """
         if (backend.url, key) not in self._read:
-            ahead = map(backend.get_key_for_task, islice(self._task_ids, self._count))
-            keys = list(dict.fromkeys([key, *ahead]))
+            next_keys = map(backend.get_key_for_task, islice(self._task_ids, self._count))
+            keys = list(dict.fromkeys([key, *next_keys]))
             self._count = READ_MAX
-            for each, value in zip(keys, backend.mget(keys), strict=True):
-                self._read[backend.url, each] = value
+            for batch_key, value in zip(keys, backend.mget(keys), strict=True):
+                self._read[backend.url, batch_key] = value
         return self._read.pop((backend.url, key))
 
 
@@ -95,7 +95,9 @@ def open_pipeline() -> Pipeline | None:
     """The pipeline of the present call on many tasks, if there is one."""
     pipeline = _pipeline.get()
     # A write with a timeout of its own (`seconds`) is not pipelined.
-    is_open = pipeline and pipeline.is_open and not wishes.get().seconds and forks.allows_threads()
+    is_open = (
+        pipeline and pipeline.is_open and not call_options.get().seconds and forks.allows_threads()
+    )
     return pipeline if is_open else None
 
 
@@ -108,8 +110,8 @@ def send_soon(link: Link, send: Send) -> None:
 
 
 def leaves_of(results: Iterable[Any]) -> Iterator[Any]:
-    for each in results:
-        yield from leaves_of(each) if isinstance(each, ResultSet) else [each]
+    for result in results:
+        yield from leaves_of(result) if isinstance(result, ResultSet) else [result]
 
 
 @contextmanager
@@ -135,13 +137,13 @@ def _reading_ahead(function: Any, ids_of: Callable[..., Iterable[str]]) -> Any:
     return call
 
 
-def _unread(results: Any, *_: object) -> Iterator[str]:
-    return (each.id for each in leaves_of(results) if not each._cache)
+def _uncached_ids(results: Any, *_: object) -> Iterator[str]:
+    return (result.id for result in leaves_of(results) if not result._cache)
 
 
 group.apply_async = _pipelined()(group.apply_async)
 ResultSet.forget = _pipelined()(ResultSet.forget)
 for _name in ("completed_count", "failed", "maybe_throw", "ready", "successful", "waiting"):
-    setattr(ResultSet, _name, _reading_ahead(getattr(ResultSet, _name), _unread))
+    setattr(ResultSet, _name, _reading_ahead(getattr(ResultSet, _name), _uncached_ids))
 # Each worker stores a result for each revoked id, and does nothing else meanwhile.
 control._revoke = _pipelined()(_reading_ahead(control._revoke, lambda _state, ids, *_: ids))

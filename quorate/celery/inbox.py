@@ -26,8 +26,8 @@ class Inbox:
         self._reader, self._writer = socket_pair()
         self._is_signalled = False
         # There is no `close`: the I/O thread may write for as long as it refers to this object.
-        for each in (self._reader, self._writer):
-            weakref.finalize(self, each.close).atexit = False
+        for sock in (self._reader, self._writer):
+            weakref.finalize(self, sock.close).atexit = False
 
     def fileno(self) -> int:
         return self._reader.fileno()

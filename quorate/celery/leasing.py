@@ -38,14 +38,14 @@ class Leasing:
         self._count = 0  # The latest prefetch count.
         self._raised_by = 0  # How much of it a worker has added, other than for an eta.
         self._queues: dict[str, str] = {}
-        self._wanted: Description | None = None  # With the slots of all sessions together.
+        self._description: Description | None = None  # With the slots of all sessions together.
         self._active: list[ConsumerSession] = []
         self._retired: list[ConsumerSession] = []
         self._rarely = Rarely(log)
 
     def deliveries(self) -> list[Delivery]:
         sessions = self._retired + self._active
-        return [each for session in sessions for each in session.deliveries.copy().values()]
+        return [delivery for session in sessions for delivery in session.deliveries.copy().values()]
 
     def set_prefetch_count(self, count: int) -> None:
         """Set the prefetch count, which applies from the next `serve`.
@@ -64,29 +64,29 @@ class Leasing:
     def serve(self, names: Iterable[str]) -> None:
         """Replace the sessions if the queues or the slots have changed."""
         queues = {self._link.address.queue(name): name for name in sorted(names)}
-        if queues and (wanted := self._describe(tuple(queues))) != self._wanted:
+        if queues and (description := self._describe(tuple(queues))) != self._description:
             self.retire()
             self._queues = queues
-            self._open(wanted)
-            self._wanted = wanted
+            self._open(description)
+            self._description = description
 
     def grow(self) -> None:
         """Add a session if the active ones are full, and the prefetch count allows more tasks."""
         slots = len(self._active) * SLOTS_MAX
-        if self._wanted is None or self._wanted.slots <= slots or self._inbox.tasks:
+        if self._description is None or self._description.slots <= slots or self._inbox.tasks:
             return
-        held = sum(each.is_delivered and not each.has_ended for each in self.deliveries())
+        held = sum(task.is_delivered and not task.has_ended for task in self.deliveries())
         if held < FULL_SHARE * slots:
             return
         if slots < PREFETCH_MAX:
-            self._open(self._wanted)
+            self._open(self._description)
         else:
             self._rarely.warn("cannot prefetch more", f"the limit is {PREFETCH_MAX:,} messages")
 
     def retire(self) -> None:
         """Lease no more tasks."""
         active, self._active = self._active, []
-        self._wanted = None
+        self._description = None
         self._retired = [old for old in self._retired if not old.running.done()] + active
         for session in active:
             self._link.run(session.retire)
@@ -96,11 +96,11 @@ class Leasing:
         for session in self._retired:
             self._link.run(session.close)
 
-    def _open(self, wanted: Description) -> None:
-        slots = min(wanted.slots - len(self._active) * SLOTS_MAX, SLOTS_MAX)
+    def _open(self, description: Description) -> None:
+        slots = min(description.slots - len(self._active) * SLOTS_MAX, SLOTS_MAX)
         session = ConsumerSession(
             self._link,
-            replace(wanted, slots=slots),
+            replace(description, slots=slots),
             queues=self._queues,
             reserve=max(slots - self._concurrency(), 0),
             inbox=self._inbox,

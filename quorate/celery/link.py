@@ -20,7 +20,7 @@ from kombu.utils.functional import retry_over_time
 
 from quorate.celery.address import Address
 from quorate.celery.messages import Object
-from quorate.celery.patience import Patience, Watchdog, wishes
+from quorate.celery.patience import Timeouts, Watchdog, call_options
 from quorate.celery.time_limits import has_function_ended, spared
 from quorate.client.blocking_submissions import DirectCall
 from quorate.client.client import Client
@@ -49,19 +49,19 @@ class Link:
 
     def __init__(self, address: Address) -> None:
         self.address = address
-        given = {
+        options = {
             name: getattr(address, name)
             for name in ("token", "ca_file", "client_cert", "client_key")
         }
-        self.credentials = Credentials.given(**given)
-        self.client = Client(address.urls, **given)
+        self.credentials = Credentials.given(**options)
+        self.client = Client(address.urls, **options)
         self._watchdog = Watchdog(address.urls)
-        self._patience: Patience | None = None
+        self._timeouts: Timeouts | None = None
 
-    def limited(self, patience: Patience) -> Link:
+    def with_timeouts(self, timeouts: Timeouts) -> Link:
         """A copy that shares the client, and may cancel a call at any point if it times out."""
         link = copy(self)
-        link._patience = patience
+        link._timeouts = timeouts
         return link
 
     def bucket(self, name: str) -> Bucket:
@@ -73,7 +73,7 @@ class Link:
 
     def submit_directly(self, task: Object, extras: Mapping[str, object]) -> DirectCall | None:
         """Try `Caller.submit_directly`. None with a timeout or in a task, which both need `run`."""
-        has_timeout = wishes.get().seconds or (self._patience and self._patience.seconds)
+        has_timeout = call_options.get().seconds or (self._timeouts and self._timeouts.seconds)
         if has_timeout or get_current_worker_task() is not None:
             return None
         caller = self.client._callers.current().of_loop(_portal.loop_elsewhere())
@@ -95,14 +95,14 @@ class Link:
             OperationalError: the cluster refused a request, or is unavailable.
         """
         task = get_current_worker_task()
-        seconds = wishes.get().seconds
+        seconds = call_options.get().seconds
         is_in_task = task is not None and not task.request.is_eager
-        is_spared = is_in_task and self._patience is not None and has_function_ended()
-        waits = is_spared or (is_in_task and not seconds)
+        is_spared = is_in_task and self._timeouts is not None and has_function_ended()
+        waits_out_outage = is_spared or (is_in_task and not seconds)
         attempt = partial(work, *args, **kwargs)
-        if self._patience is not None and not waits:
-            patience = self._patience._replace(seconds=seconds) if seconds else self._patience
-            attempt = partial(self._watchdog.run, attempt, patience)
+        if self._timeouts is not None and not waits_out_outage:
+            timeouts = self._timeouts._replace(seconds=seconds) if seconds else self._timeouts
+            attempt = partial(self._watchdog.run, attempt, timeouts)
         while True:
             with spared() if is_spared else nullcontext():
                 try:
@@ -110,7 +110,7 @@ class Link:
                 except RequestRefused as error:
                     raise OperationalError(str(error)) from error
                 except OUTAGES as error:
-                    if not waits:
+                    if not waits_out_outage:
                         raise ClusterUnavailable(str(error)) from error
                     log.warning("task %s waits for the cluster: %s", task.request.id, error)
 

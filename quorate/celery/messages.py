@@ -28,7 +28,7 @@ TYPE_CHARACTERS_MAX = 255  # A longer name stays whole in the headers.
 _LATEST = datetime(9999, 12, 30, tzinfo=UTC)  # Rounding `datetime.max` up would overflow.
 
 # Defaults that are left out of a stored task. Stored tasks depend on them, so they must not change.
-_USUAL_HEADERS: Object = {
+_DEFAULT_HEADERS: Object = {
     **dict.fromkeys(("shadow", "eta", "expires", "group", "group_index", "parent_id")),
     "lang": "py",
     "retries": 0,
@@ -90,8 +90,8 @@ def submission_of(envelope: Envelope, queue: str, address: Address) -> Object:
         "kwargs": encodable(headers.get("kwargsrepr", "")),
     }
     type_ = encodable(headers["task"])[:TYPE_CHARACTERS_MAX]
-    usual = _usual_headers(type_, headers["id"], data)
-    rest = {name: value for name, value in headers.items() if usual.get(name, ...) != value}
+    defaults = _default_headers(type_, headers["id"], data)
+    rest = {name: value for name, value in headers.items() if defaults.get(name, ...) != value}
     data["celery"] = envelope._replace(headers=rest).packed()
     if due := due_at(headers):
         task["run_at"] = due.isoformat(timespec="milliseconds")
@@ -99,7 +99,7 @@ def submission_of(envelope: Envelope, queue: str, address: Address) -> Object:
     return task | {"type": type_, "data": data}
 
 
-def own_id(headers: Object) -> str | None:
+def usable_task_id(headers: Object) -> str | None:
     """Celery's id, if the Quorate task can use it too. Retries and replacements repeat an id."""
     if headers.get("retries") or headers.get("replaced_task_nesting"):
         return None
@@ -118,8 +118,8 @@ def envelope_of(task: Mapping[str, Any], queue: str) -> Envelope:
     envelope = Envelope.unpacked(data["celery"])
     if task["type"] == OTHER:
         return envelope
-    usual = _usual_headers(task["type"], envelope.headers.get("id"), data)
-    return envelope._replace(headers=usual | envelope.headers)
+    defaults = _default_headers(task["type"], envelope.headers.get("id"), data)
+    return envelope._replace(headers=defaults | envelope.headers)
 
 
 def due_at(headers: Object) -> datetime | None:
@@ -127,9 +127,9 @@ def due_at(headers: Object) -> datetime | None:
     if not headers.get("eta"):
         return None
     try:
-        moment = _moment_of(headers["eta"]) + timedelta(microseconds=999)
+        moment = _parse_time(headers["eta"]) + timedelta(microseconds=999)
         if headers.get("expires"):
-            moment = min(moment, _moment_of(headers["expires"]) + timedelta(seconds=1))
+            moment = min(moment, _parse_time(headers["expires"]) + timedelta(seconds=1))
     except (ValueError, TypeError, OverflowError):
         return None  # The worker reports it.
     return moment if moment.timestamp() > 0 else None
@@ -144,8 +144,8 @@ def _envelope_of_arguments(task: Mapping[str, Any], queue: str) -> Envelope:
     data = {} if task["data"] is None else task["data"]
     match {"args": [], "kwargs": {}, **data} if isinstance(data, dict) else None:
         case {"args": list(args), "kwargs": dict(kwargs), **others} if not others:
-            shown = {"args": repr(tuple(args)), "kwargs": repr(kwargs)}
-            headers = _usual_headers(task["type"], task["id"], shown) | {"id": task["id"]}
+            reprs = {"args": repr(tuple(args)), "kwargs": repr(kwargs)}
+            headers = _default_headers(task["type"], task["id"], reprs) | {"id": task["id"]}
             del headers["ignore_result"]  # The task's own setting applies.
             body = json.dumps([args, kwargs, {}])
             properties = {"correlation_id": task["id"]}
@@ -155,8 +155,8 @@ def _envelope_of_arguments(task: Mapping[str, Any], queue: str) -> Envelope:
     )
 
 
-def _usual_headers(name: str, task_id: object, data: Object) -> Object:
-    return _USUAL_HEADERS | {
+def _default_headers(name: str, task_id: object, data: Object) -> Object:
+    return _DEFAULT_HEADERS | {
         "task": name,
         "root_id": task_id,
         "argsrepr": data.get("args"),
@@ -170,11 +170,11 @@ def _options_of(options: object) -> Object:
     if options is None:
         return {}
     if not isinstance(options, Mapping) or not set(options) <= set(OPTIONS):
-        known = ", ".join(OPTIONS)
-        raise ValueError(f"the header quorate may have the keys {known}, not {options!r:.200}")
+        allowed = ", ".join(OPTIONS)
+        raise ValueError(f"the header quorate may have the keys {allowed}, not {options!r:.200}")
     return requested(options)
 
 
-def _moment_of(text: str) -> datetime:
+def _parse_time(text: str) -> datetime:
     moment: datetime = maybe_make_aware(datetime.fromisoformat(text), current_app.timezone)
     return min(moment, _LATEST).astimezone(UTC)

@@ -24,34 +24,36 @@ CONNECT_SECONDS = 4.0
 PROBE_SECONDS = 1.0  # How often a waiting call checks whether any node accepts connections.
 
 
-class Patience(NamedTuple):
+class Timeouts(NamedTuple):
     """The timeouts of one attempt, from the application's settings."""
 
     seconds: float | None
     connect_seconds: float
 
 
-class Wishes(NamedTuple):
+class CallOptions(NamedTuple):
     """The timeout and the retry policy that the caller has passed to the current call."""
 
     seconds: float | None = None
     retry_policy: Mapping[str, Any] | None = None
 
 
-wishes = ContextVar("wishes", default=Wishes())  # noqa: B039 - It is immutable.
+call_options = ContextVar("wishes", default=CallOptions())  # noqa: B039 - It is immutable.
 
 
-def of_broker(connection: Any) -> Patience:
+def broker_timeouts(connection: Any) -> Timeouts:
     """Read a connection's timeouts, by the option names of the Redis and RabbitMQ transports."""
     option = connection.transport_options.get
-    seconds = _least(*map(option, ("socket_timeout", "read_timeout", "write_timeout")))
+    seconds = _shortest(*map(option, ("socket_timeout", "read_timeout", "write_timeout")))
     connect = option("socket_connect_timeout") or connection.connect_timeout
-    return Patience(seconds, float(connect or CONNECT_SECONDS))
+    return Timeouts(seconds, float(connect or CONNECT_SECONDS))
 
 
-def of_backend(settings: Any) -> Patience:
+def backend_timeouts(settings: Any) -> Timeouts:
     connect = settings.get("redis_socket_connect_timeout")
-    return Patience(_least(settings.get("redis_socket_timeout")), float(connect or CONNECT_SECONDS))
+    return Timeouts(
+        _shortest(settings.get("redis_socket_timeout")), float(connect or CONNECT_SECONDS)
+    )
 
 
 class Watchdog:
@@ -62,17 +64,17 @@ class Watchdog:
         self._probe: asyncio.Task[bool] | None = None  # All waiting calls share it.
         self._probed_at = 0.0
 
-    async def run(self, work: Callable[[], Awaitable[T]], patience: Patience) -> T:
+    async def run(self, work: Callable[[], Awaitable[T]], timeouts: Timeouts) -> T:
         """Await *work*. Raises `OutcomeUnknown` if the watchdog has cancelled it."""
         loop = asyncio.get_running_loop()
-        limit = asyncio.timeout(patience.seconds)
+        limit = asyncio.timeout(timeouts.seconds)
         is_down = has_ended = False
         timer: asyncio.TimerHandle
 
         def probe() -> None:
-            self._probing(patience.connect_seconds).add_done_callback(judge)
+            self._shared_probe(timeouts.connect_seconds).add_done_callback(on_probed)
 
-        def judge(found: asyncio.Task[bool]) -> None:
+        def on_probed(found: asyncio.Task[bool]) -> None:
             nonlocal timer, is_down
             if has_ended or limit.expired() or found.cancelled():
                 return
@@ -92,11 +94,11 @@ class Watchdog:
         finally:
             has_ended = True
             timer.cancel()
-        seconds = patience.seconds
+        seconds = timeouts.seconds
         why = "no node accepts connections" if is_down else f"timed out after {seconds:g} s"
         raise OutcomeUnknown(f"request to {', '.join(self._urls)} failed: {why}")
 
-    def _probing(self, seconds: float) -> asyncio.Task[bool]:
+    def _shared_probe(self, seconds: float) -> asyncio.Task[bool]:
         loop, probe = asyncio.get_running_loop(), self._probe
         is_stale = loop.time() - self._probed_at >= PROBE_SECONDS
         if probe is None or probe.get_loop() is not loop or (probe.done() and is_stale):
@@ -118,25 +120,25 @@ async def _accepts(url: str, seconds: float) -> bool:
     return False
 
 
-def _least(*seconds: Any) -> float | None:
+def _shortest(*seconds: Any) -> float | None:
     """The shortest timeout that is set. Settings may be strings, as they are with Airflow."""
-    return min((float(each) for each in seconds if each), default=None)
+    return min((float(timeout) for timeout in seconds if timeout), default=None)
 
 
-def _with_wishes(publish: Any) -> Any:
+def _with_call_options(publish: Any) -> Any:
     """kombu passes a timeout to the publish, but not to the connect and declares before it."""
 
     @wraps(publish)
     def call(*args: Any, **options: Any) -> Any:
-        seconds = _least(options.get("timeout"), options.get("confirm_timeout"))
+        seconds = _shortest(options.get("timeout"), options.get("confirm_timeout"))
         policy = (options.get("retry_policy") or {}) if options.get("retry") else None
-        token = wishes.set(Wishes(seconds, policy))
+        token = call_options.set(CallOptions(seconds, policy))
         try:
             return publish(*args, **options)
         finally:
-            wishes.reset(token)
+            call_options.reset(token)
 
     return call
 
 
-Producer.publish = _with_wishes(Producer.publish)
+Producer.publish = _with_call_options(Producer.publish)

@@ -15,7 +15,7 @@ from quorate.celery.bindings import Bindings
 from quorate.celery.broadcasts import CONTROL, broadcast, is_for_events
 from quorate.celery.groups import open_pipeline
 from quorate.celery.link import ClusterUnavailable, Link
-from quorate.celery.messages import RUNS_AS, SENT, Envelope, Object, own_id, submission_of
+from quorate.celery.messages import RUNS_AS, SENT, Envelope, Object, submission_of, usable_task_id
 from quorate.celery.revocations import Revocations, revoked_by
 from quorate.client.blocking_submissions import DirectCall
 from quorate.client.errors import RequestRefused
@@ -31,7 +31,7 @@ _EXTRAS = {"prefer": MINIMAL}
 
 log = logging.getLogger(__name__)
 # The task for which a worker's main process submits a retry. No task is running there.
-retried: ContextVar[str | None] = ContextVar("retried", default=None)
+retried_task_id: ContextVar[str | None] = ContextVar("retried", default=None)
 
 
 class Publisher:
@@ -62,24 +62,24 @@ class Publisher:
 
     def _route(self, envelope: Envelope) -> None:
         link = self._link
-        bound = link.run(Bindings(link).matching, envelope.exchange, envelope.routing_key)
-        for queue in sorted({each.queue for each in bound}):
+        bindings = link.run(Bindings(link).matching, envelope.exchange, envelope.routing_key)
+        for queue in sorted({binding.queue for binding in bindings}):
             self._submit(envelope, queue, str(uuid5(UUID(envelope.properties[SENT]), queue)))
-        if not bound or bound[0].type == "fanout":
+        if not bindings or bindings[0].type == "fanout":
             link.run(broadcast, link, envelope)
 
     def _submit(self, envelope: Envelope, queue: str, spare_id: str) -> None:
         task = submission_of(envelope, queue, self._link.address)
         running = get_current_worker_task()
         properties = None if running is None else running.request.properties
-        if origin := retried.get() or (properties or {}).get(RUNS_AS):
+        if origin := retried_task_id.get() or (properties or {}).get(RUNS_AS):
             task["origin"] = origin
         link, headers = self._link, envelope.headers
         # Concurrent requests may change their order when a node fails.
         if "key" not in task and (pipeline := open_pipeline()):
             pipeline.add(link, partial(self._store, task, headers, spare_id))
             return
-        task_id = own_id(headers)
+        task_id = usable_task_id(headers)
         sent = link.submit_directly(task | {"id": task_id}, _EXTRAS) if task_id else None
         if sent is None or not sent.success:
             with sent or nullcontext():
@@ -90,7 +90,7 @@ class Publisher:
     ) -> None:
         """Submit *task* with Celery's id if possible, and otherwise with *spare_id*."""
         call = partial(self._link.client._caller.call, "submit", extras=_EXTRAS)
-        if task_id := own_id(headers):
+        if task_id := usable_task_id(headers):
             try:
                 await call(task | {"id": task_id}, sent=sent)
             except RequestRefused as error:
@@ -99,8 +99,8 @@ class Publisher:
             else:
                 return
         if "id" in headers:
-            shown = str(headers["id"])[:META_CHARACTERS_MAX]
-            task = task | {"meta": {**task.get("meta", {}), "celery_id": shown}}
+            celery_id = str(headers["id"])[:META_CHARACTERS_MAX]
+            task = task | {"meta": {**task.get("meta", {}), "celery_id": celery_id}}
         await call(task | {"id": spare_id})
 
     async def _control(self, envelope: Envelope) -> None:

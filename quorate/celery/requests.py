@@ -29,7 +29,7 @@ from quorate.celery.backend import Backend
 from quorate.celery.deliveries import REJECTED, RETURNED, REVOKED, Delivery, Obstacle
 from quorate.celery.link import ClusterUnavailable
 from quorate.celery.messages import encodable
-from quorate.celery.publisher import retried
+from quorate.celery.publisher import retried_task_id
 from quorate.conversion.scrubbing import scrubbed
 from quorate.worker.outcomes import Completed, Failed, Outcome
 
@@ -58,25 +58,25 @@ def hand_over(worker: Any, name: str, delivery: Delivery, receive: Callable[[], 
     A custom strategy, such as that of celery-batches, may run a task without calling its request.
     So a task that must not start goes to Celery's default strategy instead.
     """
-    own = worker.strategies.get(name)
-    if own is None or getattr(own, "__module__", None) == strategy.__name__:
+    task_strategy = worker.strategies.get(name)
+    if task_strategy is None or getattr(task_strategy, "__module__", None) == strategy.__name__:
         receive()
     elif delivery.obstacle is None:
-        delivery.has_own_strategy = True
+        delivery.has_custom_strategy = True
         receive()
     else:
         worker.strategies[name] = strategy.default(worker.app.tasks[name], worker.app, worker)
         try:
             receive()
         finally:
-            worker.strategies[name] = own
+            worker.strategies[name] = task_strategy
 
 
 def outcome_without_request(delivery: Delivery, *, is_readable: bool) -> Outcome:
     """Why a worker has acknowledged a message for which it has announced no request."""
     if not is_readable:
         return Failed("the worker cannot decode the message; see its log", retry=False)
-    if not delivery.has_own_strategy:  # Celery's strategy drops only revoked and expired tasks.
+    if not delivery.has_custom_strategy:  # Celery's strategy drops only revoked and expired tasks.
         return REVOKED
     is_revoked = delivery.envelope is not None and delivery.envelope.task_id in state.revoked
     return REVOKED if is_revoked else Completed(None)
@@ -87,7 +87,9 @@ class _Reporting(Request):
 
     delivery: Delivery
     _is_requeued = _is_revoking = False
-    _despite_loss: Outcome | None = None  # Its process was lost, but Celery reports no failure.
+    _outcome_after_loss: Outcome | None = (
+        None  # Its process was lost, but Celery reports no failure.
+    )
 
     def execute_using_pool(self, pool: Any, **options: Any) -> Any:
         match self.delivery.obstacle:
@@ -116,9 +118,9 @@ class _Reporting(Request):
         except BaseException as error:
             self._end(_outcome_of(error))
             raise
-        has_failed, shown, _ = ended
+        has_failed, result_text, _ = ended
         if not has_failed:
-            self._end(self._completed(shown))
+            self._end(self._completed(result_text))
 
     def on_failure(self, exc_info: Any, *args: Any, **options: Any) -> None:
         error = exc_info.exception
@@ -133,7 +135,7 @@ class _Reporting(Request):
         finally:
             if self.acknowledged or not isinstance(error, TimeLimitExceeded):
                 outcome = _outcome_of(error, exc_info.traceback, is_expected=is_expected)
-                self._end(self._despite_loss or outcome)
+                self._end(self._outcome_after_loss or outcome)
 
     def on_timeout(self, soft: bool, timeout: float) -> None:
         try:
@@ -161,19 +163,21 @@ class _Reporting(Request):
 
     def _retry_worker_lost(self, exc: BaseException, *args: Any) -> bool:
         """Celery 5.7 calls this for a task with `retry_on_worker_lost`."""
-        token = retried.set(self.delivery.lease["id"])
+        token = retried_task_id.set(self.delivery.lease["id"])
         try:
             is_retried: bool = super()._retry_worker_lost(exc, *args)
         finally:
-            retried.reset(token)
+            retried_task_id.reset(token)
         if is_retried:
-            self._despite_loss = _outcome_of(Retry(exc=exc, when=self.task.default_retry_delay))
+            self._outcome_after_loss = _outcome_of(
+                Retry(exc=exc, when=self.task.default_retry_delay)
+            )
         return is_retried
 
     def _success_was_stored(self) -> Any:
         """Celery 5.7 asks this when it has lost the task's process."""
         if stored := super()._success_was_stored():
-            self._despite_loss = self._completed(self._finish_success(stored["result"]))
+            self._outcome_after_loss = self._completed(self._finish_success(stored["result"]))
         return stored
 
     def __del__(self) -> None:
@@ -187,7 +191,7 @@ class _Reporting(Request):
 
     def _end_outside_pool(self, outcome: Outcome) -> None:
         """If a strategy runs the task by itself, nothing follows its acknowledgement."""
-        if self.delivery.has_own_strategy and not self.delivery.is_in_pool:
+        if self.delivery.has_custom_strategy and not self.delivery.is_in_pool:
             self._end(outcome)
 
     def _end_lost_run(self) -> None:
@@ -195,9 +199,9 @@ class _Reporting(Request):
         backend = self.task.backend
         stored = backend.get_task_meta(self.id) if isinstance(backend, Backend) else {}
         if stored.get("status") == states.SUCCESS:
-            shown = self._finish_success(stored["result"])
+            result_text = self._finish_success(stored["result"])
             self.acknowledge()
-            self.on_success((False, shown, 0.0))
+            self.on_success((False, result_text, 0.0))
             return
         self.acknowledge()
         try:
@@ -214,14 +218,14 @@ class _Reporting(Request):
     def _expects(self, kind: type, error: BaseException) -> bool:
         """Whether `throws` lists *error*. *kind* is its class even if Celery cannot pickle it."""
         throws = self.task.throws or ()
-        named = throws if isinstance(throws, Collection) else [throws]
+        expected = throws if isinstance(throws, Collection) else [throws]
         bases = (*kind.__mro__, *type(error).__mro__)
-        return not isinstance(error, Reject | MemoryError) and any(each in bases for each in named)
+        return not isinstance(error, Reject | MemoryError) and any(cls in bases for cls in expected)
 
-    def _completed(self, shown: object) -> Outcome:
+    def _completed(self, result_text: object) -> Outcome:
         if self.ignore_result or self.task.ignore_result:
             return Completed(None)
-        result = encodable(shown)[:RESULT_CHARACTERS_MAX]
+        result = encodable(result_text)[:RESULT_CHARACTERS_MAX]
         return Completed(result, 4 * len(result))
 
 
@@ -234,13 +238,13 @@ def _outcome_of(
     # The dashboard recognises the first two by the start of this text, so that is frozen.
     if is_expected or isinstance(error, Retry | Ignore):
         return Completed(text, 4 * len(text))
-    shown = encodable(scrubbed(traceback or text))
-    exception = {"type": name, "traceback": shown[-TEXT_CHARACTERS_MAX:]}
+    traceback_text = encodable(scrubbed(traceback or text))
+    exception = {"type": name, "traceback": traceback_text[-TEXT_CHARACTERS_MAX:]}
     return Failed(text, retry=False, exception=exception)
 
 
 @lru_cache(maxsize=4_096)  # Celery makes a class for each task type and connection.
-def _reporting(kind: type) -> type:
+def _reporting_class(kind: type) -> type:
     return type(kind.__name__, (_Reporting, kind), {})
 
 
@@ -249,7 +253,7 @@ def _follow(request: Any, **_: object) -> None:
     if isinstance(delivery, Delivery):
         delivery.has_request = True
         request.delivery = delivery
-        request.__class__ = _reporting(request.__class__)
+        request.__class__ = _reporting_class(request.__class__)
 
 
 signals.task_received.connect(_follow, weak=False)

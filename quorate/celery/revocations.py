@@ -28,9 +28,9 @@ KEPT = timedelta(days=30)
 # For how long a worker relies on the broadcasts alone, after it has found no revocations at all.
 EMPTY_SECONDS = 1.0
 KEYS_MAX = 100  # How many keys are created at once.
-LISTS = "_list."  # No id has a key that begins with an underscore.
-TURN = "_turn"  # A lock: only the worker that has created this key unpacks the lists.
-TURN_SECONDS = 60
+LIST_PREFIX = "_list."  # No id has a key that begins with an underscore.
+LOCK_KEY = "_turn"  # A lock: only the worker that has created this key unpacks the lists.
+LOCK_SECONDS = 60
 
 log = logging.getLogger(__name__)
 
@@ -58,17 +58,17 @@ class Revocations:
 
     async def keep(self, task_ids: Sequence[str]) -> None:
         if len(task_ids) > KEYS_MAX:
-            await self._values.put(LISTS + new_id(), json.dumps(task_ids))
+            await self._values.put(LIST_PREFIX + new_id(), json.dumps(task_ids))
         else:
-            await self._keep_each(task_ids, wall_ms())
+            await self._keep_all(task_ids, wall_ms())
 
     async def find(self, envelopes: Sequence[Envelope]) -> list[bool]:
         """Whether each message is revoked. As in Celery, an id can be used again after a while."""
         if time.monotonic() - self._counted_at > EMPTY_SECONDS:
-            await self._look()
+            await self._refresh()
         if not self._count:
             return [False] * len(envelopes)
-        task_ids = [each.task_id for each in envelopes]
+        task_ids = [envelope.task_id for envelope in envelopes]
         times = await self._times_of(task_ids)
         for key, listed in self._lists.items():
             for task_id in listed.intersection(task_ids):
@@ -79,16 +79,16 @@ class Revocations:
         ]
 
     async def _times_of(self, task_ids: Sequence[str]) -> dict[str, int]:
-        by_key = {valid_name(each): each for each in task_ids}
-        found = await self._bucket.get_many(by_key)
-        return {by_key[key]: entry.value for key, entry in found.items()}
+        by_key = {valid_name(task_id): task_id for task_id in task_ids}
+        entries = await self._bucket.get_many(by_key)
+        return {by_key[key]: entry.value for key, entry in entries.items()}
 
-    async def _look(self) -> None:
+    async def _refresh(self) -> None:
         """Count the keys, read new lists, and start to unpack the lists."""
         self._count = await self._bucket.count()
         lists = {}
         if self._count:
-            query = {"bucket": self._bucket.name, "prefix": LISTS, "values": "false"}
+            query = {"bucket": self._bucket.name, "prefix": LIST_PREFIX, "values": "false"}
             async for entry in self._client._all("keys", "entries", query):
                 key = entry["key"]
                 lists[key] = self._lists.get(key) or await self._read_list(key)
@@ -102,23 +102,23 @@ class Revocations:
 
     async def _unpack_lists(self) -> None:
         try:
-            if not await self._bucket.put(TURN, None, ttl=TURN_SECONDS, if_version=0):
+            if not await self._bucket.put(LOCK_KEY, None, ttl=LOCK_SECONDS, if_version=0):
                 return
             for key, listed in self._lists.items():
                 task_ids, at_ms = list(listed), _time_of_list(key)
                 for start in range(0, len(task_ids), KEYS_MAX):
-                    some = task_ids[start : start + KEYS_MAX]
-                    times = await self._times_of(some)  # A later revocation must stay.
-                    older = [task_id for task_id in some if times.get(task_id, 0) <= at_ms]
-                    await self._keep_each(older, at_ms)
-                    await self._bucket.put(TURN, None, ttl=TURN_SECONDS)
+                    batch = task_ids[start : start + KEYS_MAX]
+                    times = await self._times_of(batch)  # A later revocation must stay.
+                    older = [task_id for task_id in batch if times.get(task_id, 0) <= at_ms]
+                    await self._keep_all(older, at_ms)
+                    await self._bucket.put(LOCK_KEY, None, ttl=LOCK_SECONDS)
                 await self._values.delete(key)
-            await self._bucket.delete(TURN)
+            await self._bucket.delete(LOCK_KEY)
         except QuorateError as error:
             log.warning("a list of revoked tasks will be unpacked later: %s", error)
 
-    async def _keep_each(self, task_ids: Sequence[str], at_ms: int) -> None:
-        await asyncio.gather(*(self._keep(each, at_ms) for each in task_ids))
+    async def _keep_all(self, task_ids: Sequence[str], at_ms: int) -> None:
+        await asyncio.gather(*(self._keep(task_id, at_ms) for task_id in task_ids))
 
     async def _keep(self, task_id: str, at_ms: int) -> None:
         await self._bucket.put(valid_name(task_id), at_ms, ttl=KEPT)
@@ -128,7 +128,7 @@ class Revocations:
 
 
 def _time_of_list(key: str) -> int:
-    return unix_ms_of(key.removeprefix(LISTS)) or 0
+    return unix_ms_of(key.removeprefix(LIST_PREFIX)) or 0
 
 
 def _sent_ms(envelope: Envelope) -> int:

@@ -74,7 +74,7 @@ class _AfterCelery:
     def find_spec(self, *_: object, **__: object) -> None:
         if state := _celery_state():
             # A new list, because Python is iterating over the present one.
-            sys.meta_path = [each for each in sys.meta_path if each is not self]
+            sys.meta_path = [finder for finder in sys.meta_path if finder is not self]
             state.connect_on_app_finalize(lambda app: _prepare(app.conf))
 
 

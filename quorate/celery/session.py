@@ -141,7 +141,7 @@ class ConsumerSession(SessionDriver):
                 self._link.call("cancel", body, {}, partial(self._on_cancelled, token))
         self._act()
 
-    def _on_cancelled(self, token: int, _status: int, _answer: object) -> None:
+    def _on_cancelled(self, token: int, _status: int, _response: object) -> None:
         self._finish(token, REVOKED)
 
     # The hooks of `SessionDriver`.
@@ -187,12 +187,12 @@ class ConsumerSession(SessionDriver):
                 await self._open(delivery)
             opened = {item: item.envelope for item in batch if item.envelope is not None}
             try:
-                found = await self._revocations.find(list(opened.values()))
+                revoked = await self._revocations.find(list(opened.values()))
             except OUTAGES:
                 for delivery in opened:
                     delivery.end(RETURNED)
                 continue
-            for (delivery, envelope), is_revoked in zip(opened.items(), found, strict=True):
+            for (delivery, envelope), is_revoked in zip(opened.items(), revoked, strict=True):
                 if is_revoked:
                     delivery.obstacle = delivery.obstacle or Obstacle.REVOKED
                 if delivery.obstacle is not None:
@@ -206,7 +206,7 @@ class ConsumerSession(SessionDriver):
         try:
             if delivery.lease["type"] == CANCELLED:
                 delivery.obstacle = Obstacle.REVOKED
-                task = await self._unseen(delivery.lease["data"]["id"])
+                task = await self._unreported_task(delivery.lease["data"]["id"])
             if task is None:
                 delivery.end(Completed(None))
                 return
@@ -219,12 +219,13 @@ class ConsumerSession(SessionDriver):
         except (ValueError, TypeError, KeyError) as error:
             delivery.end(Failed(str(error), retry=False))
 
-    async def _unseen(self, task_id: str) -> dict[str, Any] | None:
+    async def _unreported_task(self, task_id: str) -> dict[str, Any] | None:
         """A cancelled task, unless a worker has reported its end to Celery."""
         with suppress(TaskUnknown):
             task = await self._client.task(task_id)
             has_failed = any(
-                each["lease_token"] == task["lease_token"] for each in task["exceptions"] or ()
+                failure["lease_token"] == task["lease_token"]
+                for failure in task["exceptions"] or ()
             )
             if task["status"] == "cancelled" and task["error"] != REVOKED.error and not has_failed:
                 return dict(task)

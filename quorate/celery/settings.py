@@ -16,7 +16,7 @@ _TLS = "use quorates:// with the options ca_file, client_cert and client_key"
 _URL = "the URL has the nodes, the token and the path"
 _LEASES = "workers send Quorate's own heartbeats, and keep a task for as long as it runs"
 _SHARED = "each process has one connection to a node, which it checks and renews by itself"
-_LISTENED = "these messages reach only those who listen at that moment"
+_TRANSIENT = "these messages reach only those who listen at that moment"
 _RPC = "it applies only to rpc://"
 
 # The ignored settings, each with advice on what applies instead.
@@ -29,7 +29,7 @@ OF_BROKER = {
     **dict.fromkeys(("broker_port", "broker_user", "broker_vhost", "broker_login_method"), _URL),
     **dict.fromkeys(("broker_heartbeat", "broker_heartbeat_checkrate"), _LEASES),
     **{
-        f"{kind}_queue_{name}": _LISTENED
+        f"{kind}_queue_{name}": _TRANSIENT
         for kind in ("control", "event")
         for name in ("ttl", "expires", "durable", "exclusive")
     },
@@ -79,7 +79,7 @@ def report_for_broker() -> None:
 
 def report_for_backend(conf: Any) -> None:
     name = "result_backend_transport_options"
-    ignored = (*_changed(conf, OF_BACKEND), *_others(name, conf.get(name), _BACKEND_OPTIONS))
+    ignored = (*_changed(conf, OF_BACKEND), *_unsupported(name, conf.get(name), _BACKEND_OPTIONS))
     for setting, advice in ignored:
         _warn_once(setting, advice)
 
@@ -89,10 +89,10 @@ def _ignored_by_broker(conf: Any) -> Iterator[tuple[str, str]]:
     options = dict(conf.broker_transport_options or {})
     if options.get("queue_order_strategy") == "round_robin":
         del options["queue_order_strategy"]
-    yield from _others("broker_transport_options", options, _BROKER_OPTIONS)
+    yield from _unsupported("broker_transport_options", options, _BROKER_OPTIONS)
     queues = conf.task_queues or ()
     for queue in queues.values() if isinstance(queues, Mapping) else queues:
-        yield from _others("queue_arguments", _arguments_of(queue), _QUEUE_ARGUMENTS)
+        yield from _unsupported("queue_arguments", _arguments_of(queue), _QUEUE_ARGUMENTS)
     if int(conf.task_queue_max_priority or 0) > _PRIORITIES:
         yield "task_queue_max_priority", "priorities above 9 count as 9"
     if str(conf.result_backend).startswith("rpc"):
@@ -101,10 +101,10 @@ def _ignored_by_broker(conf: Any) -> Iterator[tuple[str, str]]:
 
 def _arguments_of(queue: Any) -> dict[str, object]:
     """kombu has an attribute for some arguments, such as `message_ttl`."""
-    given = queue if isinstance(queue, Mapping) else getattr(queue, "__dict__", {})
-    names = filter(given.get, ("expires", "message_ttl", "max_length", "max_length_bytes"))
-    named = {f"x-{name.replace('_', '-')}": given[name] for name in names}
-    return named | dict(given.get("queue_arguments") or {})
+    attributes = queue if isinstance(queue, Mapping) else getattr(queue, "__dict__", {})
+    names = filter(attributes.get, ("expires", "message_ttl", "max_length", "max_length_bytes"))
+    arguments = {f"x-{name.replace('_', '-')}": attributes[name] for name in names}
+    return arguments | dict(attributes.get("queue_arguments") or {})
 
 
 def _changed(conf: Any, advice: Mapping[str, str]) -> Iterator[tuple[str, str]]:
@@ -113,9 +113,9 @@ def _changed(conf: Any, advice: Mapping[str, str]) -> Iterator[tuple[str, str]]:
             yield name, instead
 
 
-def _others(setting: str, given: Any, honoured: set[str]) -> Iterator[tuple[str, str]]:
-    for name in given or ():
-        if name not in honoured:
+def _unsupported(setting: str, options: Any, supported: set[str]) -> Iterator[tuple[str, str]]:
+    for name in options or ():
+        if name not in supported:
             yield f"{setting}[{name!r}]", _ADVICE.get(name, _OTHER)
 
 

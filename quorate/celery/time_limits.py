@@ -23,13 +23,13 @@ from kombu.asynchronous import get_event_loop
 
 ATTEMPT_SECONDS = 120.0  # Longer than any attempt to reach the cluster.
 GRACE_SECONDS = 2.0  # Time to reach the next request, or the end of the task.
-AGAIN_SECONDS = 0.5
-_PLACES = 1 << 16
+RECHECK_SECONDS = 0.5
+_SLOTS = 1 << 16
 _ENDINGS = {("celery.app.task", "retry"), ("celery.app.task", "replace")}
 
-# Until when each process is spared from the hard limit, by its pid modulo `_PLACES`.
+# Until when each process is spared from the hard limit, by its pid modulo `_SLOTS`.
 # A worker shares this memory with its forks.
-_spared_until = memoryview(mmap.mmap(-1, 8 * _PLACES)).cast("d")
+_spared_until = memoryview(mmap.mmap(-1, 8 * _SLOTS)).cast("d")
 
 
 def has_function_ended() -> bool:
@@ -48,23 +48,23 @@ def has_function_ended() -> bool:
 @contextmanager
 def spared() -> Iterator[None]:
     """Postpone the kill at a hard limit. The exception of a limit ends only the `with` block."""
-    place = os.getpid() % _PLACES
-    of_gevent = getattr(sys.modules.get("gevent"), "Timeout", SoftTimeLimitExceeded)
-    _spared_until[place] = time.monotonic() + ATTEMPT_SECONDS
+    slot = os.getpid() % _SLOTS
+    gevent_timeout = getattr(sys.modules.get("gevent"), "Timeout", SoftTimeLimitExceeded)
+    _spared_until[slot] = time.monotonic() + ATTEMPT_SECONDS
     try:
-        with suppress(SoftTimeLimitExceeded, of_gevent):
+        with suppress(SoftTimeLimitExceeded, gevent_timeout):
             yield
     finally:
-        _spared_until[place] = time.monotonic() + GRACE_SECONDS
+        _spared_until[slot] = time.monotonic() + GRACE_SECONDS
 
 
 def _sparing(on_hard_timeout: Any) -> Any:
     @wraps(on_hard_timeout)
     def expire(pool: Any, job: int) -> None:
         pid = getattr(pool._cache.get(job), "_worker_pid", None)
-        if pid and time.monotonic() < _spared_until[pid % _PLACES]:
+        if pid and time.monotonic() < _spared_until[pid % _SLOTS]:
             pool._tref_for_id[job] = get_event_loop().call_later(
-                AGAIN_SECONDS, pool._on_hard_timeout, job
+                RECHECK_SECONDS, pool._on_hard_timeout, job
             )
         else:
             on_hard_timeout(pool, job)
@@ -73,7 +73,7 @@ def _sparing(on_hard_timeout: Any) -> Any:
 
 
 def _begin_task(**_: object) -> None:
-    _spared_until[os.getpid() % _PLACES] = 0.0
+    _spared_until[os.getpid() % _SLOTS] = 0.0
 
 
 AsynPool._on_hard_timeout = _sparing(AsynPool._on_hard_timeout)

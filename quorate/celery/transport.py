@@ -12,7 +12,7 @@ from amqp.protocol import queue_declare_ok_t
 from kombu.exceptions import OperationalError
 from kombu.transport import base
 
-from quorate.celery.address import address_of, without_token
+from quorate.celery.address import parse_address, without_token
 from quorate.celery.bindings import Binding, Bindings
 from quorate.celery.broadcasts import CONTROL, is_for_events
 from quorate.celery.consumers import Consumer, Consumers
@@ -20,7 +20,7 @@ from quorate.celery.flower import extend_flower
 from quorate.celery.inbox import Inbox
 from quorate.celery.link import ClusterUnavailable, link_to
 from quorate.celery.messages import SENT, Envelope, Object
-from quorate.celery.patience import of_broker, wishes
+from quorate.celery.patience import broker_timeouts, call_options
 from quorate.celery.publisher import Publisher
 from quorate.celery.settings import report_for_broker
 from quorate.client.errors import RequestRefused
@@ -48,7 +48,7 @@ class Channel(base.StdChannel):
     def __init__(self, connection: Transport) -> None:
         self.connection = connection
         self.channel_id = len(connection.channels) + 1
-        self._link = connection.link.limited(of_broker(connection.client))
+        self._link = connection.link.with_timeouts(broker_timeouts(connection.client))
         self._bindings = Bindings(self._link)
         self._publisher = Publisher(self._link)
         self._temporary: set[str] = set()  # The queues that end with their consumer.
@@ -78,7 +78,7 @@ class Channel(base.StdChannel):
 
     def exchange_delete(self, exchange: str, if_unused: bool = False, **_: object) -> None:
         if not if_unused:  # An exchange is nothing but its bindings.
-            self._link.run(self._bindings.remove, lambda each: each.exchange == exchange)
+            self._link.run(self._bindings.remove, lambda binding: binding.exchange == exchange)
 
     def queue_declare(self, queue: str = "", passive: bool = False, **options: Any) -> Any:
         queue = queue or new_id()
@@ -104,7 +104,7 @@ class Channel(base.StdChannel):
     def queue_unbind(self, queue: str, exchange: str, routing_key: str = "", **_: object) -> None:
         binding = self._binding(queue, exchange, routing_key)
         if not self._needs_listener(binding):
-            self._link.run(self._bindings.remove, lambda each: each.key == binding.key)
+            self._link.run(self._bindings.remove, lambda stored: stored.key == binding.key)
         elif listener := self._consumers.listeners.get(queue):
             self._link.run(listener.unbind, binding)
 
@@ -125,19 +125,19 @@ class Channel(base.StdChannel):
                 return
             if options.get("if_unused") and consumers != 0:
                 return
-        self._link.run(self._bindings.remove, lambda each: each.queue == queue)
+        self._link.run(self._bindings.remove, lambda binding: binding.queue == queue)
         if not options.get("if_empty"):  # A message may have arrived meanwhile.
             self.queue_purge(queue)
 
     async def _counts(self, queue: str, *, is_needed: bool) -> Any:
         """The reply to `queue_declare`, with the queue's counts of messages and consumers."""
         try:
-            found = await self._link.client.queue(self._link.address.queue(queue))
+            status = await self._link.client.queue(self._link.address.queue(queue))
         except RequestRefused as error:
             if is_needed or error.code != "forbidden":
                 raise
             return _Unreadable(queue, None, None)
-        return queue_declare_ok_t(queue, found["depth"]["pending"], found.get("workers"))
+        return queue_declare_ok_t(queue, status["depth"]["pending"], status.get("workers"))
 
     def _needs_listener(self, binding: Binding) -> bool:
         """Whether its messages go through a topic, as they go through a channel of Redis."""
@@ -213,7 +213,7 @@ class Transport(base.Transport):
 
     def __init__(self, client: Any, **options: object) -> None:
         super().__init__(client, **options)
-        address = address_of(";".join([*client.alt, client.hostname]))
+        address = parse_address(";".join([*client.alt, client.hostname]))
         # `celery inspect stats` shows all fields of the connection except the password.
         client.password = address.token or client.password
         client.hostname = without_token(client.hostname)
@@ -238,11 +238,11 @@ class Transport(base.Transport):
 
     def establish_connection(self) -> Self:
         report_for_broker()
-        if wishes.get().seconds and wishes.get().retry_policy is None:
+        if call_options.get().seconds and call_options.get().retry_policy is None:
             return self  # kombu would try again, and pause for seconds. The publish connects.
-        patience = of_broker(self.client)
-        link = self.link.limited(patience)
-        link.run(link.client.call, "access", patience_seconds=patience.connect_seconds)
+        timeouts = broker_timeouts(self.client)
+        link = self.link.with_timeouts(timeouts)
+        link.run(link.client.call, "access", patience_seconds=timeouts.connect_seconds)
         return self
 
     def close_connection(self, _connection: object) -> None:

@@ -39,10 +39,10 @@ class Values:
         return await self.bucket.put(key, list(starts), **options)
 
     async def get_many(self, keys: list[str]) -> list[Value | None]:
-        found = await self.bucket.get_many(keys)
-        return [await self.whole(found[key]) if key in found else None for key in keys]
+        entries = await self.bucket.get_many(keys)
+        return [await self.assemble(entries[key]) if key in entries else None for key in keys]
 
-    async def whole(self, entry: Entry) -> Value | None:
+    async def assemble(self, entry: Entry) -> Value | None:
         """The value of *entry*, or None if any of it is gone."""
         value: Value | list[str] | None = entry.value
         if not isinstance(value, list):

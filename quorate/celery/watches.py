@@ -11,8 +11,8 @@ from quorate.celery.link import OUTAGES
 from quorate.celery.values import Value, Values
 
 WATCHED_MAX = 100  # Tasks end roughly in order, so only the first keys are watched all the time.
-ALL_SECONDS = 1.0  # How often all keys are read.
-PAUSE_SECONDS_A_KEY = 0.0005  # Between two polls, so that a poll finds several results.
+READ_ALL_SECONDS = 1.0  # How often all keys are read.
+PAUSE_SECONDS_PER_KEY = 0.0005  # Between two polls, so that a poll finds several results.
 LATE_SECONDS = 2.0  # How much longer than its wait a poll may hold up the caller.
 
 
@@ -39,13 +39,15 @@ class Watch:
         if now() < self._next_at:
             await asyncio.sleep(self._next_at - now())
         reads_all = len(self.versions) > WATCHED_MAX and now() >= self._all_at
-        known = dict(islice(self.versions.items(), None if reads_all else WATCHED_MAX))
+        watched = dict(islice(self.versions.items(), None if reads_all else WATCHED_MAX))
         with suppress(*OUTAGES):
-            entries = await self._values.bucket.changes(known, wait=0 if reads_all else seconds)
-            found = [(each.key, await self._values.whole(each)) for each in entries]
-            self.versions.update((each.key, each.version) for each in entries)
+            entries = await self._values.bucket.changes(watched, wait=0 if reads_all else seconds)
+            changed = [(entry.key, await self._values.assemble(entry)) for entry in entries]
+            self.versions.update((entry.key, entry.version) for entry in entries)
             if reads_all:
-                self._all_at = now() + ALL_SECONDS
-            self._next_at = now() + PAUSE_SECONDS_A_KEY * min(len(known) - len(found), WATCHED_MAX)
-            return found
+                self._all_at = now() + READ_ALL_SECONDS
+            self._next_at = now() + PAUSE_SECONDS_PER_KEY * min(
+                len(watched) - len(changed), WATCHED_MAX
+            )
+            return changed
         return []

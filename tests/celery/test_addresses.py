@@ -3,7 +3,7 @@
 import pytest
 from kombu import Connection
 
-from quorate.celery.address import address_of, valid_name
+from quorate.celery.address import parse_address, valid_name
 from quorate.celery.bindings import Binding
 
 
@@ -30,7 +30,7 @@ def test_a_connection_knows_all_nodes_and_hides_its_token(url):
 )
 def test_a_wrong_url_is_explained(url, error):
     with pytest.raises(ValueError, match=error):
-        address_of(url)
+        parse_address(url)
 
 
 def test_long_names_stay_distinct():

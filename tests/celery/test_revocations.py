@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.celery.address import address_of
+from quorate.celery.address import parse_address
 from quorate.celery.link import Link
 from quorate.celery.messages import SENT, Envelope
 from quorate.celery.revocations import Revocations
@@ -16,7 +16,7 @@ def test_an_id_can_be_used_again_three_hours_after_its_revocation(
     quorate_cluster, minutes, is_revoked
 ):
     """So long does a worker of Celery remember it."""
-    link = Link(address_of(quorate_cluster.url.replace("http:", "quorate:")))
+    link = Link(parse_address(quorate_cluster.url.replace("http:", "quorate:")))
     sent = {SENT: uuid7(wall_ms() + minutes * 60_000, 0)}
     envelope = Envelope("", "application/json", "utf-8", {"id": "report"}, sent)
 
