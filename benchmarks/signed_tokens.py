@@ -23,7 +23,7 @@ import jwt
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from benchmarks.results import Result
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.testing.cluster import MemoryCluster
 
 BAR = 1.02  # The target is 1. The rest is for noise.
@@ -47,7 +47,7 @@ def main() -> None:
         parser.error(f"--rounds must be at least 1, not {rounds}")
     with tempfile.TemporaryDirectory() as folder, issuer(Path(folder)) as (url, signed):
         static, path = new_token(), Path(folder, "tokens.toml")
-        entry = described(token_of("the-app", digest_of(static), ["submit"], []))
+        entry = format_token(token_of("the-app", digest_of(static), ["submit"], []))
         path.write_text(entry + ISSUER.format(url=url))
         with MemoryCluster(tokens_file=path) as cluster:
             shown = {

@@ -14,7 +14,7 @@ from itertools import groupby
 from typing import cast
 
 from quorate.cluster.state_machine.rule_versions import SUBMIT_EACH_FROM
-from quorate.gateway.access.permits import current_permit, go_on_with
+from quorate.gateway.access.permits import current_permit, set_permit
 from quorate.gateway.resources import step_groups
 from quorate.gateway.resources.catalogue import CALLS
 from quorate.gateway.routing.calls import CONTENT_BYTES_MAX, FrameCall, Handler, answer
@@ -198,9 +198,9 @@ class CallsInFlight:
         _fits, run = _GROUPED[name]
         if self._permit is not None:
             try:
-                go_on_with(self._permit.acting_as(CALLS[name].roles))
+                set_permit(self._permit.acting_as(CALLS[name].roles))
             except Problem:  # Then `run` finds that the caller lacks the role.
-                go_on_with(self._permit)
+                set_permit(self._permit)
         return run(self._service, calls, CALLS[name].roles)
 
     def _finish(self, called: Called, outcome: Outcome, seconds: float) -> None:
@@ -235,7 +235,7 @@ class CallsInFlight:
                 return
             call = FrameCall(service, route, called, buffer, is_large, self._protocol)
             if self._permit is not None:
-                go_on_with(self._permit.acting_as(route.roles))
+                set_permit(self._permit.acting_as(route.roles))
             reply = await answer(handler or route.handler, call)
             if not buffer.is_writable:
                 await buffer.wait_writable()

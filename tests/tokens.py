@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from quorate.gateway.access.roles import Role
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 
 
 def write_tokens(path):
     """Write the file, and return the token of each role, by the role's name."""
     tokens = {role.value: new_token() for role in Role}
     entries = (token_of(role, digest_of(token), [role], ()) for role, token in tokens.items())
-    path.write_text("\n\n".join(map(described, entries)) + "\n")
+    path.write_text("\n\n".join(map(format_token, entries)) + "\n")
     return tokens
 
 

@@ -16,7 +16,7 @@ from real_use_parts import load
 from benchmarks.control import Process
 from benchmarks.host import cpu_seconds_of, has_children
 from quorate.gateway.access.roles import Role
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.node.local.cluster import wait_until
 
 NODES = ("leader", "follower1", "follower2")
@@ -86,7 +86,7 @@ async def system(venv: Path, *, has_features: bool = False) -> AsyncIterator[Sys
 def _limited_token(directory: Path) -> dict[str, str]:
     token, file = new_token(), directory / "tokens.toml"
     roles = [Role.SUBMIT, Role.WORK, Role.OPERATE]
-    file.write_text(described(token_of("shop", digest_of(token), roles, [load.QUEUE])))
+    file.write_text(format_token(token_of("shop", digest_of(token), roles, [load.QUEUE])))
     return {"QUORATE_TOKENS_FILE": str(file), "QUORATE_TOKEN": token}
 
 

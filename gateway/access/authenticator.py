@@ -26,7 +26,7 @@ from quorate.gateway.access.permits import Permit, TokenChanges
 from quorate.gateway.access.roles import Roles
 from quorate.gateway.access.signed_tokens import KeyUnknown, SignedTokens, check_installed
 from quorate.gateway.access.tokens import KnownTokens, Token
-from quorate.gateway.access.watched_files import LOOK_SECONDS, WatchedFiles
+from quorate.gateway.access.watched_files import POLL_SECONDS, WatchedFiles
 from quorate.gateway.schema.problems import Problem
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.ids import wall_ms
@@ -69,11 +69,11 @@ class Authenticator:
         self._changes = TokenChanges()
         self._expired: set[Token] = set()
         self._downloads: set[int] = set()  # The `id` of each request, which has no hash.
-        self.signed = SignedTokens(self._changes.tell)
+        self.signed = SignedTokens(self._changes.notify)
         if (file := self._file) is not None:
             self.signed.use(file.value.issuers)
             file.on_change(lambda: self.signed.use(file.value.issuers))
-            file.on_change(self._changes.tell)
+            file.on_change(self._changes.notify)
 
     @property
     def is_open(self) -> bool:
@@ -92,20 +92,20 @@ class Authenticator:
 
     def expiries_ms(self) -> dict[str, int]:
         """When the first token of each name expires, in Unix time."""
-        found: dict[str, int] = {}
+        expiries: dict[str, int] = {}
         for token in () if self._file is None else self._file.value.static.expiring:
             assert token.expires_ms is not None
-            found[token.name] = min(token.expires_ms, found.get(token.name, token.expires_ms))
-        return found
+            expiries[token.name] = min(token.expires_ms, expiries.get(token.name, token.expires_ms))
+        return expiries
 
-    def faults(self, recorded: Sequence[str]) -> dict[str, int]:
-        """Counts of what does not work as the operator meant. *recorded* has patterns of names."""
+    def faults(self, audited: Sequence[str]) -> dict[str, int]:
+        """Counts of what does not work as the operator meant. *audited* has patterns of names."""
         if self._file is None:
             return {}
         return {
             "tokens_file": int(self._file.is_outdated),
-            "issuer": sum(each.has_failed for each in self.signed.providers),
-            "audit_reads_by": sum(not _may_match(each, self._file.value) for each in recorded),
+            "issuer": sum(provider.has_failed for provider in self.signed.providers),
+            "audit_reads_by": sum(not _may_match(pattern, self._file.value) for pattern in audited),
         }
 
     async def watch(self) -> None:
@@ -114,7 +114,7 @@ class Authenticator:
             while self._file is not None:
                 for provider in self.signed.providers:
                     provider.fetch_if_old()
-                await asyncio.sleep(LOOK_SECONDS)
+                await asyncio.sleep(POLL_SECONDS)
                 self.refresh()
         finally:
             await self.signed.close()
@@ -125,13 +125,13 @@ class Authenticator:
             return
         self._file.refresh()
         self.signed.expire()
-        now_ms, before = wall_ms(), self._expired
+        now_ms, expired_before = wall_ms(), self._expired
         self._expired = {
-            each for each in self._file.value.static.expiring if each.has_expired(now_ms)
+            token for token in self._file.value.static.expiring if token.has_expired(now_ms)
         }
-        if names := sorted(token.name for token in self._expired - before):
+        if names := sorted(token.name for token in self._expired - expired_before):
             _log.warning("these tokens have expired: %s", ", ".join(names))
-            self._changes.tell()
+            self._changes.notify()
 
     async def admit(self, request: web.Request, roles: Roles) -> Permit | None:
         """The permit of *request*, which must have one of *roles*; None if no token is needed.
@@ -145,7 +145,7 @@ class Authenticator:
         try:
             return Permit(lambda: self._caller(request, roles), self._changes)
         except KeyUnknown as unknown:
-            await self.signed.look_again(unknown)
+            await self.signed.refetch_keys(unknown)
         return Permit(lambda: self._caller(request, roles), self._changes)
 
     @contextmanager
@@ -161,24 +161,24 @@ class Authenticator:
             self._downloads.remove(id(request))
 
     def _caller(self, request: web.Request, roles: Roles) -> Caller:
-        scheme, _, written = request.headers.get("Authorization", "").strip().partition(" ")
+        scheme, _, credentials = request.headers.get("Authorization", "").strip().partition(" ")
         caller = None
         if scheme.lower() == _BEARER:
-            caller = self._find(written.strip(), request)
+            caller = self._find(credentials.strip(), request)
         elif scheme == PEER_SCHEME:
-            caller = self.peers.caller(request.method, request.raw_path, written)
+            caller = self.peers.caller(request.method, request.raw_path, credentials)
         if caller is None:
             raise _unauthorized(request.headers)
         return caller.acting_as(roles)
 
-    def _find(self, written: str, request: web.Request) -> Caller | None:
+    def _find(self, bearer: str, request: web.Request) -> Caller | None:
         assert self._file is not None, "without a file there are no tokens"
-        caller = self.signed.accepted.get(written)
+        caller = self.signed.accepted.get(bearer)
         if caller is not None and wall_ms() < caller.expires_ms:
             return caller
-        token = self._file.value.static.find(written)
+        token = self._file.value.static.find(bearer)
         if token is None:
-            return self.signed.check(written, may_have_expired=id(request) in self._downloads)
+            return self.signed.check(bearer, may_have_expired=id(request) in self._downloads)
         if token.has_expired(wall_ms()):
             when = timestamps.format_ms(token.expires_ms)
             raise invalid_token(f"the token {token.name} expired at {when}", f"expired at {when}")
@@ -188,9 +188,9 @@ class Authenticator:
 def _may_match(pattern: str, trusted: _Trusted) -> bool:
     """Whether a static token, or some person of an issuer, can have such a name."""
     start, wildcard, _ = pattern.partition("*")
-    prefixes = [each.name_of("") for each in trusted.issuers]
+    prefixes = [issuer.name_of("") for issuer in trusted.issuers]
     return any(matches((pattern,), name) for name in trusted.static.names) or any(
-        start.startswith(each) or (wildcard and each.startswith(start)) for each in prefixes
+        start.startswith(prefix) or (wildcard and prefix.startswith(start)) for prefix in prefixes
     )
 
 

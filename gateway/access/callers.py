@@ -91,8 +91,8 @@ class Caller(NamedTuple):
         """
         if self.queues is None or (queue is not None and self.may_use(queue)):
             return
-        wrong = "name one of them in `queue` (--queue)" if queue is None else f"not for {queue}"
-        raise self._forbidden(f"{wrong}{advice}")
+        reason = "name one of them in `queue` (--queue)" if queue is None else f"not for {queue}"
+        raise self._forbidden(f"{reason}{advice}")
 
     def check_prefix(self, prefix: str) -> None:
         """Refuse the request unless the token is valid for some name that begins with *prefix*.
@@ -129,18 +129,18 @@ class Caller(NamedTuple):
                 "concerns all queues",
             )
 
-    def _forbidden(self, wrong: str) -> Problem:
+    def _forbidden(self, reason: str) -> Problem:
         queues = ", ".join(self.queues or ())
-        valid = f"the token {self.name} is valid for these queues only: {queues}"
+        message = f"the token {self.name} is valid for these queues only: {queues}"
         if self.acting_in:
-            valid = f"with the role {' or '.join(self.acting_in)}, {valid}"
-        return Problem("forbidden", f"{valid}; {wrong}")
+            message = f"with the role {' or '.join(self.acting_in)}, {message}"
+        return Problem("forbidden", f"{message}; {reason}")
 
 
 def invalid_token(detail: str, description: str | None = None) -> Problem:
     """A client whose WebSocket is refused sees no body, but *description* (RFC 6750, §3)."""
-    described = "" if description is None else f', error_description="{description}"'
-    headers = {"WWW-Authenticate": f'{REALM}, error="invalid_token"{described}'}
+    parameter = "" if description is None else f', error_description="{description}"'
+    headers = {"WWW-Authenticate": f'{REALM}, error="invalid_token"{parameter}'}
     return Problem("unauthorized", detail, headers=headers)
 
 
@@ -159,7 +159,7 @@ def caller_with(name: str, grants: Sequence[Grant]) -> Caller:
 
 @lru_cache(maxsize=8 * TOKENS_MAX)
 def _acting_as(caller: Caller, roles: Roles) -> Caller:
-    used = [each for each in caller.grants if not with_included(each.roles).isdisjoint(roles)]
+    used = [grant for grant in caller.grants if not with_included(grant.roles).isdisjoint(roles)]
     return caller._replace(
         queues=_queues_of(used), sees_content=_shows_content(used), acting_in=roles
     )
@@ -176,8 +176,8 @@ def _queues_of(grants: Iterable[Grant]) -> tuple[str, ...] | None:
 
 def _shows_content(grants: Sequence[Grant]) -> bool:
     """Whether the role `monitor` adds no queue to those of the other grants."""
-    monitored = _queues_of(each for each in grants if Role.MONITOR in each.roles)
-    others = _queues_of(each for each in grants if Role.MONITOR not in each.roles)
+    monitored = _queues_of(grant for grant in grants if Role.MONITOR in grant.roles)
+    others = _queues_of(grant for grant in grants if Role.MONITOR not in grant.roles)
     if others is None:
         return True
     # Only a `*` of the other pattern can match a `*`, so a match covers all that it stands for.

@@ -26,7 +26,7 @@ class _Certificate(NamedTuple):
 
 def chain_expiry_ms(path: Path) -> int | None:
     """When a certificate or one of its intermediates expires, in Unix time; None if unknown."""
-    return min((each.expiry_ms for each in _read(path)), default=None)
+    return min((certificate.expiry_ms for certificate in _read(path)), default=None)
 
 
 def authority_expiry_ms(path: Path, *, used_by: Path | None = None) -> int | None:
@@ -35,11 +35,11 @@ def authority_expiry_ms(path: Path, *, used_by: Path | None = None) -> int | Non
     The chain is that of the certificate in the file *used_by*. If that is unknown, each chain
     counts, but only under the root that lasts longest: while one is replaced, a file has both.
     """
-    by_name = {each.subject: each for each in sorted(_read(path), key=lambda each: each.expiry_ms)}
-    issuers = [each.issuer for each in _read(used_by)] if used_by else []
-    used = [each for name in issuers for each in _chain(name, by_name)]
+    by_name = {cert.subject: cert for cert in sorted(_read(path), key=lambda cert: cert.expiry_ms)}
+    issuers = [cert.issuer for cert in _read(used_by)] if used_by else []
+    used = [cert for name in issuers for cert in _chain(name, by_name)]
     if used:
-        return min(each.expiry_ms for each in used)
+        return min(cert.expiry_ms for cert in used)
     by_root: dict[bytes, list[int]] = {}
     for name, certificate in by_name.items():
         by_root.setdefault(_chain(name, by_name)[-1].subject, []).append(certificate.expiry_ms)
@@ -58,13 +58,15 @@ def _chain(name: bytes, by_name: Mapping[bytes, _Certificate]) -> list[_Certific
 
 def _read(path: Path) -> list[_Certificate]:
     try:
-        found = [_parsed(base64.b64decode(each)) for each in _PEM.findall(path.read_bytes())]
+        certificates = [
+            _parse(base64.b64decode(block)) for block in _PEM.findall(path.read_bytes())
+        ]
     except (OSError, ValueError, IndexError):
         return []  # The file has changed since OpenSSL accepted it.
-    return [each for each in found if each is not None]
+    return [certificate for certificate in certificates if certificate is not None]
 
 
-def _parsed(der: bytes) -> _Certificate | None:
+def _parse(der: bytes) -> _Certificate | None:
     """The fields `subject`, `issuer` and `notAfter` (RFC 5280, §4.1)."""
     (_, certificate), *_ = _elements(der)
     (_, signed), *_ = _elements(certificate)
@@ -73,8 +75,8 @@ def _parsed(der: bytes) -> _Certificate | None:
     date = content.decode("ascii")
     if tag == _UTC_TIME:
         date = ("19" if date >= "50" else "20") + date
-    written = re.sub(r"(\d{4})(..)(..)(..)(..)(..)Z", r"\1-\2-\3T\4:\5:\6Z", date)
-    expiry_ms = timestamps.parse(written)
+    iso_date = re.sub(r"(\d{4})(..)(..)(..)(..)(..)Z", r"\1-\2-\3T\4:\5:\6Z", date)
+    expiry_ms = timestamps.parse(iso_date)
     return None if expiry_ms is None else _Certificate(fields[_SUBJECT], fields[_ISSUER], expiry_ms)
 
 

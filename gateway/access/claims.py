@@ -39,25 +39,27 @@ class TokenRefused(Problem):
     def __init__(
         self, reason: str, cause: str = "", claims: Claims | None = None, *, name: str = ""
     ) -> None:
-        said = f"no rule of the tokens file gives {name} a role" if name else f"the token {reason}"
+        detail = (
+            f"no rule of the tokens file gives {name} a role" if name else f"the token {reason}"
+        )
         challenge = "Bearer" if name else f'{REALM}, error="invalid_token",'
         challenge += f' error_description="{reason}"'
         if cause:
-            said += f": {cause}"
+            detail += f": {cause}"
             challenge += f', error_cause="{quote(cause, safe=" ,:;/")[:_CAUSE_CHARACTERS_MAX]}"'
         super().__init__(
             "forbidden" if name else "unauthorized",
-            said,
+            detail,
             headers={"WWW-Authenticate": challenge},
-            members={} if claims is None else {"claims": written(claims)},
+            members={} if claims is None else {"claims": serialize_claims(claims)},
         )
         self._reason, self._cause, self._claims, self._name = reason, cause, claims, name
 
     @classmethod
-    def of_all(cls, refusals: Sequence[TokenRefused]) -> TokenRefused:
+    def merge(cls, refusals: Sequence[TokenRefused]) -> TokenRefused:
         """One refusal for those of several entries. That of an entry with a name comes first."""
-        first = max(refusals, key=lambda each: bool(each._name))
-        causes = ". Also, ".join(dict.fromkeys(each._cause for each in (first, *refusals)))
+        first = max(refusals, key=lambda refusal: bool(refusal._name))
+        causes = ". Also, ".join(dict.fromkeys(refusal._cause for refusal in (first, *refusals)))
         return cls(first._reason, causes, first._claims, name=first._name)
 
 
@@ -74,7 +76,7 @@ def caller_from(issuer: Issuer, claims: Claims) -> Caller:
         path = (issuer.name_claim,)
         cause = (
             f"name_claim of the issuer {issuer.name} must name a claim with a text, but"
-            f" {_said_of(claims, path)}{_scope_advice(issuer, claims, path)}"
+            f" {_describe_claims(claims, path)}{_scope_advice(issuer, claims, path)}"
         )
         raise TokenRefused("lacks the claim with the name", cause, claims)
     name = issuer.name_of(person)
@@ -87,12 +89,12 @@ def caller_from(issuer: Issuer, claims: Claims) -> Caller:
     )
 
 
-def written(claims: Claims) -> dict[str, str]:
+def serialize_claims(claims: Claims) -> dict[str, str]:
     """Each claim as JSON in printable characters, which any response and terminal can carry."""
     return {_json(name)[1:-1]: _json(value) for name, value in claims.items()}
 
 
-def shown(value: object) -> str:
+def format_claim(value: object) -> str:
     """The beginning of a claim's value, for a message."""
     text = _json(value)
     return text if len(text) <= _VALUE_CHARACTERS_MAX else f"{text[:_VALUE_CHARACTERS_MAX]} ..."
@@ -114,12 +116,14 @@ def _check_audience(issuer: Issuer, claims: Claims) -> None:
         return
     if login is None or login.client_id not in audiences:
         fields = {"audience": issuer.audience, "client_id": login and login.client_id}
-        wanted = " and ".join(f"{name} = {shown(each)}" for name, each in fields.items() if each)
-        cause = f"{_said_of(claims, ('aud',))}, but the issuer {issuer.name} has {wanted}"
+        expected = " and ".join(
+            f"{name} = {format_claim(value)}" for name, value in fields.items() if value
+        )
+        cause = f"{_describe_claims(claims, ('aud',))}, but the issuer {issuer.name} has {expected}"
         raise TokenRefused("is meant for another audience", cause, claims)
     if claims.get("azp") not in (None, login.client_id, *login.other_clients):
         cause = (
-            f"{_said_of(claims, ('azp',))}; if that application may use Quorate, list it in"
+            f"{_describe_claims(claims, ('azp',))}; if that application may use Quorate, list it in"
             f" other_clients of the issuer {issuer.name}; for a service account with other claims"
             " than people have, add a second [[issuer]] with the same url, an audience of its"
             " own, and rules that name the account"
@@ -130,9 +134,9 @@ def _check_audience(issuer: Issuer, claims: Claims) -> None:
 def _expiry_ms(claims: Claims) -> int:
     expires, begins, now_ms = claims.get("exp"), claims.get("nbf", 0), wall_ms()
     if not _is_time(expires):
-        raise TokenRefused("has no valid time of expiry", _said_of(claims, ("exp",)))
+        raise TokenRefused("has no valid time of expiry", _describe_claims(claims, ("exp",)))
     if not _is_time(begins):
-        raise TokenRefused("is not valid yet", _said_of(claims, ("nbf",)))
+        raise TokenRefused("is not valid yet", _describe_claims(claims, ("nbf",)))
     if begins - SKEW_SECONDS > now_ms / 1000:
         start, now = timestamps.format_ms(int(begins) * 1000), timestamps.format_ms(now_ms)
         raise TokenRefused("is not valid yet", f"it begins at {start}; the node's clock says {now}")
@@ -147,8 +151,8 @@ def _why_no_rule(issuer: Issuer, claims: Claims) -> str:
     paths = dict.fromkeys(path for rule in issuer.rules for path in _paths(rule.when))
     if not paths:
         return f"the issuer {issuer.name} has no [[issuer.rule]]"
-    said = _said_of(claims, *paths) + _scope_advice(issuer, claims, *paths)
-    return f"the rules of {issuer.name} need exactly equal values, and {said}"
+    description = _describe_claims(claims, *paths) + _scope_advice(issuer, claims, *paths)
+    return f"the rules of {issuer.name} need exactly equal values, and {description}"
 
 
 def _scope_advice(issuer: Issuer, claims: Claims, *paths: tuple[str, ...]) -> str:
@@ -156,41 +160,49 @@ def _scope_advice(issuer: Issuer, claims: Claims, *paths: tuple[str, ...]) -> st
     login = issuer.login
     if login is None or login.client_id not in as_list(claims.get("aud")):
         return ""
-    asked = login.parameters["scope"].split()
-    missing = (path[0] for path in paths if _known(claims, path[0], path[:1]) is None)
-    scopes = list(dict.fromkeys([*asked, *(_SCOPES[name] for name in missing if name in _SCOPES)]))
-    if len(scopes) == len(set(asked)):
+    requested = login.parameters["scope"].split()
+    missing = (path[0] for path in paths if _describe_claim(claims, path[0], path[:1]) is None)
+    scopes = list(
+        dict.fromkeys([*requested, *(_SCOPES[name] for name in missing if name in _SCOPES)])
+    )
+    if len(scopes) == len(set(requested)):
         return ""
     return (
         f"; the provider may need a further scope, so try this in the issuer {issuer.name}:"
-        f" login_parameters = {{ scope = {shown(' '.join(scopes))} }}"
+        f" login_parameters = {{ scope = {format_claim(' '.join(scopes))} }}"
     )
 
 
 def _paths(when: Claims) -> Iterator[tuple[str, ...]]:
-    for name, wanted in when.items():
-        for rest in _paths(wanted) if isinstance(wanted, dict) else [()]:
+    for name, expected in when.items():
+        for rest in _paths(expected) if isinstance(expected, dict) else [()]:
             yield name, *rest
 
 
-def _said_of(claims: Claims, *paths: tuple[str, ...]) -> str:
+def _describe_claims(claims: Claims, *paths: tuple[str, ...]) -> str:
     """What the token has at these places."""
-    names = (".".join(shown(each) if "." in each else each for each in path) for path in paths)
-    known = {name: _known(claims, name, path) for name, path in zip(names, paths, strict=True)}
-    said = list(filter(None, known.values()))
-    if missing := " or ".join(name for name, each in known.items() if each is None):
-        said.append(f"the token has no claim {missing} (it has {shown(sorted(claims))})")
-    return "; ".join(said)
+    names = (
+        ".".join(format_claim(part) if "." in part else part for part in path) for path in paths
+    )
+    descriptions = {
+        name: _describe_claim(claims, name, path) for name, path in zip(names, paths, strict=True)
+    }
+    parts = list(filter(None, descriptions.values()))
+    if missing := " or ".join(
+        name for name, description in descriptions.items() if description is None
+    ):
+        parts.append(f"the token has no claim {missing} (it has {format_claim(sorted(claims))})")
+    return "; ".join(parts)
 
 
-def _known(claims: Claims, name: str, path: tuple[str, ...]) -> str | None:
-    found: Any = verified(claims)
-    for each in path:
-        found = found.get(each, _MISSING) if isinstance(found, dict) else _MISSING
-    if found in (None, "", []):
+def _describe_claim(claims: Claims, name: str, path: tuple[str, ...]) -> str | None:
+    value: Any = verified(claims)
+    for part in path:
+        value = value.get(part, _MISSING) if isinstance(value, dict) else _MISSING
+    if value in (None, "", []):
         return f"the claim {name} is empty"
-    if found is not _MISSING:
-        return f"the claim {name} is {shown(found)}"
+    if value is not _MISSING:
+        return f"the claim {name} is {format_claim(value)}"
     if name == "email" and claims.get("email"):
         return "the claim email is ignored, because email_verified is false"
     if isinstance(elsewhere := claims.get("_claim_names"), dict) and name in elsewhere:

@@ -26,52 +26,52 @@ class Grant(NamedTuple):
     queues: tuple[str, ...] | None = None
 
 
-def grant_of(name: str, given: Mapping[str, Any]) -> Grant:
+def grant_of(name: str, table: Mapping[str, Any]) -> Grant:
     """Read the fields `roles` and `queues` of a table. Error messages call its owner *name*.
 
     Raises:
         ConfigurationError: a value is missing or invalid.
     """
-    if "roles" not in given:
+    if "roles" not in table:
         raise ConfigurationError("roles is missing")
-    roles = _roles(name, given["roles"])
-    queues = given.get("queues")
+    roles = _read_roles(name, table["roles"])
+    queues = table.get("queues")
     if queues is not None:
-        queues = _texts(name, "queues", queues)
+        queues = _read_names(name, "queues", queues)
         if Role.ADMIN in roles:
             raise ConfigurationError(f"queues of {name}: not allowed with the role admin")
     return Grant(roles, queues)
 
 
-def written(grant: Grant) -> list[str]:
+def format_grant(grant: Grant) -> list[str]:
     """The fields of *grant* in TOML."""
     fields = zip(FIELDS, grant, strict=True)
-    return [f"{field} = {_listed(names)}" for field, names in fields if names is not None]
+    return [f"{field} = {_format_list(names)}" for field, names in fields if names is not None]
 
 
 def check_fields(
-    given: Mapping[str, Any], known: Sequence[str], needed: Iterable[str] = ()
+    table: Mapping[str, Any], allowed: Sequence[str], required: Iterable[str] = ()
 ) -> None:
     """Refuse a table of the tokens file that has an unknown field, or lacks a needed one."""
-    for name in given:
-        if name not in known:
+    for name in table:
+        if name not in allowed:
             raise ConfigurationError(
-                f"unknown field {name!r:.64}: the fields are {', '.join(known)}"
+                f"unknown field {name!r:.64}: the fields are {', '.join(allowed)}"
             )
-    for name in needed:
-        if name not in given:
+    for name in required:
+        if name not in table:
             raise ConfigurationError(f"{name} is missing")
 
 
-def tables(given: object, header: str, count_max: int) -> Iterator[tuple[int, dict[str, Any]]]:
+def tables(value: object, header: str, count_max: int) -> Iterator[tuple[int, dict[str, Any]]]:
     """The tables that begin with `[[header]]` in the tokens file, numbered from 1."""
     field = header.rpartition(".")[2]
-    if not isinstance(given, list) or not all(isinstance(each, dict) for each in given):
+    if not isinstance(value, list) or not all(isinstance(item, dict) for item in value):
         raise ConfigurationError(f"{field}: must be tables, each beginning with [[{header}]]")
-    if len(given) > count_max:
+    if len(value) > count_max:
         plural = field.removesuffix("s") + "s"
-        raise ConfigurationError(f"it has {len(given):,} {plural}, the limit is {count_max:,}")
-    return enumerate(given, 1)
+        raise ConfigurationError(f"it has {len(value):,} {plural}, the limit is {count_max:,}")
+    return enumerate(value, 1)
 
 
 @contextmanager
@@ -83,8 +83,8 @@ def within(place: str) -> Iterator[None]:
         raise ConfigurationError(f"{place}: {error}") from None
 
 
-def _roles(name: str, given: object) -> tuple[Role, ...]:
-    roles = tuple(map(Role, _texts(name, "roles", given, tuple(Role))))
+def _read_roles(name: str, value: object) -> tuple[Role, ...]:
+    roles = tuple(map(Role, _read_names(name, "roles", value, tuple(Role))))
     if Role.MONITOR in roles and len(set(roles)) > 1:
         other = next(role for role in roles if role is not Role.MONITOR)
         raise ConfigurationError(
@@ -93,24 +93,24 @@ def _roles(name: str, given: object) -> tuple[Role, ...]:
     return roles
 
 
-def _texts(
-    name: str, field: str, given: object, known: Sequence[str] | None = None
+def _read_names(
+    name: str, field: str, value: object, allowed: Sequence[str] | None = None
 ) -> tuple[str, ...]:
-    """Validate a list of names from *known*, or a list of queue patterns if *known* is None."""
-    if not isinstance(given, list) or not 0 < len(given) <= PATTERNS_MAX:
+    """Validate a list of names from *allowed*, or a list of queue patterns if *allowed* is None."""
+    if not isinstance(value, list) or not 0 < len(value) <= PATTERNS_MAX:
         raise ConfigurationError(f"{field} of {name}: must be a list of 1 to {PATTERNS_MAX} names")
-    for each in given:
-        if known is not None and each not in known:
+    for item in value:
+        if allowed is not None and item not in allowed:
             raise ConfigurationError(
-                f"{field} of {name}: each must be one of {', '.join(known)}, not {each!r:.64}"
+                f"{field} of {name}: each must be one of {', '.join(allowed)}, not {item!r:.64}"
             )
-        if known is None and (not isinstance(each, str) or not _PATTERN.fullmatch(each)):
+        if allowed is None and (not isinstance(item, str) or not _PATTERN.fullmatch(item)):
             raise ConfigurationError(
-                f"{field} of {name}: {each!r:.64} is not the name of a queue: use up to 128"
+                f"{field} of {name}: {item!r:.64} is not the name of a queue: use up to 128"
                 " letters, digits and ._:- and begin with a letter or digit; * stands for any text"
             )
-    return tuple(dict.fromkeys(given))
+    return tuple(dict.fromkeys(value))
 
 
-def _listed(names: Iterable[str]) -> str:
+def _format_list(names: Iterable[str]) -> str:
     return "[" + ", ".join(f'"{name}"' for name in names) + "]"

@@ -84,7 +84,7 @@ FOR_READERS: Mapping[type, tuple[str, ...]] = {
     types.Member: ("other_cluster",),
 }
 # Such a monitor gets these records whole, if it may read their `queue` or all their `queues`.
-OF_QUEUES = frozenset(
+QUEUE_RECORDS = frozenset(
     {
         types.Task,
         types.Schedule,
@@ -122,14 +122,14 @@ _OTHER_WAITS = {
 }
 
 
-def _of_task(task: types.Task) -> dict[str, object]:
+def _task_stand_ins(task: types.Task) -> dict[str, object]:
     reason, detail = (task["waiting_for"] or "").partition(":")[0], task["waiting_detail"]
     if detail is not None and reason not in _PLAIN_WAITS:
         detail = _OTHER_WAITS.get(reason, HIDDEN)
     return {"waiting_detail": detail, "content_hidden": True}
 
 
-def _of_step(step: types.Step) -> dict[str, object]:
+def _step_stand_ins(step: types.Step) -> dict[str, object]:
     """Workflows often name steps after their items. Readers still need distinct names."""
     if step["name"] == f"{DEPENDENCY_PREFIX}{step['task_id']}":
         return {"name": step["name"]}
@@ -137,29 +137,29 @@ def _of_step(step: types.Step) -> dict[str, object]:
     return {"name": f"{prefix}{step['added']}"}
 
 
-def _of_schedule(schedule: types.Schedule) -> dict[str, object]:
+def _schedule_stand_ins(schedule: types.Schedule) -> dict[str, object]:
     names = {name: value for name, value in schedule["task"].items() if name in FIELDS[types.Task]}
     return {"task": {**names, "data": HIDDEN}}
 
 
-def _of_problem(problem: types.WorkProblem) -> dict[str, object]:
+def _problem_stand_ins(problem: types.WorkProblem) -> dict[str, object]:
     """Without their errors, the filters find more tasks. With `HIDDEN`, they would be refused."""
     filters = [{n: v for n, v in each.items() if n in PARAMETERS} for each in problem["filters"]]
     return {"filters": filters}
 
 
-def _of_exception(_exception: object) -> dict[str, object]:
+def _exception_stand_ins(_exception: object) -> dict[str, object]:
     return {"attributes": {}}
 
 
 # Each returns the fields of a record for which there is a more useful stand-in than `HIDDEN`.
 STAND_INS: Mapping[type, Callable[[Any], dict[str, object]]] = {
-    types.Task: _of_task,
-    types.Step: _of_step,
-    types.Schedule: _of_schedule,
-    types.WorkProblem: _of_problem,
-    types.AttemptException: _of_exception,
-    types.DescribedException: _of_exception,
+    types.Task: _task_stand_ins,
+    types.Step: _step_stand_ins,
+    types.Schedule: _schedule_stand_ins,
+    types.WorkProblem: _problem_stand_ins,
+    types.AttemptException: _exception_stand_ins,
+    types.DescribedException: _exception_stand_ins,
 }
 
 
@@ -175,8 +175,8 @@ def _add_to_task(copy: Any, task: types.Task, shared: SharedSettings) -> None:
 
 def _add_to_steps(copy: Any, page: types.StepPage, shared: SharedSettings) -> None:
     if "type" in page and shared.shows_steps(page["type"]):
-        for shown, step in zip(copy["steps"], page["steps"], strict=True):
-            shown["name"] = step["name"]
+        for redacted, step in zip(copy["steps"], page["steps"], strict=True):
+            redacted["name"] = step["name"]
 
 
 def _add_to_waits(copy: Any, group: types.WaitGroup, shared: SharedSettings) -> None:

@@ -26,15 +26,17 @@ NAME_CHARACTERS_MAX = 128  # As for a static token.
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}")
 _DIGEST_CHARACTERS = 32
 _UNESCAPED = "@:/|+="
-_OF_LOGIN = ("client_secret_file", "login_parameters", "other_clients")
+_LOGIN_FIELDS = ("client_secret_file", "login_parameters", "other_clients")
 _FIELDS = (
     "name", "url", "audience", "name_claim", "keys_url", "ca_file", "token_file", "client_id",
-    "internal_url", "proxy", *_OF_LOGIN, "rule",
+    "internal_url", "proxy", *_LOGIN_FIELDS, "rule",
 )  # fmt: skip
 _PROXY = re.compile(r"https?://([^\s/?#@]+@)?([\w.-]+|\[[\da-fA-F:]+\])(:\d{1,5})?/?", re.ASCII)
 _SCOPE = "openid profile email"
 # The parameters of a login that the code flow sets itself.
-_OF_FLOW = re.compile(r"client_id|response_(type|mode)|redirect_uri|state|nonce|code_challenge.*")
+_FLOW_PARAMETERS = re.compile(
+    r"client_id|response_(type|mode)|redirect_uri|state|nonce|code_challenge.*"
+)
 
 
 class Rule(NamedTuple):
@@ -85,7 +87,7 @@ class Issuer(NamedTuple):
         Neither a static token nor an issuer has `/` in its name, so no two callers get the same.
         The name is printable ASCII. A long one ends with `*` and a digest.
         """
-        return _shortened(f"{self.name}/{quote(person, safe=_UNESCAPED, errors='surrogatepass')}")
+        return _shorten(f"{self.name}/{quote(person, safe=_UNESCAPED, errors='surrogatepass')}")
 
 
 def is_named(pattern: str, name: str) -> bool:
@@ -95,7 +97,7 @@ def is_named(pattern: str, name: str) -> bool:
     """
     if "/" not in name:
         return matches((pattern,), name)
-    whole = _shortened(quote(pattern, safe=f"{_UNESCAPED}%", errors="surrogatepass"))
+    whole = _shorten(quote(pattern, safe=f"{_UNESCAPED}%", errors="surrogatepass"))
     return name == whole or matches((unquote(pattern).casefold(),), unquote(name).casefold())
 
 
@@ -111,16 +113,16 @@ def as_list(value: object) -> list[Any]:
     return value if isinstance(value, list) else [value]
 
 
-def read(listed: object, folder: Path) -> tuple[Issuer, ...]:
+def read(entries: object, folder: Path) -> tuple[Issuer, ...]:
     """Read the tables `[[issuer]]`. Relative paths begin in *folder*.
 
     Raises:
         ConfigurationError: one of them is invalid.
     """
     issuers: list[Issuer] = []
-    for place, given in tables(listed, "issuer", ISSUERS_MAX):
-        with within(f"issuer {place}"):
-            new = _issuer(given, folder)
+    for number, table in tables(entries, "issuer", ISSUERS_MAX):
+        with within(f"issuer {number}"):
+            new = _read_issuer(table, folder)
             for earlier in issuers:
                 _check_distinct(earlier, new)
                 _check_shared_audience(earlier, new)
@@ -129,20 +131,20 @@ def read(listed: object, folder: Path) -> tuple[Issuer, ...]:
     return tuple(issuers)
 
 
-def checked_url(field: str, given: object, *, allows_loopback: bool = True) -> str:
+def checked_url(field: str, url: object, *, allows_loopback: bool = True) -> str:
     """Return a URL whose answers nobody on the network can change.
 
     Raises:
         ConfigurationError: it is no such URL.
     """
-    if isinstance(given, str) and given.isascii() and given.isprintable():
+    if isinstance(url, str) and url.isascii() and url.isprintable():
         try:
-            parts = urlsplit(given)
+            parts = urlsplit(url)
             host, _ = parts.hostname, parts.port
             if host and "@" not in parts.netloc and not parts.fragment:
                 is_plain = allows_loopback and parts.scheme == "http"
                 if parts.scheme == "https" or (is_plain and _is_loopback(host)):
-                    return given
+                    return url
         except ValueError:
             pass
     raise ConfigurationError(
@@ -184,7 +186,7 @@ def _check_shared_audience(people: Issuer, other: Issuer) -> None:
             )
 
 
-def _shortened(name: str) -> str:
+def _shorten(name: str) -> str:
     if len(name) <= NAME_CHARACTERS_MAX:
         return name
     digest = sha256(name.encode()).hexdigest()[:_DIGEST_CHARACTERS]
@@ -195,35 +197,35 @@ def _is_loopback(host: str) -> bool:
     return host == "localhost" or ip_address(host).is_loopback
 
 
-def _issuer(given: Mapping[str, Any], folder: Path) -> Issuer:
-    check_fields(given, _FIELDS, ("name", "url"))
-    name = given["name"]
+def _read_issuer(table: Mapping[str, Any], folder: Path) -> Issuer:
+    check_fields(table, _FIELDS, ("name", "url"))
+    name = table["name"]
     if not isinstance(name, str) or not _NAME.fullmatch(name):
         raise ConfigurationError(
             f"name: must be 1 to 32 letters, digits, '.', '_' or '-', not {name!r:.64}"
         )
-    source, audience = _source(given, folder), _text(given, "audience")
-    if audience is None and "client_id" not in given:
+    source, audience = _read_source(table, folder), _text(table, "audience")
+    if audience is None and "client_id" not in table:
         raise ConfigurationError("audience is missing; for people who log in, give client_id")
     rules = []
-    for place, each in tables(given.get("rule", []), "issuer.rule", RULES_MAX):
-        with within(f"rule {place}"):
-            check_fields(each, ("when", *grants.FIELDS), ("when",))
-            _check_claims("when", each["when"])
-            rules.append(Rule(each["when"], grant_of(name, each)))
-    if isinstance(given.get("name_claim"), list):
+    for number, rule in tables(table.get("rule", []), "issuer.rule", RULES_MAX):
+        with within(f"rule {number}"):
+            check_fields(rule, ("when", *grants.FIELDS), ("when",))
+            _check_claims("when", rule["when"])
+            rules.append(Rule(rule["when"], grant_of(name, rule)))
+    if isinstance(table.get("name_claim"), list):
         raise ConfigurationError(
             "name_claim: must be one claim; for tokens that lack it, add a second [[issuer]] with"
             " the same url"
         )
-    name_claim = _text(given, "name_claim") or "sub"
-    return Issuer(name, source, audience, name_claim, tuple(rules), _login(given, folder))
+    name_claim = _text(table, "name_claim") or "sub"
+    return Issuer(name, source, audience, name_claim, tuple(rules), _read_login(table, folder))
 
 
-def _source(given: Mapping[str, Any], folder: Path) -> Source:
+def _read_source(table: Mapping[str, Any], folder: Path) -> Source:
     fields = ("url", "keys_url", "internal_url")
-    urls = {field: checked_url(field, given[field]) for field in fields if field in given}
-    proxy = _text(given, "proxy")
+    urls = {field: checked_url(field, table[field]) for field in fields if field in table}
+    proxy = _text(table, "proxy")
     if proxy is not None:
         if not _PROXY.fullmatch(proxy):  # It is not quoted, because it may have a password.
             raise ConfigurationError(
@@ -233,46 +235,46 @@ def _source(given: Mapping[str, Any], folder: Path) -> Source:
         for field, url in urls.items():
             if urlsplit(url).scheme != "https":
                 raise ConfigurationError(f"{field}: with a proxy, it must begin with https://")
-    ca_file, token_file = _file(given, "ca_file", folder), _file(given, "token_file", folder)
+    ca_file, token_file = _file(table, "ca_file", folder), _file(table, "token_file", folder)
     return Source(
         urls["url"], urls.get("keys_url"), ca_file, token_file, urls.get("internal_url"), proxy
     )
 
 
-def _login(given: Mapping[str, Any], folder: Path) -> Login | None:
-    client_id = _text(given, "client_id")
+def _read_login(table: Mapping[str, Any], folder: Path) -> Login | None:
+    client_id = _text(table, "client_id")
     if client_id is None:
-        if field := next((each for each in _OF_LOGIN if each in given), None):
+        if field := next((client for client in _LOGIN_FIELDS if client in table), None):
             raise ConfigurationError(f"{field} needs client_id")
         return None
-    parameters = given.get("login_parameters", {})
+    parameters = table.get("login_parameters", {})
     if not isinstance(parameters, dict):
         raise ConfigurationError('login_parameters: must be a table such as { scope = "openid" }')
     with within("login_parameters"):
         for name in parameters:
             _text(parameters, name)
-            if _OF_FLOW.fullmatch(name):
+            if _FLOW_PARAMETERS.fullmatch(name):
                 raise ConfigurationError(f"{name} cannot be changed")
         if "openid" not in parameters.get("scope", _SCOPE).split():
             raise ConfigurationError("scope: must contain openid")
-    secret_file = _file(given, "client_secret_file", folder)
-    others = as_list(given.get("other_clients", []))
-    if not all(isinstance(each, str) and each and "*" not in each for each in others):
+    secret_file = _file(table, "client_secret_file", folder)
+    others = as_list(table.get("other_clients", []))
+    if not all(isinstance(client, str) and client and "*" not in client for client in others):
         raise ConfigurationError(
             f'other_clients: must list exact client ids, as in ["wiki"], not {others!r:.64}'
         )
     return Login(client_id, secret_file, {"scope": _SCOPE, **parameters}, tuple(others))
 
 
-def _text(given: Mapping[str, Any], field: str) -> str | None:
-    text = given.get(field)
+def _text(table: Mapping[str, Any], field: str) -> str | None:
+    text = table.get(field)
     if text is not None and not (isinstance(text, str) and text):
         raise ConfigurationError(f"{field:.64}: must be a text that is not empty")
     return text
 
 
-def _file(given: Mapping[str, Any], field: str, folder: Path) -> Path | None:
-    text = _text(given, field)
+def _file(table: Mapping[str, Any], field: str, folder: Path) -> Path | None:
+    text = _text(table, field)
     if text is None:
         return None
     try:
@@ -286,26 +288,26 @@ def _file(given: Mapping[str, Any], field: str, folder: Path) -> Path | None:
 def _check_claims(place: str, when: object) -> None:
     if not isinstance(when, dict) or not when:
         raise ConfigurationError(f'{place}: must name a claim, as in {{ groups = "billing" }}')
-    for name, wanted in when.items():
-        values = as_list(wanted)
-        if isinstance(wanted, dict):
-            _check_claims(f"{place}.{name:.64}", wanted)
-        elif not values or not all(isinstance(each, str | int) for each in values):
+    for name, expected in when.items():
+        values = as_list(expected)
+        if isinstance(expected, dict):
+            _check_claims(f"{place}.{name:.64}", expected)
+        elif not values or not all(isinstance(value, str | int) for value in values):
             raise ConfigurationError(
                 f"{place}.{name:.64}: must be a text, a whole number, true, false or a list of them"
             )
-        elif any("*" in each for each in values if isinstance(each, str)):
+        elif any("*" in value for value in values if isinstance(value, str)):
             raise ConfigurationError(f"{place}.{name:.64}: * is no wildcard here: list the values")
 
 
-def _matches(wanted: object, found: object) -> bool:
+def _matches(expected: object, actual: object) -> bool:
     """Whether each claim of a table matches, or two values or lists have a value in common."""
-    if isinstance(wanted, dict):
-        return isinstance(found, dict) and all(
-            _matches(each, found.get(name)) for name, each in wanted.items()
+    if isinstance(expected, dict):
+        return isinstance(actual, dict) and all(
+            _matches(value, actual.get(name)) for name, value in expected.items()
         )
     return any(
         type(one) is type(other) and one == other
-        for one in as_list(wanted)
-        for other in as_list(found)
+        for one in as_list(expected)
+        for other in as_list(actual)
     )

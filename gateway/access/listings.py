@@ -26,13 +26,13 @@ Listing = Any  # A query with `cursor` and `limit`, whose answer is a page `(rec
 
 async def visible_page(read: Read, query: Listing, reading: Reading) -> QueryResult[Any]:
     """A page that is empty only if it is the last, and has a cursor only if records follow."""
-    answered = await _first_found(read, query, reading)
-    page = answered.value
+    result = await _first_nonempty_page(read, query, reading)
+    page = result.value
     if page.next is None:
-        return answered
+        return result
     following = replace(query, cursor=page.next, limit=1)
-    more = await _first_found(read, following, Reading(Consistency.STALE, answered.index))
-    return answered if more.value[0] else replace(answered, value=page._replace(next=None))
+    more = await _first_nonempty_page(read, following, Reading(Consistency.STALE, result.index))
+    return result if more.value[0] else replace(result, value=page._replace(next=None))
 
 
 async def visible_counts(read: Read, sees: Sees, reading: Reading) -> QueryResult[Counts]:
@@ -40,12 +40,12 @@ async def visible_counts(read: Read, sees: Sees, reading: Reading) -> QueryResul
 
     Here `submitted_ever` and `completed_ever` leave out removed tasks, which queues do not count.
     """
-    begun = await read(GetEventSpan(), reading)
+    first_read = await read(GetEventSpan(), reading)
     tasks = Counter(dict.fromkeys(TaskStatus, 0))
-    async for queue in _all(read, ListQueues(LIST_LIMIT_MAX, sees=sees)):
+    async for queue in _all_records(read, ListQueues(LIST_LIMIT_MAX, sees=sees)):
         tasks.update(dict(queue.by_status))
     active = blocked = 0
-    async for worker in _all(read, ListWorkers(LIST_LIMIT_MAX, sees=sees)):
+    async for worker in _all_records(read, ListWorkers(LIST_LIMIT_MAX, sees=sees)):
         if worker.status is WorkerStatus.ACTIVE:
             active += 1
             blocked += worker.blocked_slots
@@ -56,10 +56,10 @@ async def visible_counts(read: Read, sees: Sees, reading: Reading) -> QueryResul
         submitted_ever=tasks.total(),
         slots_blocked=blocked,
     )
-    return replace(begun, value=counts)
+    return replace(first_read, value=counts)
 
 
-async def _all(read: Read, query: Listing) -> AsyncIterator[Any]:
+async def _all_records(read: Read, query: Listing) -> AsyncIterator[Any]:
     """The records of all pages."""
     while True:
         page = (await read(query, STALE)).value
@@ -71,11 +71,11 @@ async def _all(read: Read, query: Listing) -> AsyncIterator[Any]:
         query = replace(query, cursor=page.next)
 
 
-async def _first_found(read: Read, query: Listing, reading: Reading) -> QueryResult[Any]:
+async def _first_nonempty_page(read: Read, query: Listing, reading: Reading) -> QueryResult[Any]:
     """Skip the empty pages, whose cursors name hidden records."""
-    answered = await read(query, reading)
-    while not answered.value[0] and answered.value.next is not None:
+    result = await read(query, reading)
+    while not result.value[0] and result.value.next is not None:
         await asyncio.sleep(0)  # Let the node do other work between two steps.
-        query = replace(query, cursor=answered.value.next)
-        answered = await read(query, Reading(Consistency.STALE, answered.index))
-    return answered
+        query = replace(query, cursor=result.value.next)
+        result = await read(query, Reading(Consistency.STALE, result.index))
+    return result

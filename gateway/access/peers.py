@@ -44,7 +44,7 @@ class Peers:
         self._secret = secret
         self._trust = trust or Credentials()
         self._link_secret = secret or random_bits(256).to_bytes(32, "big")
-        self._accepted = [each for each in (self._link_secret, second_secret) if each]
+        self._accepted_secrets = [key for key in (self._link_secret, second_secret) if key]
 
     @property
     def can_prove(self) -> bool:
@@ -64,9 +64,9 @@ class Peers:
         """
         return _link_key(self._link_secret, path)
 
-    def opens(self, key: str, path: str) -> bool:
+    def is_link_key(self, key: str, path: str) -> bool:
         """Whether *key* is a node's `link_key` for *path*."""
-        return _is_among(key, (_link_key(secret, path) for secret in self._accepted))
+        return _is_among(key, (_link_key(secret, path) for secret in self._accepted_secrets))
 
     def headers(self, node_id: str, target: str) -> dict[str, str]:
         """Return the headers that authenticate a GET request for *target* to the node *node_id*."""
@@ -78,13 +78,13 @@ class Peers:
         """Return the caller `NODE` if *proof* is a valid signature of this request, else None."""
         if self._secret is None or method not in _SAFE_METHODS:
             return None
-        expected = (_proof(secret, self._node_id, target) for secret in self._accepted)
+        expected = (_proof(secret, self._node_id, target) for secret in self._accepted_secrets)
         return NODE if _is_among(proof, expected) else None
 
 
-def _is_among(given: str, expected: Iterable[str]) -> bool:
-    encoded = given.encode("utf-8", "replace")
-    return any(hmac.compare_digest(each.encode(), encoded) for each in expected)
+def _is_among(signature: str, expected: Iterable[str]) -> bool:
+    encoded = signature.encode("utf-8", "replace")
+    return any(hmac.compare_digest(candidate.encode(), encoded) for candidate in expected)
 
 
 def _link_key(secret: bytes, path: str) -> str:

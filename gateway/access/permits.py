@@ -24,7 +24,7 @@ class TokenChanges:
         self.count = 0
         self.listeners: dict[Callable[[], None], None] = {}
 
-    def tell(self) -> None:
+    def notify(self) -> None:
         """Report a change."""
         self.count += 1
         for listener in list(self.listeners):
@@ -77,19 +77,19 @@ class Permit:
         """
         listeners = self._changes.listeners
 
-        def look() -> None:
+        def recheck() -> None:
             try:
                 check(self.renew())
             except Problem as problem:
-                del listeners[look]
+                del listeners[recheck]
                 refuse(problem)
 
-        listeners[look] = None
+        listeners[recheck] = None
         try:
-            look()
+            recheck()
             yield
         finally:
-            listeners.pop(look, None)
+            listeners.pop(recheck, None)
 
 
 _current: ContextVar[Permit | None] = ContextVar("permit", default=None)
@@ -115,7 +115,7 @@ def acting_as(roles: Roles) -> AbstractContextManager[None]:
     return acting_with(permit and permit.acting_as(roles))
 
 
-def go_on_with(permit: Permit) -> None:
+def set_permit(permit: Permit) -> None:
     """Give the rest of the current asyncio task the rights of *permit*."""
     _current.set(permit)
 

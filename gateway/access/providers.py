@@ -37,7 +37,7 @@ REQUEST_SECONDS = 5.0
 PAUSE_SECONDS = 10.0  # From the start of one fetch to that of the next.
 FRESH_SECONDS = 300.0  # After this time, a node notices that a key was withdrawn.
 LOGINS_MAX = 16  # At a time. Anybody may try to log in.
-ANSWER_BYTES_MAX = 1 << 20
+RESPONSE_BYTES_MAX = 1 << 20
 _BASIC, _POST = "client_secret_basic", "client_secret_post"
 
 _log = logging.getLogger(__name__)
@@ -76,7 +76,7 @@ class Provider:
         """Begin to fetch the keys, if that is due."""
         self._fetch_after(FRESH_SECONDS if self.is_reachable else PAUSE_SECONDS)
 
-    async def look_again(self) -> None:
+    async def refetch_keys(self) -> None:
         """Fetch the keys unless that has just been done, and wait briefly for them."""
         self._fetch_after(PAUSE_SECONDS)
         if self.fetching is not None and not self.fetching.done():
@@ -112,7 +112,7 @@ class Provider:
         self._logins += 1
         try:
             headers, fields = _client_credentials(login, endpoints.method)
-            status, answer = await self._request(endpoints.token, headers, {**form, **fields})
+            status, response = await self._request(endpoints.token, headers, {**form, **fields})
         except _Failed as error:
             _log.warning(
                 "a login or renewal with the issuer %s has failed: %s", self.issuer.name, error
@@ -121,8 +121,8 @@ class Provider:
         finally:
             self._logins -= 1
         if status != HTTPStatus.OK:
-            raise self._refusal(login, endpoints.method, status, answer)
-        return answer
+            raise self._refusal(login, endpoints.method, status, response)
+        return response
 
     def unavailable(self, what: str) -> Problem:
         """The error for a request that needs the provider. Only the log has the details."""
@@ -133,28 +133,28 @@ class Provider:
             headers={"WWW-Authenticate": f'Bearer error_description="cannot be checked: {reason}"'},
         )
 
-    def _refusal(self, login: Login, method: str, status: int, answer: Object) -> Problem:
+    def _refusal(self, login: Login, method: str, status: int, response: Object) -> Problem:
         """Anybody can cause a refusal, so the log gets each kind only once in a while."""
-        parts = filter(None, map(answer.get, ("error", "error_description")))
-        said = ": ".join(map(str, parts)) or f"HTTP {status}"
-        why = f"the issuer {self.issuer.name} says {said!r:.400}"
-        is_of_client = status == HTTPStatus.UNAUTHORIZED or any(
-            word in said for word in ("invalid_client", "unauthorized_client", "client_secret")
+        parts = filter(None, map(response.get, ("error", "error_description")))
+        message = ": ".join(map(str, parts)) or f"HTTP {status}"
+        why = f"the issuer {self.issuer.name} says {message!r:.400}"
+        is_client_fault = status == HTTPStatus.UNAUTHORIZED or any(
+            word in message for word in ("invalid_client", "unauthorized_client", "client_secret")
         )
-        if is_of_client:
+        if is_client_fault:
             proof = f"the secret in client_secret_file, as {method}"
             if login.secret_file is None:
                 proof = "no secret, because the issuer has no client_secret_file"
             why += f"; the node has sent the client_id {login.client_id!r} and {proof}"
         now = asyncio.get_running_loop().time()
-        if now >= self._quiet_until.get(is_of_client, now):
-            self._quiet_until[is_of_client] = now + PAUSE_SECONDS
+        if now >= self._quiet_until.get(is_client_fault, now):
+            self._quiet_until[is_client_fault] = now + PAUSE_SECONDS
             _log.warning("a login or renewal has failed: %s", why)
         return refused_login(why)
 
     async def _known_endpoints(self) -> Endpoints:
         if self._endpoints is None:
-            await self.look_again()
+            await self.refetch_keys()
         if self._endpoints is None:
             raise self.unavailable("cannot log in")
         return self._endpoints
@@ -169,7 +169,7 @@ class Provider:
         source, name = self.issuer.source, self.issuer.name
         try:
             if source.keys_url is None:
-                await self._fetch_keys(_own_keys_url(source, await self._discover()))
+                await self._fetch_keys(_same_host_keys_url(source, await self._discover()))
             else:
                 await self._fetch_keys(source.keys_url)
                 if self.issuer.login is not None:
@@ -185,20 +185,20 @@ class Provider:
         """Read the provider's description (OpenID Connect Discovery 1.0, §4)."""
         source = self.issuer.source
         url = f"{(source.internal_url or source.url).rstrip('/')}/.well-known/openid-configuration"
-        found = await self._get(url)
-        named = found.get("issuer")
-        if named is None:
+        description = await self._get(url)
+        issuer_url = description.get("issuer")
+        if issuer_url is None:
             raise _Failed(f"{url} has no description of a provider, so the url may be wrong")
-        if named != source.url and source.internal_url is not None:
+        if issuer_url != source.url and source.internal_url is not None:
             raise _Failed(
-                f"at its internal_url it calls itself {named!r:.200}, but its url is"
+                f"at its internal_url it calls itself {issuer_url!r:.200}, but its url is"
                 f" {source.url!r}: correct the url, or give the provider a fixed public address"
             )
-        if named != source.url:
-            raise _Failed(f"its url must be exactly {named!r:.200}, not {source.url!r}")
+        if issuer_url != source.url:
+            raise _Failed(f"its url must be exactly {issuer_url!r:.200}, not {source.url!r}")
         if self.issuer.login is not None:
-            self._endpoints = _endpoints_in(source, found)
-        return found
+            self._endpoints = _endpoints_in(source, description)
+        return description
 
     async def _fetch_keys(self, url: str) -> None:
         listed = (await self._get(url)).get("keys")
@@ -212,11 +212,11 @@ class Provider:
     async def _get(self, url: str) -> Object:
         path = self.issuer.source.token_file
         headers = {} if path is None else {"Authorization": f"Bearer {_secret_in(path)}"}
-        status, answer = await self._request(url, headers)
+        status, response = await self._request(url, headers)
         if status != HTTPStatus.OK:
             note = ", and nodes follow no redirects" if 300 <= status < 400 else ""
             raise _Failed(f"{url} answered with HTTP {status}{note}")
-        return answer
+        return response
 
     async def _request(
         self, url: str, headers: Mapping[str, str], form: Mapping[str, str] | None = None
@@ -236,21 +236,21 @@ class Provider:
                     ssl=tls,
                     proxy=self.issuer.source.proxy,
                     allow_redirects=False,
-                ) as answer,
+                ) as response,
             ):
-                async for piece in answer.content.iter_any():
+                async for piece in response.content.iter_any():
                     content += piece
-                    if len(content) > ANSWER_BYTES_MAX:
-                        raise _Failed(f"{url} sends more than {ANSWER_BYTES_MAX:,} bytes")
+                    if len(content) > RESPONSE_BYTES_MAX:
+                        raise _Failed(f"{url} sends more than {RESPONSE_BYTES_MAX:,} bytes")
         except (aiohttp.ClientError, OSError, ValueError, ConfigurationError) as error:
-            raise _Failed(f"{url}: {_why_unreached(self.issuer.source, error)}") from None
-        if answer.status >= HTTPStatus.TOO_MANY_REQUESTS:
-            raise _Failed(f"{url} answered with HTTP {answer.status}")
+            raise _Failed(f"{url}: {_describe_failure(self.issuer.source, error)}") from None
+        if response.status >= HTTPStatus.TOO_MANY_REQUESTS:
+            raise _Failed(f"{url} answered with HTTP {response.status}")
         try:
-            found = json.loads(content)
+            body = json.loads(content)
         except (ValueError, RecursionError):
-            found = None
-        return answer.status, found if isinstance(found, dict) else {}
+            body = None
+        return response.status, body if isinstance(body, dict) else {}
 
 
 def refused_login(why: str) -> Problem:
@@ -264,13 +264,13 @@ def _endpoints_in(source: Source, description: Object) -> Endpoints:
     methods = as_list(description.get("token_endpoint_auth_methods_supported"))
     return Endpoints(
         checked_url(field, description.get(field), allows_loopback=is_local),
-        _for_nodes(source, description, "token_endpoint"),
+        _endpoint_url(source, description, "token_endpoint"),
         _POST if _POST in methods and _BASIC not in methods else _BASIC,
         description.get("authorization_response_iss_parameter_supported") is True,
     )
 
 
-def _for_nodes(source: Source, description: Object, field: str) -> str:
+def _endpoint_url(source: Source, description: Object, field: str) -> str:
     """An address of the description. If it is on the host of `url`, `internal_url` applies."""
     public, internal = source.url, source.internal_url or source.url
     url = description.get(field)
@@ -286,7 +286,7 @@ def _root_of(url: str) -> str:
     return f"{parts.scheme}://{parts.netloc}/"
 
 
-def _why_unreached(source: Source, error: Exception) -> str:
+def _describe_failure(source: Source, error: Exception) -> str:
     """It never quotes the proxy's URL, which may have a password."""
     if isinstance(error, aiohttp.InvalidURL):
         return "this URL or that of the proxy is invalid"
@@ -305,8 +305,8 @@ def _why_unreached(source: Source, error: Exception) -> str:
     )
 
 
-def _own_keys_url(source: Source, description: Object) -> str:
-    keys_url = _for_nodes(source, description, "jwks_uri")
+def _same_host_keys_url(source: Source, description: Object) -> str:
+    keys_url = _endpoint_url(source, description, "jwks_uri")
     if _root_of(keys_url) != _root_of(source.internal_url or source.url):
         raise _Failed(
             f"it keeps its keys on another host: if you trust {keys_url:.200}, set it as keys_url"

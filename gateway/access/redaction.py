@@ -102,7 +102,7 @@ def redactor(
             else redactor(arguments[0], shared, readable)
         )
     if origin in (Union, UnionType):
-        return _of_union(
+        return _union_redactor(
             {redactor(each, shared, readable) for each in arguments if each is not NoneType}
         )
     if origin in (list, Sequence):
@@ -110,15 +110,15 @@ def redactor(
         return _keep if item is _keep else lambda items: [item(each) for each in items]
     if origin in (dict, Mapping):
         return lambda _mapping: {}  # Its keys are texts too.
-    return _of_record(type_, shared, readable) if is_typeddict(type_) else _hide
+    return _record_redactor(type_, shared, readable) if is_typeddict(type_) else _hide
 
 
-def _of_union(choices: set[Redactor]) -> Redactor:
+def _union_redactor(choices: set[Redactor]) -> Redactor:
     only = choices.pop() if len(choices) == 1 else _hide
     return _keep if only is _keep else lambda value: None if value is None else only(value)
 
 
-def _of_record(type_: type, shared: SharedSettings, readable: tuple[str, ...]) -> Redactor:
+def _record_redactor(type_: type, shared: SharedSettings, readable: tuple[str, ...]) -> Redactor:
     listed, stand_ins = harmless.FIELDS.get(type_, ()), harmless.STAND_INS.get(type_)
     listed += harmless.FOR_READERS.get(type_, ()) if readable else ()
     add_listed = harmless.ADDITIONS.get(type_)
@@ -135,7 +135,7 @@ def _of_record(type_: type, shared: SharedSettings, readable: tuple[str, ...]) -
             add_listed(copy, record, shared)
         return copy
 
-    if readable and type_ in harmless.OF_QUEUES:
+    if readable and type_ in harmless.QUEUE_RECORDS:
         return lambda record: record if _is_within(record, readable) else redact(record)
     return redact
 

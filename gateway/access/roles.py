@@ -38,7 +38,7 @@ _INCLUDED = {Role.OPERATE: (Role.READ, Role.STORE, Role.TOPICS), Role.ADMIN: ALL
 
 def with_included(roles: Iterable[Role]) -> frozenset[Role]:
     """Return *roles* plus the roles that they imply: for example, `operate` implies `read`."""
-    return frozenset(each for role in roles for each in (role, *_INCLUDED.get(role, ())))
+    return frozenset(implied for role in roles for implied in (role, *_INCLUDED.get(role, ())))
 
 
 def queues_with(access: Mapping[str, Any], role: Role) -> tuple[str, ...] | None:
@@ -46,6 +46,6 @@ def queues_with(access: Mapping[str, Any], role: Role) -> tuple[str, ...] | None
 
     If it has the role nowhere, these are all its queues, and the node's refusal names the role.
     """
-    grants = [each for each in access.get("grants", ()) if role in with_included(each["roles"])]
-    lists = [each["queues"] for each in grants or [access]]
-    return None if None in lists else tuple(queue for each in lists for queue in each)
+    grants = [grant for grant in access.get("grants", ()) if role in with_included(grant["roles"])]
+    lists = [grant["queues"] for grant in grants or [access]]
+    return None if None in lists else tuple(queue for queues in lists for queue in queues)

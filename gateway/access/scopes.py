@@ -69,7 +69,7 @@ A = TypeVar("A")
 R = TypeVar("R")
 
 _CHECKED_OPTIONS = QUEUE_LEFT_OUT | NOTIFY_LEFT_OUT | META_LEFT_OUT
-_UNKNOWN: Mapping[str, Callable[[str], Query[Any]]] = {
+_QUERY_BY_ERROR: Mapping[str, Callable[[str], Query[Any]]] = {
     "task_unknown": GetStatus,
     "schedule_unknown": GetSchedule,
     "worker_unknown": GetWorker,
@@ -140,10 +140,10 @@ async def allowed(replica: Replica, caller: Caller, command: Command[R]) -> Comm
         if isinstance(item, AddsTasks):
             # A child is never submitted twice, and inherits options that it has left out.
             settle = _with_checked_options if isinstance(command, AddSteps) else _with_all_options
-            given = _specs_by_id(item.tasks)
+            submitted = _specs_by_id(item.tasks)
             adding = submitter(caller, command)
-            specs = {key: settle(types, adding, spec) for key, spec in given.items()}
-            if specs != given:
+            specs = {key: settle(types, adding, spec) for key, spec in submitted.items()}
+            if specs != submitted:
                 tasks = [new._replace(spec=specs[id(new.spec)]) for new in item.tasks]
                 limited = replace(limited, tasks=tuple(tasks))
         elif isinstance(item, AddsTasksLater):
@@ -191,7 +191,7 @@ def _allowed_notify(types: OptionsByType, caller: Caller, notify: Notify) -> Not
     if notify.queue is not None:
         caller.check_queue(queue)
     else:
-        advice = _without_queue(spec) if queue == spec.queue else ""
+        advice = _missing_queue_advice(spec) if queue == spec.queue else ""
         caller.check_hidden(queue, f"the queue of the type {notify.type} in `notify`{advice}")
     if types.hidden_option(spec._replace(queue=queue), caller.queues):
         raise Problem(
@@ -206,12 +206,12 @@ def _check_queue(types: OptionsByType, caller: Caller, spec: TaskSpec) -> None:
     queue = types.queue_of(spec)
     if queue == spec.queue:
         is_named = not spec.left_out & QUEUE_LEFT_OUT
-        caller.check_queue(queue, advice="" if is_named else _without_queue(spec))
+        caller.check_queue(queue, advice="" if is_named else _missing_queue_advice(spec))
     else:
         caller.check_hidden(queue, f"the queue of the type {spec.type}")
 
 
-def _without_queue(spec: TaskSpec) -> str:
+def _missing_queue_advice(spec: TaskSpec) -> str:
     return (
         f". The cluster knows no other queue than {spec.queue} for the type {spec.type}: if its"
         " handler declares one, run `quorate apply` with a token for all queues"
@@ -279,7 +279,7 @@ async def check_unlisted(replica: Replica, problem: Problem, name: str) -> None:
     Raises:
         Problem: 403.
     """
-    caller, query = current_caller(), _UNKNOWN.get(problem.code)
+    caller, query = current_caller(), _QUERY_BY_ERROR.get(problem.code)
     if query is None or caller is None or not (caller.grants and caller.is_limited):
         return
     record = (await replica.read(query(name), consistency=Consistency.STALE)).value
@@ -305,7 +305,7 @@ async def _find(replica: Replica, query: Query[A | None]) -> A | None:
     return found if found is not None else (await replica.read(query)).value
 
 
-async def answer(
+async def read_visible(
     replica: Replica, caller: Caller, query: Query[A], reading: Reading, read: Read
 ) -> QueryResult[A]:
     """Answer *query* with *read*, as if there were only the caller's queues.
@@ -324,18 +324,18 @@ async def answer(
     if Hides.CURSORS in declared.hides:
         return await visible_page(read, limited, reading)
     try:
-        answered = await read(limited, reading)
+        result = await read(limited, reading)
     except BodyUnavailable:
         if Hides.ANSWER in declared.hides:  # The error must not tell of a hidden task.
             await check_task(replica, caller, limited.task_id)
         raise
-    return replace(answered, value=shown(caller, query, answered.value))
+    return replace(result, value=visible_value(caller, query, result.value))
 
 
-def shown(caller: Caller, query: Query[A], found: A) -> A | None:
+def visible_value(caller: Caller, query: Query[A], value: A) -> A | None:
     """The answer to *query*, or None if it is a single record that the caller may not see."""
-    is_record = found is not None and Hides.ANSWER in QUERIES[type(query)].hides
-    return None if is_record and not _sees(caller, found) else found
+    is_record = value is not None and Hides.ANSWER in QUERIES[type(query)].hides
+    return None if is_record and not _sees(caller, value) else value
 
 
 def _sees(caller: Caller, record: Any) -> bool:

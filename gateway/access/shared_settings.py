@@ -33,12 +33,12 @@ class SharedSettings(NamedTuple):
         *listed* has the queues of the tasks in a list, of which a monitor may read some.
         """
         is_reader = Role.READ in caller.roles
-        patterns = tuple(each for each in self.audit_reads_by if is_reader or each != "*")
+        patterns = tuple(pattern for pattern in self.audit_reads_by if is_reader or pattern != "*")
         has_content = caller.sees_content or any(map(caller.may_read, listed))
         if not has_content or not caller.plain_name:
             return has_content and matches(patterns, caller.name)
         # An operator does not know how the provider capitalizes an address.
-        folded = tuple(each.casefold() for each in patterns)
+        folded = tuple(pattern.casefold() for pattern in patterns)
         return any(matches(folded, name.casefold()) for name in (caller.name, caller.plain_name))
 
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from quorate.cluster.errors import ConfigurationError, how_to_install
 from quorate.gateway.access.callers import Caller
-from quorate.gateway.access.claims import TokenRefused, caller_from, shown, written
+from quorate.gateway.access.claims import TokenRefused, caller_from, format_claim, serialize_claims
 from quorate.gateway.access.issuers import Issuer, Login
 from quorate.gateway.access.providers import Object, Provider, refused_login
 from quorate.gateway.schema.problems import Problem
@@ -60,27 +60,29 @@ class SignedTokens:
 
     def use(self, issuers: Sequence[Issuer]) -> None:
         """Replace the issuers. Keys stay known if their source stays, since it may be down."""
-        before = {each.issuer.name: each for each in self.providers}
-        known = {each.issuer.source: each for each in self.providers}
+        old_by_name = {provider.issuer.name: provider for provider in self.providers}
+        old_by_source = {provider.issuer.source: provider for provider in self.providers}
         self._providers = {}
         for issuer in issuers:
             name = issuer.name
-            if name in before and before[name].issuer.source == issuer.source:
-                provider = before.pop(name)
+            if name in old_by_name and old_by_name[name].issuer.source == issuer.source:
+                provider = old_by_name.pop(name)
             else:
                 provider = Provider(issuer, self._check_all_again)
-                provider.keys = known[issuer.source].keys if issuer.source in known else []
+                provider.keys = (
+                    old_by_source[issuer.source].keys if issuer.source in old_by_source else []
+                )
             provider.issuer = issuer
             self._providers[name] = provider
-        for gone in before.values():
-            if gone.fetching is not None:
-                gone.fetching.cancel()
+        for removed in old_by_name.values():
+            if removed.fetching is not None:
+                removed.fetching.cancel()
         self.accepted.clear()
 
     def expire(self) -> None:
         """Report it if a token has expired."""
         now_ms = wall_ms()
-        if past := {each for each in self._expiries_ms if each <= now_ms}:
+        if past := {expiry_ms for expiry_ms in self._expiries_ms if expiry_ms <= now_ms}:
             self._expiries_ms -= past
             for token in [token for token, its in self.accepted.items() if its.expires_ms in past]:
                 del self.accepted[token]
@@ -88,7 +90,9 @@ class SignedTokens:
 
     async def close(self) -> None:
         """End the fetches in progress."""
-        fetching = [each.fetching for each in self.providers if each.fetching is not None]
+        fetching = [
+            provider.fetching for provider in self.providers if provider.fetching is not None
+        ]
         for task in fetching:
             task.cancel()
         await asyncio.gather(*fetching, return_exceptions=True)
@@ -99,16 +103,16 @@ class SignedTokens:
         Raises:
             Problem: 401 if it is not valid, 403 if no rule matches, or `KeyUnknown`.
         """
-        parts = _parts(token) if self._providers else None
+        parts = _decode_unverified(token) if self._providers else None
         if parts is None:
             return None
         header, claims = parts
         url = claims.get("iss")
-        providers = [each for each in self.providers if each.issuer.source.url == url]
+        providers = [provider for provider in self.providers if provider.issuer.source.url == url]
         if not providers:
             raise TokenRefused(
                 "is from an issuer that the tokens file does not name",
-                f"its claim iss is {shown(url)}, and the issuer's url must be exactly that",
+                f"its claim iss is {format_claim(url)}, and the issuer's url must be exactly that",
             )
         caller = _first_caller(providers, token, header, claims)
         if caller.expires_ms <= (now_ms := wall_ms()):
@@ -124,19 +128,19 @@ class SignedTokens:
         self._expiries_ms.add(caller.expires_ms)
         return caller
 
-    async def look_again(self, unknown: KeyUnknown) -> None:
-        """Fetch the keys that may help, as `Provider.look_again` does."""
+    async def refetch_keys(self, unknown: KeyUnknown) -> None:
+        """Fetch the keys that may help, as `Provider.refetch_keys` does."""
         concerned = (each for each in self.providers if each.issuer.source.url == unknown.url)
-        await asyncio.gather(*(each.look_again() for each in concerned))
+        await asyncio.gather(*(each.refetch_keys() for each in concerned))
 
-    def described(self, caller: Caller) -> types.SignedToken | None:
+    def describe(self, caller: Caller) -> types.SignedToken | None:
         """The claims of the caller's token and the rules that they match, if it is a signed one."""
         provider = self._providers.get(caller.name.partition("/")[0])
         if provider is None or not caller.claims:
             return None
         issuer, claims = provider.issuer, json.loads(caller.claims)
         rules = list(issuer.rules_for(claims))
-        return {"issuer": issuer.name, "rules": rules, "claims": written(claims)}
+        return {"issuer": issuer.name, "rules": rules, "claims": serialize_claims(claims)}
 
     def login_of(self, name: str) -> tuple[Provider, Login]:
         """The issuer with this name, if people can log in with it.
@@ -156,16 +160,16 @@ class SignedTokens:
             Problem: as `login_of`, `Provider.redeem` and `check`.
         """
         provider, login = self.login_of(name)
-        answer = await provider.redeem(login, form)
-        if "id_token" not in answer and "refresh_token" in form:
+        response = await provider.redeem(login, form)
+        if "id_token" not in response and "refresh_token" in form:
             # Okta's guide asks for the scope here. It is sent only on demand, because a provider
             # refuses a scope that it has not granted (RFC 6749, §6).
-            newest = str(answer.get("refresh_token") or form["refresh_token"])
-            again = {**form, "refresh_token": newest, "scope": login.parameters["scope"]}
-            answer |= await provider.redeem(login, again)
-        token, refresh_token = str(answer.get("id_token")), answer.get("refresh_token")
+            newest = str(response.get("refresh_token") or form["refresh_token"])
+            retry_form = {**form, "refresh_token": newest, "scope": login.parameters["scope"]}
+            response |= await provider.redeem(login, retry_form)
+        token, refresh_token = str(response.get("id_token")), response.get("refresh_token")
         try:
-            caller = await self._logged_in(provider.issuer, token, nonce)
+            caller = await self._check_id_token(provider.issuer, token, nonce)
         except Problem as problem:
             _log.warning(
                 "a login or renewal with the issuer %s has failed: %s", name, problem.detail
@@ -178,15 +182,15 @@ class SignedTokens:
             "refresh_token": refresh_token if isinstance(refresh_token, str) else None,
         }
 
-    async def _logged_in(self, issuer: Issuer, token: str, nonce: str | None) -> Caller:
-        parts = _parts(token)
+    async def _check_id_token(self, issuer: Issuer, token: str, nonce: str | None) -> Caller:
+        parts = _decode_unverified(token)
         if parts is None:
             raise refused_login(f"the issuer {issuer.name} has sent no signed ID token")
         _, claims = parts
         if claims.get("iss") != issuer.source.url:
             raise refused_login(
-                f"the ID token is from another issuer: its claim iss is {shown(claims.get('iss'))},"
-                f" but the url of {issuer.name} is {shown(issuer.source.url)}"
+                f"the ID token is from another issuer: its claim iss is {format_claim(claims.get('iss'))},"
+                f" but the url of {issuer.name} is {format_claim(issuer.source.url)}"
             )
         if nonce is not None and claims.get("nonce") != nonce:
             raise refused_login("the ID token has another nonce, so it is for another login")
@@ -194,12 +198,12 @@ class SignedTokens:
             largest = max(claims, key=lambda name: len(json.dumps(claims[name])))
             raise refused_login(
                 f"the ID token has {len(token):,} bytes, and the limit is {TOKEN_BYTES_MAX:,}:"
-                f" let the provider send less in the claim {shown(largest)}"
+                f" let the provider send less in the claim {format_claim(largest)}"
             )
         try:
             caller = self.check(token)
         except KeyUnknown as unknown:
-            await self.look_again(unknown)
+            await self.refetch_keys(unknown)
             caller = self.check(token)
         if caller is None:
             raise refused_login(f"the issuer {issuer.name} was just removed")
@@ -222,15 +226,15 @@ def check_installed() -> None:
         raise ConfigurationError(f"[[issuer]] needs PyJWT: {how_to_install('oidc')}")
 
 
-def _parts(token: str) -> tuple[Object, Object] | None:
+def _decode_unverified(token: str) -> tuple[Object, Object] | None:
     """The header and the claims, which nobody has checked yet."""
     import jwt  # noqa: PLC0415 - It is in an extra.
 
     try:
-        found = jwt.decode_complete(token, options={"verify_signature": False})
+        decoded = jwt.decode_complete(token, options={"verify_signature": False})
     except (jwt.PyJWTError, ValueError, RecursionError):
         return None
-    return found["header"], found["payload"]
+    return decoded["header"], decoded["payload"]
 
 
 def _check_signature(token: str, header: Object, provider: Provider) -> None:
@@ -241,11 +245,11 @@ def _check_signature(token: str, header: Object, provider: Provider) -> None:
         is_unsigned = str(algorithm).lower() == "none"
         raise TokenRefused(
             "is not signed" if is_unsigned else "is not signed with a public key",
-            f"its alg is {shown(algorithm)}; let the provider use one such as RS256",
+            f"its alg is {format_claim(algorithm)}; let the provider use one such as RS256",
         )
     keys = [key for key in provider.keys if key_id in (None, key.get("kid"))]
     reason = "is signed with an algorithm that does not fit its key"
-    for key in (each for each in keys if each.get("alg", algorithm) == algorithm):
+    for key in (key for key in keys if key.get("alg", algorithm) == algorithm):
         try:
             jwt.PyJWS().decode(token, jwt.PyJWK(key, algorithm), [algorithm])
         except jwt.InvalidSignatureError:
@@ -261,7 +265,7 @@ def _check_signature(token: str, header: Object, provider: Provider) -> None:
         raise KeyUnknown(provider, TokenRefused(reason))
     reason = f"is not signed with a key of the issuer {provider.issuer.name}"
     place = "keys_url" if provider.issuer.source.keys_url else "the provider's jwks_uri"
-    raise KeyUnknown(provider, TokenRefused(reason, f"{place} has no key {shown(key_id)}"))
+    raise KeyUnknown(provider, TokenRefused(reason, f"{place} has no key {format_claim(key_id)}"))
 
 
 def _first_caller(
@@ -275,4 +279,4 @@ def _first_caller(
             return caller_from(provider.issuer, claims)
         except TokenRefused as refusal:
             refusals.append(refusal)
-    raise TokenRefused.of_all(refusals)
+    raise TokenRefused.merge(refusals)

@@ -20,7 +20,7 @@ class TlsFiles(NamedTuple):
     client_authority: Path | None = None
 
 
-class Loaded(NamedTuple):
+class LoadedTls(NamedTuple):
     """What the files had when they were read."""
 
     context: ssl.SSLContext
@@ -30,7 +30,7 @@ class Loaded(NamedTuple):
 class ServerTls(ssl.SSLContext):
     """A TLS context for servers. Each new connection uses the current content of the files."""
 
-    files: WatchedFiles[Loaded]
+    files: WatchedFiles[LoadedTls]
     verifies_clients: bool
 
     def __new__(cls, files: TlsFiles) -> ServerTls:
@@ -62,12 +62,12 @@ class ServerTls(ssl.SSLContext):
         return current.wrap_bio(incoming, outgoing, server_side, server_hostname, session)
 
 
-def _load(files: TlsFiles) -> Loaded:
+def _load(files: TlsFiles) -> LoadedTls:
     context = _context(files)
     expiries_ms = {"http-tls-cert": chain_expiry_ms(files.certificate)}
     if files.client_authority is not None:
         expiries_ms["http-tls-client-ca"] = authority_expiry_ms(files.client_authority)
-    return Loaded(context, expiries_ms)
+    return LoadedTls(context, expiries_ms)
 
 
 def _context(files: TlsFiles) -> ssl.SSLContext:

@@ -19,7 +19,14 @@ from typing import Any, NamedTuple
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access import issuers
 from quorate.gateway.access.grants import FIELDS as GRANT_FIELDS
-from quorate.gateway.access.grants import Grant, check_fields, grant_of, tables, within, written
+from quorate.gateway.access.grants import (
+    Grant,
+    check_fields,
+    format_grant,
+    grant_of,
+    tables,
+    within,
+)
 from quorate.gateway.access.roles import Role
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Invalid
@@ -81,26 +88,26 @@ class KnownTokens:
 
     def __init__(self, tokens: Iterable[Token] = ()) -> None:
         self._key = _random_bytes()
-        self._by_mark = {self._mark(token.digest): token for token in tokens}
-        self.names = {each.name for each in self._by_mark.values()}
-        self.expiring = [each for each in self._by_mark.values() if each.expires_ms is not None]
+        self._by_hash = {self._keyed_hash(token.digest): token for token in tokens}
+        self.names = {token.name for token in self._by_hash.values()}
+        self.expiring = [token for token in self._by_hash.values() if token.expires_ms is not None]
 
     def find(self, sent: str) -> Token | None:
         """The token that was *sent*; None if it is not known."""
-        return self._by_mark.get(self._mark(digest_of(sent)))
+        return self._by_hash.get(self._keyed_hash(digest_of(sent)))
 
-    def _mark(self, digest: bytes) -> bytes:
+    def _keyed_hash(self, digest: bytes) -> bytes:
         return hmac.digest(self._key, digest, "sha256")
 
 
-def described(token: Token) -> str:
+def format_token(token: Token) -> str:
     """Format *token* as an entry of the tokens file."""
     lines = ["[[token]]", f'name = "{token.name}"', f'sha256 = "{token.digest.hex()}"']
     if len(token.grants) == 1:
-        lines += written(token.grants[0])
+        lines += format_grant(token.grants[0])
     else:
-        each_grant = (f"  {{ {', '.join(written(grant))} }}," for grant in token.grants)
-        lines += ["grants = [", *each_grant, "]"]
+        grant_lines = (f"  {{ {', '.join(format_grant(grant))} }}," for grant in token.grants)
+        lines += ["grants = [", *grant_lines, "]"]
     if token.expires_ms is not None:
         lines.append(f"expires = {timestamps.format_ms(token.expires_ms)}")
     return "\n".join(lines)
@@ -116,11 +123,11 @@ def read(text: str, folder: Path = Path()) -> Entries:
         content = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
         raise ConfigurationError(f"it is not valid TOML: {error}") from None
-    listed, trusted = content.pop("token", []), content.pop("issuer", [])
+    token_tables, issuer_tables = content.pop("token", []), content.pop("issuer", [])
     if content:
         unknown = next(iter(content))
         raise ConfigurationError(f"unknown name {unknown!r:.64}: use only [[token]] and [[issuer]]")
-    return Entries(_tokens(listed), issuers.read(trusted, folder))
+    return Entries(_read_tokens(token_tables), issuers.read(issuer_tables, folder))
 
 
 def read_variable(text: str) -> tuple[Token, ...]:
@@ -129,20 +136,20 @@ def read_variable(text: str) -> tuple[Token, ...]:
     Raises:
         ConfigurationError: there is no entry, or one is invalid.
     """
-    found: dict[bytes, Token] = {}
+    by_digest: dict[bytes, Token] = {}
     for place, entry in enumerate(text.replace(",", " ").split(), 1):
         with within(f"{VARIABLE}: entry {place}"):
-            token = _of_entry(entry)
-            if found.setdefault(token.digest, token) is not token:
+            token = _parse_entry(entry)
+            if by_digest.setdefault(token.digest, token) is not token:
                 raise ConfigurationError("an earlier entry has the same token")
-    if not found:
+    if not by_digest:
         raise ConfigurationError(
             f"{VARIABLE} is set but empty. Give it the output of `openssl rand -hex 32`"
         )
-    return tuple(found.values())
+    return tuple(by_digest.values())
 
 
-def _of_entry(entry: str) -> Token:
+def _parse_entry(entry: str) -> Token:
     """A name is shorter than any token, so a token in its place is not shown as a task's owner."""
     parts = _ENTRY.fullmatch(entry)
     if parts is None:
@@ -177,57 +184,57 @@ def token_of(
     Raises:
         ConfigurationError: a value is invalid.
     """
-    given = {"name": name, "sha256": digest.hex(), "expires": expires}
-    further = {"grants": [_table(*each) for each in grants]} if grants else {}
-    return _valid(given | (_table(roles, queues) if roles or queues else {}) | further)
+    table = {"name": name, "sha256": digest.hex(), "expires": expires}
+    further = {"grants": [_table(*grant) for grant in grants]} if grants else {}
+    return _read_token(table | (_table(roles, queues) if roles or queues else {}) | further)
 
 
 def _table(roles: Sequence[str], queues: Sequence[str]) -> dict[str, list[str]]:
     return {"roles": [*roles]} | ({"queues": [*queues]} if queues else {})
 
 
-def _tokens(listed: object) -> tuple[Token, ...]:
+def _read_tokens(entries: object) -> tuple[Token, ...]:
     tokens: list[Token] = []
     seen: dict[bytes, int] = {}
-    for place, given in tables(listed, "token", TOKENS_MAX):
+    for place, table in tables(entries, "token", TOKENS_MAX):
         with within(f"token {place}"):
-            tokens.append(_valid(given))
+            tokens.append(_read_token(table))
         earlier = seen.setdefault(tokens[-1].digest, place)
         if earlier != place:
             raise ConfigurationError(f"tokens {earlier} and {place} have the same sha256")
     return tuple(tokens)
 
 
-def _valid(given: Mapping[str, Any]) -> Token:
-    check_fields(given, _FIELDS, ("name", "sha256"))
+def _read_token(table: Mapping[str, Any]) -> Token:
+    check_fields(table, _FIELDS, ("name", "sha256"))
     try:
-        name = _check_name(given["name"])
+        name = _check_name(table["name"])
     except Invalid as error:
         raise ConfigurationError(f"name: {error.errors[0][1]}") from None
-    digest = given["sha256"]
+    digest = table["sha256"]
     if not isinstance(digest, str) or not _DIGEST.fullmatch(digest.lower()):
         raise ConfigurationError(f"sha256 of {name}: must be the 64 hexadecimal digits of a digest")
-    grants = _grants(name, given)
-    return Token(name, bytes.fromhex(digest), grants, _expiry_ms(name, given.get("expires")))
+    grants = _read_grants(name, table)
+    return Token(name, bytes.fromhex(digest), grants, _expiry_ms(name, table.get("expires")))
 
 
-def _grants(name: str, given: Mapping[str, Any]) -> tuple[Grant, ...]:
+def _read_grants(name: str, table: Mapping[str, Any]) -> tuple[Grant, ...]:
     further = []
-    for place, each in tables(given.get("grants", []), "token.grants", GRANTS_MAX):
+    for place, entry in tables(table.get("grants", []), "token.grants", GRANTS_MAX):
         with within(f"grant {place}"):
-            check_fields(each, GRANT_FIELDS)
-            further.append(grant_of(name, each))
-    has_own = not further or any(field in given for field in GRANT_FIELDS)
-    return (grant_of(name, given), *further) if has_own else tuple(further)
+            check_fields(entry, GRANT_FIELDS)
+            further.append(grant_of(name, entry))
+    has_main_grant = not further or any(field in table for field in GRANT_FIELDS)
+    return (grant_of(name, table), *further) if has_main_grant else tuple(further)
 
 
-def _expiry_ms(name: str, given: object) -> int | None:
-    if given is None:
+def _expiry_ms(name: str, value: object) -> int | None:
+    if value is None:
         return None
-    text = str(given)  # A string, or a date of TOML.
+    text = str(value)  # A string, or a date of TOML.
     for parse in (timestamps.parse_day, timestamps.parse):
-        if (found := parse(text.replace(" ", "T", 1))) is not None:
-            return found
+        if (expiry_ms := parse(text.replace(" ", "T", 1))) is not None:
+            return expiry_ms
     raise ConfigurationError(
         f"expires of {name}: must be a day such as 2030-01-31, or a time with its zone such as"
         f" 2030-01-31T09:30:00Z, not {text!r:.40}"

@@ -15,7 +15,7 @@ from quorate.cluster.errors import ConfigurationError
 
 T = TypeVar("T")
 
-LOOK_SECONDS = 1.0  # How often the files are checked for changes.
+POLL_SECONDS = 1.0  # How often the files are checked for changes.
 
 _log = logging.getLogger(__name__)
 
@@ -37,7 +37,7 @@ class WatchedFiles(Generic[T]):
         self._load = load
         # Record the state of the files before reading them. If a file changes while it is being
         # read, the next check then notices the change.
-        self._state = self._look()
+        self._state = self._stat_files()
         self.value = load()
         self.is_outdated = False  # Whether the files have changed, but cannot be loaded.
         self._listeners: list[Callable[[], None]] = []
@@ -49,12 +49,12 @@ class WatchedFiles(Generic[T]):
     async def watch(self) -> None:
         """Look for changes until cancelled."""
         while True:
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
             self.refresh()
 
     def refresh(self) -> None:
         """Read the files again if one of them has changed."""
-        state = self._look()
+        state = self._stat_files()
         if state == self._state:
             return
         self._state = state
@@ -69,13 +69,13 @@ class WatchedFiles(Generic[T]):
         for listener in self._listeners:
             listener()
 
-    def _look(self) -> tuple[object, ...]:
+    def _stat_files(self) -> tuple[object, ...]:
         return tuple(map(_state_of, self._paths))
 
 
 def _state_of(path: Path) -> object:
     try:
-        found = path.stat()
+        stat = path.stat()
     except OSError as error:
         return error.errno
-    return found.st_mtime_ns, found.st_size, found.st_ino
+    return stat.st_mtime_ns, stat.st_size, stat.st_ino

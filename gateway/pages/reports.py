@@ -64,7 +64,7 @@ def add_reports(app: web.Application, folder: Path | None, authenticator: Authen
 
     async def send(request: web.Request) -> web.StreamResponse:
         file = request.match_info["file"]
-        if not authenticator.peers.opens(request.query.get("key", ""), file):
+        if not authenticator.peers.is_link_key(request.query.get("key", ""), file):
             await authenticator.admit(request, READ)
         # Only listed reports are served, not other files in the folder or outside of it.
         listed = [] if folder is None else await run_on_thread(lambda: list(_reports(folder)))

@@ -457,7 +457,7 @@ async def get_access(call: Call) -> Reply[types.Access]:
             {"roles": [role.value for role in roles], "queues": list(queues) if queues else None}
             for roles, queues in caller.grants
         ]
-    if caller is not None and (signed := authenticator.signed.described(caller)):
+    if caller is not None and (signed := authenticator.signed.describe(caller)):
         shown["signed"] = signed
     return Reply(shown)
 

@@ -416,7 +416,7 @@ class Service:
 
         def check(caller: Caller) -> None:
             found = self.replica.machine.answer(query) if caller.is_limited else None
-            if found is not None and scopes.shown(caller, query, found) is None:
+            if found is not None and scopes.visible_value(caller, query, found) is None:
                 raise hidden
 
         return while_allowed(check)
@@ -446,7 +446,7 @@ class Service:
     ) -> QueryResult[A]:
         if caller is None or not caller.is_limited:
             return await self._answer(query, reading)
-        return await scopes.answer(self.replica, caller, query, reading, self._answer)
+        return await scopes.read_visible(self.replica, caller, query, reading, self._answer)
 
     async def _answer(self, query: Query[A], reading: Reading) -> QueryResult[A]:
         replica = self.replica

@@ -17,7 +17,7 @@ from msgspec import Struct
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.tasks.commands import SubmittedTask
 from quorate.gateway import time_slices
-from quorate.gateway.access.permits import Permit, go_on_with
+from quorate.gateway.access.permits import Permit, set_permit
 from quorate.gateway.responses.tasks import serialize_task
 from quorate.gateway.routing.calls import formats_of
 from quorate.gateway.schema import problems
@@ -94,7 +94,7 @@ class HttpSubmissions:
             await time_slices.next_step()
         self._gathering.close(group)
         if (permit := group.requests[0][0].permit) is not None:
-            go_on_with(permit)
+            set_permit(permit)
         senders, submissions = _decoded(group)
         headers = await submit_groups.commit(self._service, submissions, ROUTE.roles)
         if len(running) > 1:

@@ -8,7 +8,7 @@ import click
 
 from quorate.gateway.access.callers import caller_of
 from quorate.gateway.access.roles import Role
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.protocol.wire.ids import wall_ms
 from quorate.runtime.terminal import echo_text
 
@@ -79,7 +79,7 @@ def new(
     entry = token_of(name, digest_of(secret), roles, queues, expires, grants=grants)
     if entry.has_expired(wall_ms()):
         raise click.BadParameter(f"{expires} is in the past", param_hint="--expires")
-    lines = described(entry)
+    lines = format_token(entry)
     echo_text(f"The token of {name}, which is shown only once:\n\n{secret}\n", err=True)
     held = caller_of(entry).roles
     if Role.WORK in held and Role.SUBMIT not in held:

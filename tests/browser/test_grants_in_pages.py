@@ -13,7 +13,7 @@ import pytest
 from playwright.sync_api import expect
 
 from quorate import BlockingClient
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.testing.cluster import MemoryCluster
 from tests.browser.teams import Teams, secrets_in
 from tests.browser.test_login import log_in
@@ -46,7 +46,7 @@ def teams(tmp_path_factory):
         token_of(name, digest_of(tokens[name]), *first, grants=others)
         for name, (first, *others) in grants.items()
     ]
-    path.write_text("\n".join(map(described, entries)))
+    path.write_text("\n".join(map(format_token, entries)))
     with (
         MemoryCluster(tokens_file=path) as cluster,
         BlockingClient(cluster.url, token=tokens["root"]) as client,

@@ -10,7 +10,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from quorate.gateway import BlockingClient
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.testing.cluster import MemoryCluster
 from tests.browser.patience import PATIENCE_MS
 from tests.browser.visits import HOSTILE, take_picture
@@ -34,7 +34,7 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
     path = tmp_path_factory.mktemp("tokens") / "tokens.toml"
     path.write_text(
         "\n".join(
-            described(
+            format_token(
                 token_of(role, digest_of(token), [role], ["mail"] if role == "operate" else [])
             )
             for role, token in tokens.items()

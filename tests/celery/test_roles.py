@@ -4,7 +4,7 @@ import pytest
 from kombu import Connection, Exchange, Queue
 from kombu.exceptions import OperationalError
 
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.testing.cluster import MemoryCluster
 from tests.celery.conftest import WAIT
 
@@ -15,7 +15,7 @@ NEWS = Exchange("news", "topic")
 
 def send_one(tmp_path, roles):
     token, tokens_file = new_token(), tmp_path / "tokens.toml"
-    tokens_file.write_text(described(token_of("reader", digest_of(token), roles, ["shop.*"])))
+    tokens_file.write_text(format_token(token_of("reader", digest_of(token), roles, ["shop.*"])))
     queue, bodies = Queue("mine", NEWS, "#", auto_delete=True), []
     with (
         MemoryCluster(tokens_file=tokens_file) as cluster,
@@ -41,7 +41,7 @@ def test_a_missing_role_is_named(tmp_path, missing):
 @pytest.mark.parametrize("count", ["message_count", "consumer_count"])
 def test_the_length_of_a_queue_names_the_role_that_it_needs(tmp_path, count):
     token, tokens_file = new_token(), tmp_path / "tokens.toml"
-    tokens_file.write_text(described(token_of("web", digest_of(token), ["submit"], ["shop.*"])))
+    tokens_file.write_text(format_token(token_of("web", digest_of(token), ["submit"], ["shop.*"])))
     with (
         MemoryCluster(tokens_file=tokens_file) as cluster,
         Connection(cluster.url.replace("http://", f"quorate://:{token}@") + "/shop") as connection,

@@ -10,7 +10,7 @@ import trustme
 from celery import exceptions, group
 from kombu.exceptions import OperationalError
 
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from tests.celery.conftest import POOLS, WAIT
 from tests.waiting import until
 
@@ -152,7 +152,7 @@ def test_the_documented_roles_suffice_over_https(make_site, command_line, tmp_pa
     entries = [
         token_of(each[0], digest_of(token), each, ["shop.*"]) for token, each in roles.items()
     ]
-    (tmp_path / "tokens.toml").write_text("\n\n".join(map(described, entries)))
+    (tmp_path / "tokens.toml").write_text("\n\n".join(map(format_token, entries)))
     host = f"127.0.0.1:{free_port}"
     producer, working, watching, stranger = (
         make_site([host], url=f"quorates://:{token}@{host}/shop?ca_file={tmp_path}/ca.pem")

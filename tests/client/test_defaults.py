@@ -10,7 +10,7 @@ from quorate.client.before_submit import prepared
 from quorate.client.credentials import Credentials
 from quorate.client.defaults import cluster_of_test, cluster_of_worker, default_settings
 from quorate.cluster.errors import ConfigurationError
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.testing import MemoryCluster
 from tests.node.working import working
 from tests.testing import shop
@@ -116,7 +116,7 @@ async def test_a_handler_submits_without_blocking(quorate_cluster):
 @pytest.mark.slow
 async def test_handlers_of_all_kinds_submit_with_the_worker_s_token(tmp_path):
     token, tokens_file = new_token(), tmp_path / "tokens.toml"
-    tokens_file.write_text(described(token_of("shop", digest_of(token), ["work", "submit"], [])))
+    tokens_file.write_text(format_token(token_of("shop", digest_of(token), ["work", "submit"], [])))
 
     with MemoryCluster(tokens_file=tokens_file) as cluster:
         async with working(cluster.url, *shop.HANDING_ON, token=token), Client(token=token) as own:

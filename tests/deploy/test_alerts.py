@@ -26,7 +26,7 @@ from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.scheduling.wanted_slots import CountMissingSlots
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway.access.authenticator import Authenticator
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.node.backups import BackupSettings
 from quorate.node.doctor.checks import examine
 from quorate.node.doctor.findings import Level
@@ -349,7 +349,9 @@ async def a_certificate_has_three_days_left(nodes):
 async def use_a_token(nodes, *, days):
     token, path = new_token(), nodes.data / "tokens.toml"
     expires = (dt.datetime.now(dt.UTC) + dt.timedelta(days=days)).isoformat()
-    path.write_text(described(token_of("prometheus", digest_of(token), ["monitor"], (), expires)))
+    path.write_text(
+        format_token(token_of("prometheus", digest_of(token), ["monitor"], (), expires))
+    )
     nodes.http.headers["Authorization"] = f"Bearer {token}"
     nodes.patch.setenv("QUORATE_TOKEN", token)
     await nodes.restart("node1", tokens=Authenticator(path))

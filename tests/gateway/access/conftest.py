@@ -15,7 +15,7 @@ from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.peers import Peers
 from quorate.gateway.access.roles import Role
 from quorate.gateway.access.shared_settings import DEFAULT_SHARED
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
@@ -35,7 +35,9 @@ class Guarded(NamedTuple):
     ) -> str:
         """Add a token to the file, and return it."""
         token = new_token()
-        lines = described(token_of(name, digest_of(token), roles, queues, expires, grants=grants))
+        lines = format_token(
+            token_of(name, digest_of(token), roles, queues, expires, grants=grants)
+        )
         self.path.write_text(f"{self.path.read_text()}{lines}\n\n")
         self.authenticator.refresh()
         return token
@@ -51,7 +53,7 @@ class Guarded(NamedTuple):
         digest = digest_of(token)
         entries = self.path.read_text().split("\n\n")
         place = next(place for place, each in enumerate(entries) if digest.hex() in each)
-        entries[place] = described(token_of(f"changed-{place}", digest, roles, queues))
+        entries[place] = format_token(token_of(f"changed-{place}", digest, roles, queues))
         self.path.write_text("\n\n".join(entries))
         self.authenticator.refresh()
 

@@ -14,4 +14,4 @@ def test_requests_and_links_need_one_of_the_two_secrets(secret, is_accepted):
     _, proof = other.headers("node1", "/cluster")["Authorization"].split()
 
     assert (node.caller("GET", "/cluster", proof) is not None) is is_accepted
-    assert node.opens(other.link_key("a.html"), "a.html") is is_accepted
+    assert node.is_link_key(other.link_key("a.html"), "a.html") is is_accepted

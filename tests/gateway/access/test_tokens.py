@@ -16,8 +16,8 @@ from quorate.gateway.access.tokens import (
     TOKENS_MAX,
     KnownTokens,
     Token,
-    described,
     digest_of,
+    format_token,
     new_token,
     read,
 )
@@ -31,7 +31,7 @@ def test_a_token_is_read_as_it_was_described() -> None:
         "app", digest_of(new_token()), (Grant((Role.SUBMIT, Role.READ), ("billing.*", "mail")),)
     )
 
-    assert read(described(token)).tokens == (token,)
+    assert read(format_token(token)).tokens == (token,)
 
 
 def test_no_two_tokens_are_the_same() -> None:

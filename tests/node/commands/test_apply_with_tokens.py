@@ -7,7 +7,7 @@ import runpy
 import pytest
 
 from quorate import BlockingClient, InvalidRequest, Worker, WorkerSettings
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.testing.cluster import MemoryCluster
 
 SHOP = """
@@ -26,7 +26,7 @@ def client(tmp_path, command_line):
         token_of("operator", digest_of(OPERATOR), ["operate"], []),
         token_of("ship", digest_of(LIMITED), ["operate", "submit", "work"], ["ship.*"]),
     )
-    (tmp_path / "tokens.toml").write_text("\n\n".join(map(described, entries)))
+    (tmp_path / "tokens.toml").write_text("\n\n".join(map(format_token, entries)))
     (tmp_path / "shop.py").write_text(SHOP)
     with (
         MemoryCluster(tokens_file=tmp_path / "tokens.toml") as cluster,

@@ -12,7 +12,7 @@ import pytest
 
 from quorate import BlockingClient, task
 from quorate.cluster.errors import ConfigurationError
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.testing import MemoryCluster, assert_replays
 from tests.intervals import DECADE
 from tests.node.checking.checks import SOURCE, edited, loaded
@@ -47,7 +47,9 @@ def shop(tmp_path, command_line):
     tokens = write_tokens(tmp_path / "tokens.toml")
     tokens["limited"] = new_token()
     with (tmp_path / "tokens.toml").open("a") as file:
-        file.write(described(token_of("eu", digest_of(tokens["limited"]), ["read"], ["default"])))
+        file.write(
+            format_token(token_of("eu", digest_of(tokens["limited"]), ["read"], ["default"]))
+        )
     with (
         MemoryCluster(tokens_file=tmp_path / "tokens.toml") as cluster,
         BlockingClient(cluster.url, token=tokens["admin"]) as client,

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from quorate.client.client import Client
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.node.local.cluster import LocalCluster
 from quorate.testing.cluster import MemoryCluster
 from tests.conftest import CommandLine
@@ -142,7 +142,7 @@ def test_a_token_that_could_not_transfer_leadership_restarts_nothing(
 ) -> None:
     token = new_token()
     tokens_file = tmp_path / "tokens.toml"
-    tokens_file.write_text(described(token_of("ops", digest_of(token), ["operate"], [])))
+    tokens_file.write_text(format_token(token_of("ops", digest_of(token), ["operate"], [])))
     with MemoryCluster(tokens_file=tokens_file) as cluster:
         arguments = ("--restart", "touch restarted-{id}", "--url", cluster.url)
         done = command_line.run("cluster", "roll", *arguments, QUORATE_TOKEN=token)

@@ -3,7 +3,7 @@
 import pytest
 
 from quorate import BlockingClient
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.testing.cluster import MemoryCluster
 
 pytestmark = pytest.mark.slow
@@ -18,7 +18,7 @@ def admin(tmp_path, command_line):
         token_of("admin", digest_of(ADMIN), ["admin"], []),
         token_of("shop", digest_of(SHOP), ["operate"], ["shop"]),
     )
-    (tmp_path / "tokens.toml").write_text("\n\n".join(map(described, entries)))
+    (tmp_path / "tokens.toml").write_text("\n\n".join(map(format_token, entries)))
     with (
         MemoryCluster(tokens_file=tmp_path / "tokens.toml") as cluster,
         BlockingClient(cluster.url, token=ADMIN) as client,

@@ -16,7 +16,7 @@ from quorate.cluster.transport.auth import TlsFiles
 from quorate.gateway.access import tls
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.peers import Peers
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.gateway.proxy.proxy import create_proxy
 from quorate.gateway.server.listener import serve
 from quorate.node.backups import BackupSettings
@@ -53,7 +53,7 @@ def said(findings):
 
 def with_token(folder, name="doctor", role="admin"):
     token, path = new_token(), folder / "tokens.toml"
-    path.write_text(described(token_of(name, digest_of(token), [role], ())))
+    path.write_text(format_token(token_of(name, digest_of(token), [role], ())))
     return token, path
 
 

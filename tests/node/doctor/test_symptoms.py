@@ -7,7 +7,7 @@ import pytest
 
 from quorate import BlockingClient, Client, Context, task
 from quorate.cluster.state_machine.tasks.queries import GetCounts
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.node.doctor.checks import examine
 from quorate.node.doctor.survey import survey
 from quorate.testing.cluster import MemoryCluster
@@ -33,7 +33,7 @@ async def monitored(tmp_path, monkeypatch):
         token_of("m", digest_of(token), ["monitor"], ["shop"]),
         token_of("a", digest_of(admin), ["admin"], []),
     )
-    (tmp_path / "tokens.toml").write_text("\n\n".join(map(described, entries)))
+    (tmp_path / "tokens.toml").write_text("\n\n".join(map(format_token, entries)))
     with MemoryCluster(tokens_file=tmp_path / "tokens.toml") as cluster:
         async with Client(cluster.url, token=admin) as client:
             await asyncio.gather(expire(client, "shop"), expire(client, "secret"))

@@ -3,7 +3,7 @@
 import pytest
 
 from quorate import Client, Submission
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.node.doctor import survey
 from quorate.node.doctor.checks import examine
 from quorate.testing.cluster import MemoryCluster
@@ -26,7 +26,7 @@ async def test_only_a_long_wait_for_a_worker_is_reported(tmp_path, monkeypatch, 
         token_of("m", digest_of(token), ["monitor"], queues),
         token_of("a", digest_of(admin), ["admin"], []),
     )
-    (tmp_path / "tokens.toml").write_text("\n\n".join(map(described, entries)))
+    (tmp_path / "tokens.toml").write_text("\n\n".join(map(format_token, entries)))
     with MemoryCluster(tokens_file=tmp_path / "tokens.toml") as cluster:
         async with Client(cluster.url, token=admin) as client:
             await client.register(name="busy", types=["served"])

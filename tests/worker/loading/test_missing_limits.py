@@ -8,7 +8,7 @@ import logging
 import pytest
 
 from quorate import BlockingClient, Client, Limit, Worker, WorkerSettings, task
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.testing.cluster import MemoryCluster
 from tests.ports import next_port
 
@@ -54,7 +54,7 @@ async def test_a_missing_limit_is_created_if_the_token_may(
         token_of("w", digest_of(token), roles, queues),
         token_of("a", digest_of(admin), ["admin"], []),
     )
-    (tmp_path / "tokens.toml").write_text("\n\n".join(map(described, entries)))
+    (tmp_path / "tokens.toml").write_text("\n\n".join(map(format_token, entries)))
 
     with MemoryCluster(tokens_file=tmp_path / "tokens.toml") as cluster:
         await joined(cluster.url, token)

@@ -8,7 +8,7 @@ from datetime import timedelta
 import pytest
 
 from quorate import Client, Encrypted, Limit, Queue, schedule, task
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.node.applying import ApplyOptions, applied
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker.loading.unapplied import Declarations
@@ -75,7 +75,7 @@ async def test_a_schedule_that_the_token_cannot_see_gets_a_warning_of_its_own(
         token_of("w", digest_of(token), [role], queues),
         token_of("a", digest_of(admin), ["admin"], []),
     )
-    (tmp_path / "tokens.toml").write_text("\n\n".join(map(described, entries)))
+    (tmp_path / "tokens.toml").write_text("\n\n".join(map(format_token, entries)))
 
     with MemoryCluster(tokens_file=tmp_path / "tokens.toml") as cluster:
         before = await logged(cluster.url, token)
