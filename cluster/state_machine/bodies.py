@@ -49,15 +49,15 @@ class BodiesMissing(Exception):
     ) -> None:
         super().__init__(bodies)
         self.bodies = bodies
-        self.found = found  # The others that it needs. They may leave the memory meanwhile.
-        self.of_archive = of_archive  # The blocks and pages among both.
+        self.found = found  # The other bodies that it needs, which may leave the memory meanwhile.
+        self.of_archive = of_archive  # Those of all these bodies that are blocks or index pages.
 
 
 class Reader:
     """The bodies that one query has read or missed."""
 
     def __init__(self, bodies: Bodies, loaded: Mapping[Stored, bytes]) -> None:
-        self.size = 0  # Of the missing bodies too, so it does not depend on what is in memory.
+        self.size = 0  # Includes missing bodies, so it does not depend on what is in memory.
         self.of_archive: list[Stored] = []
         self.missing: list[Stored] = []
         self._bodies = bodies

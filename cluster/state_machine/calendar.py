@@ -19,9 +19,7 @@ from quorate.cluster.state_machine.model import Correction
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import DATES_FROM, SET_BACKS_FROM
-from quorate.cluster.state_machine.scope import (
-    all_queues,
-)
+from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
 
 SET_BACKS_MAX = 8
@@ -61,7 +59,8 @@ def set_backs(state: State) -> list[SetBack]:
 
 def _update_set_backs(state: State, command: SetCalendar) -> list[Correction]:
     """Remember a jump back. Return what a jump forward undoes of each earlier one."""
-    before_ms, now_ms = state.calendar_offset_ms, state.now.wall_ms + command.offset_ms
+    before_ms = state.calendar_offset_ms
+    now_ms = state.now.wall_ms + command.offset_ms
     known = set_backs(state)
     if command.offset_ms < before_ms:
         known.append(SetBack(before_ms, date_ms(state, state.now.wall_ms), command.hides_outage))

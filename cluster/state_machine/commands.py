@@ -1,7 +1,7 @@
 """What all commands have in common, and the commands that belong to no feature.
 
-Each command is a frozen dataclass, whose type parameter is the type of its reply. A feature has its
-own in its folder, and declares them on their handlers (`registry.py`).
+Each command is a frozen dataclass, whose type parameter is the type of its reply. A feature keeps
+its commands in its folder, and registers them with a decorator on their handlers (`registry.py`).
 
 Commands are stored in the log, with their fields in the order of declaration. A new field must
 therefore be added at the end and have a default. `op` is the command's name on the wire and in
@@ -77,7 +77,8 @@ class Refused(NamedTuple):
 class NotLookedUp(Exception):
     """A command needs rows of the archive, and has changed nothing: see `archive/lookups.py`.
 
-    Its handler raises this, which then is its reply. No caller of the replica gets it.
+    The handler raises this exception, which becomes the command's reply. No caller of the replica
+    gets it.
     """
 
     def __init__(self, names: tuple[str, ...], *, needs_whole_rows: bool) -> None:
@@ -100,7 +101,7 @@ class Command(Generic[R_co]):
 
 
 def innermost(command: Command[Any]) -> Command[Any]:
-    """*command* without those around it that only add something, such as `Signed`."""
+    """The command inside any wrapping commands, such as `Signed`."""
     while (inner := getattr(command, "command", None)) is not None:
         command = inner
     return command

@@ -20,7 +20,7 @@ LEADS_MAX: Final = 1_024
 
 
 def note_lead(state: State) -> None:
-    """Call this for each log entry."""
+    """Record the current lead if it has changed. Call this for each log entry."""
     leads, lead_ms = state.wall_leads, state.now.wall_ms - state.now.cluster_ms
     if leads and abs(lead_ms - leads[-1][1]) <= TOLERANCE_MS:
         return

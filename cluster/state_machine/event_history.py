@@ -200,7 +200,7 @@ def extended(timeline: Packed, entry: PackedEntry) -> Packed:
 
 
 def loaded(timeline: Packed, one: Callable[[Any], Any]) -> Packed:
-    """Load a timeline from a snapshot. The function *one* interns strings to save memory.
+    """Load a timeline from a snapshot. The function *intern* shares strings to save memory.
 
     Raises:
         ValueError: the length is wrong.

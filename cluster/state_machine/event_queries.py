@@ -1,4 +1,4 @@
-"""Queries about the events that are kept, and their answers."""
+"""Queries about the events that are kept, and their results."""
 
 from __future__ import annotations
 
@@ -10,11 +10,7 @@ from quorate.cluster.state_machine.events import Event, Position
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.rule_versions import ERASING_FROM
-from quorate.cluster.state_machine.scope import (
-    Hides,
-    all_queues,
-    no_queue,
-)
+from quorate.cluster.state_machine.scope import Hides, all_queues, no_queue
 from quorate.cluster.state_machine.state import State
 
 
@@ -52,7 +48,7 @@ class EventsGone(NamedTuple):
 class EventsAfter(Query[Events | EventsGone]):
     """The events that follow a position, up to *limit*.
 
-    The answer is empty if this node has not yet applied the log up to that position.
+    The result is empty if this node has not yet applied the log up to that position.
     """
 
     position: Position
@@ -68,7 +64,7 @@ def events_after(state: State, query: EventsAfter) -> Events | EventsGone:
 
 
 def as_kept(state: State, event: Event) -> Event:
-    """A node's own copy of an earlier event, without the text of a task that has gone since.
+    """*event*, of which a node has kept a copy, without its text if its task was removed since.
 
     If the state no longer has the event, an archived task counts as gone.
     """

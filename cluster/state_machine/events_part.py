@@ -52,7 +52,7 @@ def _loaded(loading: Loading) -> None:
 
 
 def _forget_all(state: State) -> None:
-    """A client that asks for the events after an old position is told that they are gone."""
+    """Drop all events. A client that asks for those after an old position gets `EventsGone`."""
     state.ring = Ring()
     state.ring.dropped = Position(state.now.index, 0)
 

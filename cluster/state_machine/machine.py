@@ -51,7 +51,7 @@ A = TypeVar("A")
 
 NOTHING_LOADED: Mapping[Stored, bytes] = MappingProxyType({})
 HASH_BYTES = 16
-TERMS_MAX = 256  # For how many terms it does so.
+TERMS_MAX = 256  # For how many terms `State.term_starts` is kept.
 
 
 class Applied(NamedTuple):
@@ -228,7 +228,7 @@ class StateMachine:
         """Answer *query* from the current state, without changing it.
 
         Raises:
-            BodiesMissing: the answer needs bodies that are neither in *loaded* nor in memory.
+            BodiesMissing: the query needs bodies that are neither in *loaded* nor in memory.
         """
         answer: A = self.state.answer(QUERIES[type(query)].handler, query, loaded)
         return answer

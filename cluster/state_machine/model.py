@@ -73,7 +73,7 @@ LOST: Final = WorkerStatus.LOST
 # The number of the failed attempt, its lease token, the description of the exception, and the
 # version of the code that raised it.
 RaisedException = tuple[int, int, bytes, str | None]
-KeptException = tuple[int, int, Body, str | None]  # The same in the state.
+KeptException = tuple[int, int, Body, str | None]  # The same, as stored in the state.
 
 
 # The order of waiting tasks. Tasks with a higher priority go first, and tasks with the same
@@ -169,7 +169,7 @@ class Lease(NamedTuple):
     batch: tuple[int, bool] | None = None
     other_code_was_cut_off: bool = False  # See `Run`.
     origin_tenant: str | None = None  # The task's tenant, or the one from which it is derived.
-    holds_units: bool = False  # Whether a named limit or one of its queue counts the run.
+    holds_units: bool = False  # Whether the run counts against a named limit or a queue's limit.
     # Unless an earlier run has left a trace: the worker, and the times created, due and started.
     first_attempt: tuple[str, int, int | None, int] | None = None
     created_at_ms: int | None = None  # Set if the id is no UUIDv7, which would have that time.

@@ -122,7 +122,7 @@ _HAS_STEPS: Final = TaskSpec._fields.index("has_steps")
 _REPLAY: Final = TaskSpec._fields.index("replay")
 _IS_URGENT: Final = TaskSpec._fields.index("is_urgent")
 _SPEC_FIELDS: Final[int] = 7  # The number of leading `TaskSpec` fields that every release can read.
-SPEC_FIELDS_V3: Final[int] = 15  # The number of those that state machine version 3 has.
+SPEC_FIELDS_V3: Final[int] = 15  # The number of fields in state machine version 3.
 _BLANK_SPEC: Final = TaskSpec("", "")
 _LATER_DEFAULTS: Final = _BLANK_SPEC[_SPEC_FIELDS:]
 
@@ -309,7 +309,7 @@ _TRACEPARENT: Final = Extras._fields.index("traceparent")
 _PARENT: Final = Extras._fields.index("parent")
 _ORIGIN_TENANT: Final = Extras._fields.index("origin_tenant")
 _EXTRAS_FIELDS: Final[int] = 3  # The number of leading `Extras` fields that every release can read.
-EXTRAS_FIELDS_V3: Final[int] = 5  # The number of those that state machine version 3 has.
+EXTRAS_FIELDS_V3: Final[int] = 5  # The number of fields in state machine version 3.
 # A repeated submission may have another origin, but must be equal in all fields after it.
 EXTRAS_COMPARED_FROM: Final[int] = Extras._fields.index("origin") + 1
 NO_NEWER_EXTRAS: Final[tuple[Any, ...]] = NO_EXTRAS[EXTRAS_FIELDS_V3:]
@@ -421,16 +421,8 @@ class NewTask(NamedTuple):
         if tenant is not None or limits or holds_key or notify:
             spec = spec._replace(tenant=tenant, limits=limits, holds_key=holds_key, notify=notify)
         given = Extras(
-            meta,
-            traceparent,
-            submitted_by,
-            key,
-            unique,
-            origin,
-            None,
-            None,
-            depends_on,
+            meta, traceparent, submitted_by, key, unique, origin, None, None, depends_on,
             runs_anyway,
-        )
+        )  # fmt: skip
         extras = None if given == NO_EXTRAS else given
         return cls(id, payload, spec, delay_ms, run_at_ms, extras, idempotency)

@@ -30,7 +30,7 @@ class Manifest:
 
     def __init__(self, body: Stored, ranges: tuple[int, ...]) -> None:
         self.body: Final = body
-        self.ranges: Final = ranges  # Those in which it lists any body.
+        self.ranges: Final = ranges  # The ranges of the bodies that it lists: see `RANGE_BITS`.
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Manifest) and self.body == other.body

@@ -33,6 +33,7 @@ def page_of(
             found.append(record)
             examined += work(record)
         if len(found) >= limit or examined >= EXAMINED_MAX:
-            is_more = next(records, None) is not None
-            return found, key(found[-1] if found else record) if is_more else None
+            if next(records, None) is None:
+                break
+            return found, key(found[-1] if found else record)
     return found, None

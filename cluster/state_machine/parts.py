@@ -1,4 +1,4 @@
-"""What a part of the state provides. It names no part: `all_parts.py` lists them.
+"""The interface by which a feature adds a *part* to the state. `all_parts.py` lists the parts.
 
 Snapshots, timers, the invariants, the memory count and the freeing of a replaced state all go
 through that list, so a feature declares each of these once, in its own folder.
@@ -54,7 +54,7 @@ class Part:
     # Runs when the state of a backup becomes that of a new cluster.
     new_cluster: Callable[[State], None] | None = None
 
-    # The rest is how the layers below tell a feature what has happened. The first three are
+    # The other fields are hooks, by which lower layers notify a feature. The first three are
     # called for every task, so they must be quick.
     #
     # A task was submitted, is retried after it had ended, or is loaded unfinished.
@@ -140,7 +140,7 @@ class RecordsOf(Protocol):
 
 
 class TaskHooks:
-    """What some parts want to be told about a task."""
+    """The hooks that some parts have for the life cycle of a task."""
 
     def __init__(self, parts: Sequence[Part]) -> None:
         self.opened = tuple(part.task_opened for part in parts if part.task_opened)

@@ -1,4 +1,7 @@
-"""Rules out blocks by their summaries and by the index. Only queries may read the index."""
+"""Rules out the archive's blocks that cannot match a filter, without reading the blocks.
+
+It uses their summaries (`records.py`) and the index of terms. Only queries may read the index.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from quorate.cluster.state_machine.queries import Sees
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.state import State
 
-COMMON_BLOCKS: Final = 2_000  # A term that more blocks have is not worth looking up at each step.
+COMMON_BLOCKS: Final = 2_000  # A term that occurs in more blocks is not worth looking up.
 _TERMS_MAX: Final = 4
 _SORTED_PAGES_MAX: Final = 5_000  # With more, it is quicker to go through all pages.
 
@@ -35,15 +38,13 @@ def classes_of(state: State, wanted: TaskFilter) -> list[TaskClass]:
 
 
 class BlockFilter:
-    """One query's filter, which has wall times."""
+    """Applies one query's filter to blocks. The times in the filter must be wall times."""
 
     def __init__(self, state: State, wanted: TaskFilter, sees: Sees | None) -> None:
         self.wanted = wanted
         self.terms = terms.of_filter(wanted)
         self.classes = dict.fromkeys(classes_of(state, wanted))
-        self.queues: dict[str, None] | None = (
-            None  # Those that the reader sees, unless it sees all.
-        )
+        self.queues: dict[str, None] | None = None  # Those that the reader may see; None for all.
         if sees is not None:
             self.queues = dict.fromkeys(filter(sees, {each.queue: None for each in self.classes}))
             self.classes = {each: None for each in self.classes if each.queue in self.queues}
@@ -62,9 +63,9 @@ class BlockFilter:
     def covers(self, block: Block) -> bool:
         """Whether all tasks of *block* are in the wanted periods."""
         wanted = self.wanted
-        return _is_within(
-            block.created, wanted.created_from_ms, wanted.created_before_ms
-        ) and _is_within(block.finished, wanted.finished_from_ms, wanted.finished_before_ms)
+        if not _is_within(block.created, wanted.created_from_ms, wanted.created_before_ms):
+            return False
+        return _is_within(block.finished, wanted.finished_from_ms, wanted.finished_before_ms)
 
     def pages(self, first: int, sign: int) -> Iterable[PageBlocks]:
         """The pages from *first* on, upwards (1) or downwards (-1), that may have a match."""
@@ -78,7 +79,7 @@ class BlockFilter:
 
     @cached_property
     def _indexed(self) -> dict[int, None] | None:
-        """The blocks with the terms, if they are known."""
+        """The numbers of the blocks that may have the filter's terms; None if that is unknown."""
         indexed: dict[int, None] | None = None
         for term in islice(self.terms, _TERMS_MAX):
             numbers = self._blocks_with(term)
@@ -88,6 +89,7 @@ class BlockFilter:
         return indexed
 
     def _blocks_with(self, term: str) -> list[int] | None:
+        """The blocks that may have *term*; None if they are too many, or a page is unreadable."""
         hashed, numbers, is_whole = hash_of(term), [], True
         for section in self._state.of(Archive).sections.values():
             in_memory, pages = section.terms.find(term, hashed)

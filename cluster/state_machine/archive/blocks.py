@@ -1,4 +1,8 @@
-"""The content of a block: its rows, and the columns by which they are chosen without unpacking."""
+"""Reads and writes the content of a block of the archive.
+
+Each *row* is one packed task or idempotency key. The other columns repeat a few values of each
+task, so that rows can be selected without unpacking them.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,7 @@ class Written(NamedTuple):
     """What is stored for a block of tasks."""
 
     content: bytes
-    manifest: bytes
+    manifest: bytes  # The packed references to the bodies of the tasks.
     sizes: tuple[tuple[str, int], ...]  # By queue.
 
     @classmethod

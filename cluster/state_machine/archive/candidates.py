@@ -24,15 +24,15 @@ class Candidates:
 
     def __init__(self) -> None:
         self.size = 0
-        self.blocks: dict[int, None] = {}  # Those that were read or ruled out.
+        self.blocks: dict[int, None] = {}  # The blocks that were read or ruled out.
         self.unreadable: dict[int, None] = {}  # Each step tries these again.
         self.page = -1  # The page for which blocks were read last.
         self._pages: dict[int, list[bytes]] = {}  # Places, each followed by references to bodies.
-        self._rows: dict[int, dict[int, bytes]] = {}  # While there is room, by block and position.
-        self._used: dict[int, tuple[int, int]] = {}  # The rows that the last step has got.
+        self._rows: dict[int, dict[int, bytes]] = {}  # Cached rows, by block and position.
+        self._used: dict[int, tuple[int, int]] = {}  # The last step's rows, by task number.
 
     def add(self, block: int, columns: Columns, chosen: Mapping[int, bytes], room: int) -> None:
-        """Note the result of `Prefilter.choose`. Keep the rows too, while the size is in *room*."""
+        """Note the result of `Prefilter.choose`. Cache the rows too, if they fit in *size_max*."""
         self.rule_out(block)
         pages = len(self._pages)
         for at, references in chosen.items():
@@ -57,7 +57,7 @@ class Candidates:
         return len(self._pages.get(page, ()))
 
     def between(self, low: int, high: int, sign: int) -> Iterator[tuple[int, int, int, bytes]]:
-        """The number, block, position and references of those with these numbers of one page."""
+        """The number, block, position and references of each candidate in a range of one page."""
         for place in sorted(self._pages.get(low >> PAGE_BITS, ()), reverse=sign < 0):
             number, block, at = _PLACE.unpack_from(place)
             if low <= number <= high:
@@ -69,7 +69,7 @@ class Candidates:
         return self._rows[block].get(at) if block in self._rows else None
 
     def release_behind(self, cursor: int, sign: int) -> None:
-        """Make room: drop the rows that the last step has got, if the search has passed them."""
+        """Drop the cached rows that the last step has used, if the search has passed them."""
         for number, (block, at) in self._used.items():
             if sign * number <= sign * cursor:
                 self.forget(block, [at])

@@ -20,7 +20,7 @@ _MARK_BYTES: Final = 4
 # With these, the Bloom filter of a page is wrong for about one term in 25,000.
 _FILTER_BYTES_A_POSTING: Final = 3
 _PROBES: Final = 8
-_SWEPT_BUCKETS: Final = 16  # For each block that goes.
+_SWEPT_BUCKETS: Final = 16  # For each block that is dropped.
 
 
 class IndexPage(NamedTuple):
@@ -54,7 +54,7 @@ class Index:
         self.buckets: dict[int, Bucket] = {}
         self.highest = ""  # If its owner sets this, no term in the index is higher.
         self.swept = 0  # The bucket with which `sweep` goes on.
-        self.memory = 0
+        self.memory = 0  # The estimated memory of the buckets, in bytes.
         self.stored = 0  # The size of the pages.
 
     def add(
@@ -91,7 +91,9 @@ class Index:
             if bucket is None:
                 continue
             self.count(bucket, -1)
-            bucket.pages = [each for each in bucket.pages if has_any(each[1], each[2])]
+            bucket.pages = [
+                each for each in bucket.pages if has_any(each.first_block, each.last_block)
+            ]
             postings, end = bytes(bucket.postings), 0
             while end < len(postings) and _block_at(postings, end) not in live:
                 end += POSTING_BYTES
@@ -112,7 +114,7 @@ class Index:
         postings: bytes,
         store: Callable[[bytes], Stored],
     ) -> None:
-        """In a bucket, give the blocks of one page up to *last_block* a new page."""
+        """Replace the postings up to *last_block* of page *at* in the bucket with this *number*."""
         bucket = self.buckets[number]
         old, pages = bucket.pages[at], []
         if postings:
@@ -152,7 +154,7 @@ class Index:
 
 
 def hash_of(term: str) -> bytes:
-    """The four bytes of a term's postings, and two that choose its bucket."""
+    """A term's hash: four bytes that mark its postings, and two that choose its bucket."""
     return blake2b(term.encode(), digest_size=_MARK_BYTES + 2).digest()
 
 

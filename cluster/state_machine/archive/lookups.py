@@ -4,7 +4,9 @@ A query reads the archive. A command cannot, because applying an entry reads no 
 new ids and keys, the part of the index that is in memory shows that the archive lacks them.
 Otherwise the command changes nothing, and its reply names what it needs (`NotLookedUp`). Its node
 reads that, and proposes the command again with the rows (`WithRows`). The state machine uses a row
-only if it is still in its block, and checks the blocks that are newer than the reading.
+only if it is still in its block, and checks the blocks that were added after the read.
+
+A *name* is a task's id, or `terms.KEY_PREFIX` followed by the slot of an idempotency key.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from quorate.cluster.state_machine.idempotency.records import Keys, Remembered
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 
-_TASK_HEADER_BYTES: Final = 3  # Of the array with which a row begins.
+_TASK_HEADER_BYTES: Final = 3  # The header of the msgpack array with which a row begins.
 _KEY_HEADER_BYTES: Final = 1
 
 
@@ -109,7 +111,11 @@ def carried(state: State, name: str) -> list[tuple[int, int, bytes]]:
     found, live = archive.looked_up.get(name), archive.blocks
     if found is None:
         return []
-    return [each for each in found.rows if each[0] in live and live[each[0]].has(each[1])]
+    return [
+        (block, position, row)
+        for block, position, row in found.rows
+        if block in live and live[block].has(position)
+    ]
 
 
 def _read(state: State, name: str, *, pages_max: int | None) -> Found:
@@ -133,11 +139,9 @@ def _candidates(
     archive: Archive, name: str, pages_max: int | None = None
 ) -> tuple[list[int], list[IndexPage]]:
     """The blocks that may have *name*, and up to *pages_max* pages of each index."""
-    is_key, is_dated, hashed = (
-        name.startswith(terms.KEY_PREFIX),
-        terms.is_dated(name),
-        hash_of(name),
-    )
+    is_key = name.startswith(terms.KEY_PREFIX)
+    is_dated = terms.is_dated(name)
+    hashed = hash_of(name)
     numbers: list[int] = []
     pages: list[IndexPage] = []
     for number, section in archive.sections.items():

@@ -24,7 +24,7 @@ from quorate.cluster.state_machine.records.task_filter import TaskFilter
 
 
 def _reader(**places: int) -> Any:
-    """Decodes the items at these places of each array in a list, and skips the others."""
+    """Make a function that decodes only the items at these indexes from each of many arrays."""
     names = {at: name for name, at in places.items()}
     fields = [
         (names[at], Any) if at in names else (f"_{at}", msgspec.Raw) for at in range(max(names) + 1)
@@ -44,10 +44,10 @@ _FIRST_OF_MSGPACK: Final = b"\x80"  # JSON is lower, and msgpack only if it has 
 
 
 class Prefilter:
-    """What can be told from the bytes of rows and bodies."""
+    """Tests the packed bytes of rows and bodies against one filter."""
 
     def __init__(self, wanted: TaskFilter, queues: Container[str] | None = None) -> None:
-        """Rows of other *queues* are never chosen, so that no cursor tells what they contain."""
+        """Rows of other *queues* are never chosen, so that no cursor reveals their content."""
         named = [*terms.of_filter(wanted).values(), wanted.type, wanted.queue, wanted.status]
         self._values = [msgspec.msgpack.encode(each) for each in named if each is not None]
         self._values += [each.encode() for each in _parts_of_errors(wanted) if each]
@@ -130,7 +130,7 @@ def _containing(contents: list[bytes], needles: list[bytes]) -> list[int]:
 
 
 def _with_packed_digits(contents: list[bytes], digits: bytes) -> list[int]:
-    """The positions of the msgpack that has *digits* as JSON; of all, if one is no such value."""
+    """The positions of the msgpack values whose JSON has *digits*; of all, if decoding fails."""
     packed = [
         each for each in dict.fromkeys(contents) if each >= _FIRST_OF_MSGPACK or len(each) == 1
     ]

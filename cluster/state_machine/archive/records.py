@@ -18,7 +18,8 @@ from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 NEVER: Final = 1 << 62
-# The numbers of two sections. Each higher one has the other tasks with a similar retention.
+# Section numbers: one for idempotency keys, and one for dead letters. Each higher section has
+# other ended tasks with a similar retention.
 KEYS: Final = 0
 DEAD: Final = 1
 KEPT: Final = 23  # The section of the retention `NEVER`: children that are kept without an end.
@@ -32,7 +33,7 @@ class ArchiveSettings(NamedTuple):
     """When tasks leave the memory, and in which units. Only tests change these."""
 
     block_rows: int = 512  # With 0, nothing is archived.
-    after_ms: int = 300_000  # How long an ended task or a key stays in memory, if there is room.
+    after_ms: int = 300_000  # How long an ended task or a key stays in memory, if it fits there.
     rewrite_ms: int = 600_000  # How long a removed row may stay in its block.
     buckets: int = 512
     page_postings: int = 2_048
@@ -75,7 +76,7 @@ class Found(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Block:
-    """The summary of a block. Its spans are not narrowed when rows go. Times are wall time."""
+    """The summary of a block. Its spans are not narrowed by removals. Times are wall time."""
 
     number: int
     section: int
@@ -84,7 +85,7 @@ class Block:
     sizes: dict[str, int]  # The bytes on disk by queue, as of the last rewrite.
     count: int  # How many rows are left.
     classes: dict[TaskClass, int]
-    created: tuple[int, int]  # The earliest and the latest, like the next two.
+    created: tuple[int, int]  # A span: the lowest and the highest value, like the next two.
     finished: tuple[int, int] = (0, 0)
     sort_keys: tuple[int, int] = (0, 0)
     pages: tuple[int, ...] = ()  # The pages of the listing to which its tasks belong.
@@ -139,7 +140,7 @@ class PageBlocks(NamedTuple):
 
 
 class Staged:
-    """The tasks that the next block of a section will have. They are still in memory."""
+    """The tasks that are selected for the next block of a section. They are still in memory."""
 
     __slots__ = ("size", "sort_keys")
 
@@ -155,7 +156,7 @@ class Archive:
         self.settings = DEFAULT_SETTINGS
         self.newest_block = 0
         self.highest_dated_id = ""
-        self.rests_until_ms = 0  # Nothing is sealed before this wall time: see `sealing._rest`.
+        self.rests_until_ms = 0  # Nothing is sealed before this wall time: see `sealing._pause`.
         self.sections: dict[int, ArchiveSection] = {}
         self.staged: dict[int, Staged] = {}
         # Up to which sort key the other ended tasks, and the dead letters, were staged.
@@ -174,7 +175,7 @@ class Archive:
         self.by_page: dict[int, PageBlocks] = {}
         self.pages: Ordered[PageBlocks] = Ordered(_by_number)
         self.classes: dict[TaskClass, int] = {}
-        self.sizes: dict[tuple[bool, str], int] = {}  # Of each queue's dead letters, and the rest.
+        self.sizes: dict[tuple[bool, str], int] = {}  # Bytes on disk, by (is dead letter, queue).
         self.tasks = self.keys = 0
         self.task_memory = self.key_memory = 0  # Both are part of `State.bytes_used`.
         self.task_bytes = self.key_bytes = 0  # On disk.

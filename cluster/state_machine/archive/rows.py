@@ -108,6 +108,7 @@ def unpack(row: bytes) -> Task:
             setattr(task, name, value)
         for name, value in zip(RARE_OF_RUN, rare[1], strict=True):
             setattr(run, name, value)
+        # `pack` leaves out the last three values if they are not set.
         run.is_kept = rare[2] if rare[2:] else False
         run.other_code_was_cut_off = rare[3] if rare[3:] else False
         run.kept_until_ms = rare[4] if rare[4:] else 0
@@ -160,7 +161,7 @@ def _spec(packed: bytes) -> SharedSpec:
 
 @lru_cache(maxsize=256)
 def _queue(name: str) -> Queue:
-    """This is the costly part of a spec, and there are far fewer queues than specs."""
+    """Cached separately: a queue is the costly part of a spec, and many specs share one."""
     return Queue(name, _NO_TABLES.queues.turns)
 
 

@@ -1,7 +1,9 @@
 """Goes through the archived rows that may match a filter, in the order of their submission.
 
-A page of the listing can be told only when all its blocks are read. If that is too much for one
-step, the cursor stays where it is, and the next step finds the blocks done (`candidates.py`).
+A search runs as a series of queries, each with a limited budget of work. A *page* is a range of
+task numbers (`task_index.py`), and its rows can be returned only after all its blocks are read. If
+that exceeds the budget, the cursor stays where it is, and the next query continues with the
+candidates that were cached so far (`candidates.py`).
 """
 
 from __future__ import annotations
@@ -26,8 +28,8 @@ from quorate.cluster.state_machine.state import State
 # What costs one unit of `Look.examined`.
 _BLOCK_BYTES_A_LOOK: Final = 1_500
 _ITEMS_A_LOOK: Final = 16  # Blocks of a page, or classes of a block.
-_READ_WORK: Final = 10  # For any block, and the next for any body.
-_BODY_WORK: Final = 4
+_READ_WORK: Final = 10  # The fixed cost of reading a block.
+_BODY_WORK: Final = 4  # The fixed cost of reading a body.
 _BODY_BYTES_AT_ONCE: Final = 100_000
 _UNPACKING_FACTOR: Final = 3
 _PAGES_AHEAD: Final = 64  # A step reads the blocks of this many pages at once, if it has time.
@@ -49,25 +51,29 @@ class Scan:
     def __init__(
         self, state: State, by: BlockFilter, takes: Callable[[Block], bool], sign: int
     ) -> None:
-        """*takes* rules out further blocks, but only for this query."""
-        self._state, self._by, self._takes, self._sign = state, by, takes, sign
+        """*accepts* rules out further blocks, but only for this query."""
+        self._state = state
+        self._by = by
+        self._takes = takes
+        self._sign = sign
         self._prefilter = Prefilter(by.wanted, by.queues)
         self._factor = _UNPACKING_FACTOR if self._prefilter.unpacks else 1
         self._key = search_cache.key_of("candidates", by.wanted, sorted(by.queues or ()))
         self._room = search_cache.bytes_max(state.memory_bytes_max)
         known = state.search_cache.get(self._key)
         self._known = known if isinstance(known, Candidates) else Candidates()
-        self._is_taken: dict[int, bool] = {}
-        self._read: dict[int, blocks.Columns] = {}
+        self._is_taken: dict[int, bool] = {}  # The results of *accepts*, by block number.
+        self._read: dict[int, blocks.Columns] = {}  # The blocks that this query has read.
 
     def after(self, cursor: int) -> Iterator[Step]:
         """The steps beyond *cursor*. They end early if the query has to be asked again."""
-        sign, first = self._sign, cursor + self._sign >> PAGE_BITS
+        sign = self._sign
+        first = (cursor + sign) >> PAGE_BITS
         if self._known.size > self._room and self._known.page != first:
             self._known = Candidates()
         self._known.release_behind(cursor, sign)
         for number, listed in self._by.pages(first, sign):
-            low, high = number << PAGE_BITS, (number + 1 << PAGE_BITS) - 1
+            low, high = number << PAGE_BITS, ((number + 1) << PAGE_BITS) - 1
             low, high = (max(low, cursor + 1), high) if sign > 0 else (low, min(high, cursor - 1))
             start, end = (low - 1, high) if sign > 0 else (high + 1, low)
             yield Step(start, 0)  # The caller may stop here.
@@ -129,7 +135,9 @@ class Scan:
         return _reading(block) + self._factor * block.count
 
     def _steps(self, low: int, high: int) -> Iterator[Step]:
-        live, waiting, size = self._state.of(Archive).blocks, list[_Undecided](), 0
+        """The candidates with numbers in this range. Their bodies are searched in batches."""
+        live = self._state.of(Archive).blocks
+        waiting, size = list[_Undecided](), 0
         for number, of_block, at, references in self._known.between(low, high, self._sign):
             block = live.get(of_block)
             if block is None or not block.has(at) or not self._is_wanted(block):
@@ -141,8 +149,9 @@ class Scan:
                 yield self._with_row(number, block, at)
                 continue
             for values in REFERENCE.iter_unpack(references):
-                waiting.append((Stored(*values), (number, block, at)))
-                size += values[1]
+                stored = Stored(*values)
+                waiting.append((stored, (number, block, at)))
+                size += stored.size
         if waiting:
             yield from self._search_bodies(waiting)
 
@@ -152,7 +161,8 @@ class Scan:
         for candidate in dict.fromkeys([waiting[at][1] for at in found]):
             yield self._with_row(*candidate)
         size = self._factor * sum([stored.size for stored, _ in waiting])
-        yield Step(waiting[-1][1][0], _BODY_WORK * len(waiting) + size // text_search.BYTES_A_LOOK)
+        _, (last_number, _, _) = waiting[-1]
+        yield Step(last_number, _BODY_WORK * len(waiting) + size // text_search.BYTES_A_LOOK)
 
     def _with_row(self, number: int, block: Block, at: int) -> Step:
         row, work = self._known.row(number, block.number, at), 0

@@ -65,7 +65,7 @@ class Search:
         self._classes = self._by.classes
         if among is not None:
             self._classes = dict.fromkeys(filter(among, self._classes))
-        self.counted_until = 0  # Skips the blocks up to this number that `count_covered` counts.
+        self.counted_until = 0  # Skip the blocks up to this number that `count_covered` counts.
         self.rows: dict[int, Found] = {}  # Of the archived tasks that were found, by number.
 
     def newest_first(self, number: int) -> Iterator[Look]:
@@ -92,13 +92,14 @@ class Search:
         return self._merged(recent, self._by_sort_key(sort_key, direction), direction)
 
     def count_covered(self) -> int:
-        """The number of matches in the blocks whose summaries tell it."""
+        """The number of matches in the blocks that can be counted from their summaries alone."""
         covered = filter(self._by.covers, self._state.of(Archive).blocks.values())
         if self._lost_ranges is not None:
             return sum([block.count for block in self.lost_blocks()])
         if not self._classes or not self._has_summed_filters():
             return 0
-        return sum([n for each in covered for of, n in each.classes.items() if of in self._classes])
+        counts = (pair for block in covered for pair in block.classes.items())
+        return sum([count for task_class, count in counts if task_class in self._classes])
 
     def lost_blocks(self) -> list[Block]:
         """The blocks that no member has, and whose summaries show that all their tasks match."""
@@ -143,14 +144,14 @@ class Search:
         if sign > 0:
             around = next(dead.before((bound, NEVER << 2)), None)
             is_inside = around is not None and around.sort_keys[1] > bound
-            listed = dead.after(
-                (around.sort_keys[0], 0) if around and is_inside else (bound + 1, 0)
-            )
+            start = around.sort_keys[0] if around and is_inside else bound + 1
+            listed = dead.after((start, 0))
         for block in listed:
             near, far = block.sort_keys[::sign]
             tasks, work = list[Task](), SUMMARY_WORK
             if self._by.may_have(block) and self._takes(block):
-                yield Look(sign * max(sign * bound, sign * near - 1), 0, None)
+                before_block = sign * max(sign * bound, sign * near - 1)
+                yield Look(before_block, 0, None)
                 packed = blocks.read(self._state, block).rows
                 chosen = sorted(prefilter.choose(block, packed))
                 tasks = self._tasks([(block.number, at, packed[at]) for at in chosen])
@@ -181,7 +182,7 @@ class Search:
 
     def _tasks(self, found: list[tuple[int, int, bytes]]) -> list[Task]:
         """The tasks of these rows that match the simple filters. A missing row is empty."""
-        by_task = {rows.unpack(each[2]): each for each in found if each[2]}
+        by_task = {rows.unpack(row): (block, at, row) for block, at, row in found if row}
         tasks = [t for t in self._wanted.select([*by_task]) if rows.class_of(t) in self._classes]
         newest_block = self._state.of(Archive).newest_block
         for task in tasks:

@@ -123,6 +123,7 @@ def count_indexes(state: State, section: int, sign: int) -> None:
 
 
 def _count(state: State, block: Block, sign: int) -> None:
+    """Add (1) or remove (-1) *block* in the totals of sizes, and in the lists of due work."""
     archive = state.of(Archive)
     if block.section == KEYS:
         archive.keys += sign * block.count
@@ -139,7 +140,7 @@ def _count(state: State, block: Block, sign: int) -> None:
 
 
 def _grow(state: State, section: int, memory: int, stored: int) -> None:
-    """Keys are never evicted, so they count like unfinished tasks."""
+    """Count a section's growth. Keys are never evicted, so they count like unfinished tasks."""
     archive = state.of(Archive)
     state.bytes_used += memory
     if section == KEYS:

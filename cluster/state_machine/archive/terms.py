@@ -1,4 +1,8 @@
-"""The terms under which archived tasks are indexed. Both sides must agree, so both are here."""
+"""The terms under which archived tasks are indexed, and those that a filter looks up.
+
+A *term* is a text `name=value`. The names of built-in fields begin with a newline, which sets them
+apart from the keys of `meta`.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ def is_dated(name: str) -> bool:
 
 
 def highest_id_at(date_ms: int) -> str:
-    """A text above each UUIDv7 up to this date, and below each later one."""
+    """A string that sorts after every UUIDv7 up to this date, and before every later one."""
     time = f"{date_ms % (1 << 48):012x}"
     return f"{time[:8]}-{time[8:]}-8"
 

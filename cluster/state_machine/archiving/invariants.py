@@ -1,4 +1,4 @@
-"""What the summaries of the archive must add up to, from a full scan. For tests only."""
+"""Checks the archive's counters and indexes against a full scan of its blocks. For tests only."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ def check(state: State) -> Iterator[str]:
     stored = [block.body.size for block in of_keys] + [sum(each.values()) for each in sizes]
     stored += [page.body.size for section in archive.sections.values() for page in _pages(section)]
     due = sorted([block.due for block in blocks if block.due[0] != NEVER])
+    to_rewrite = [block.number for block in blocks if block.rewrite_ms < NEVER]
     pairs = {
         "tasks": (archive.tasks, sum([block.count for block in blocks])),
         "keys": (archive.keys, sum([block.count for block in of_keys])),
@@ -31,10 +32,7 @@ def check(state: State) -> Iterator[str]:
         "bytes": (archive.task_bytes + archive.key_bytes, sum(stored)),
         "memory": (archive.task_memory + archive.key_memory, bytes_used(state)),
         "times": ([block.due for block in archive.due], due),
-        "rewrites": (
-            sorted(archive.to_rewrite),
-            [b.number for b in blocks if b.rewrite_ms < NEVER],
-        ),
+        "rewrites": (sorted(archive.to_rewrite), to_rewrite),
         "pages": ([(page.number, b.number) for page in archive.pages for b in page.blocks], pages),
         "dead letters": ([*archive.dead], dead),
         "overlaps": ([a for a, b in pairwise(dead) if a.sort_keys[1] >= b.sort_keys[0]], []),

@@ -1,6 +1,7 @@
-"""Lets a deletion drop a block that no member has, if its summary shows that all its tasks match.
+"""Lets a bulk deletion drop *lost* blocks of the archive: those that no member has any more.
 
-It must not read that block, and must not drop one with a task that the deletion does not select.
+A lost block cannot be read, so it is dropped only if its summary shows that the deletion selects
+all of its tasks.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ def drop_blocks(state: State, command: DropBlocks) -> Noted:
 
 @dataclass(frozen=True, slots=True)
 class PlanOperation(Query[Command[Noted] | None]):
-    """Like `PlanAction`, but what concerns lost bodies goes first. See `PlanRepairs`."""
+    """Like `PlanAction`, but first drops lost blocks and makes repairs (`PlanRepairs`)."""
 
     skips_lost_bodies: ClassVar[bool] = True
     lost: Callable[[], Collection[Stored]]
@@ -89,7 +90,7 @@ def _dropping(state: State, operation: Operation, blocks: list[Block]) -> Comman
 
 
 def _lost_blocks(state: State, operation: Operation, lost: Collection[Stored]) -> list[Block]:
-    """Those that *operation* deletes. Keys have no queue, so only a deletion of all damage does."""
+    """The lost blocks to delete. Keys have no queue, so only deleting all damage includes them."""
     if operation.kind is not OperationKind.DELETE:
         return []
     search = archived_tasks.search_of(state, operation, lost)

@@ -40,6 +40,7 @@ from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
 
 _BLOCKS = Layout(Block, last={})
+_PACKED_PAGE_BYTES = 80  # The estimated size of an `IndexPage` in a snapshot, without its filter.
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +106,12 @@ def _dump_buckets(state: State) -> Contents:
         for at, index in enumerate(section.indexes)
         for number, bucket in index.buckets.items()
     )
-    return batches(buckets, lambda row: len(row[3]) + sum([len(p.bloom) + 80 for p in row[4]]))
+    return batches(buckets, _bucket_bytes)
+
+
+def _bucket_bytes(row: Row) -> int:
+    *_, postings, pages = row
+    return len(postings) + sum([len(page.bloom) + _PACKED_PAGE_BYTES for page in pages])
 
 
 def _load_bucket(loading: Loading, row: Row) -> None:
@@ -124,7 +130,7 @@ def _dump_blocks(state: State, _tables: Tables) -> Contents:
             state,
             blocks,
             classes=lambda counts: [*counts.items()],
-            gone=lambda bits: bits.to_bytes(-(-bits.bit_length() // 8)),
+            gone=lambda bits: bits.to_bytes((bits.bit_length() + 7) // 8),
         )
 
 
@@ -143,7 +149,8 @@ def _load_last_run(loading: Loading, row: Row) -> None:
 
 
 def _load_awaited(loading: Loading, row: Row) -> None:
-    loading.state.of(Archive).awaited[row[0]] = row[1]
+    key, dependency = row
+    loading.state.of(Archive).awaited[key] = dependency
 
 
 def _each(load: Callable[[Loading, Row], None]) -> Callable[..., None]:

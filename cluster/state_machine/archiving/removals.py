@@ -1,4 +1,4 @@
-"""Removes archived tasks whose retention is over or that must make room, and rewrites blocks.
+"""Removes archived tasks whose retention is over or that are evicted, and rewrites blocks.
 
 The summaries say when this is due. The leader then reads the blocks, and proposes which rows go.
 
@@ -41,11 +41,11 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import restoring
 
 ROUND_MS: Final = 1_000  # The tasks that expire within this time are removed together, at its end.
-# For one command. It has a larger block or row alone.
+# The limits of one command. A block or row that exceeds them gets a command of its own.
 BLOCKS_MAX: Final = 4
 BYTES_MAX: Final = 4 << 20
 REWRITTEN_BYTES_MAX: Final = 32 << 20  # A block whose rows have more is oversized.
-# An eviction frees one in this many bytes of the disk beyond the need, because it costs a rewrite.
+# An eviction costs a rewrite, so it frees this fraction (1/n) of the disk more than is needed.
 SPARE_PARTS: Final = 256
 
 # The values of a `TaskClass`, a schedule, and the position and id of each task that has these.
@@ -78,7 +78,7 @@ class RemoveArchived(Command[Noted]):
 
 
 def _described(command: RemoveArchived) -> dict[str, Any]:
-    count = sum([len(each[2]) for change in command.changes for each in change.removed or ()])
+    count = sum([len(tasks) for change in command.changes for _, _, tasks in change.removed or ()])
     return {"blocks": len(command.changes), "removed": count, "why": command.why or "retention"}
 
 
@@ -163,7 +163,7 @@ def next_ms(state: State) -> int | None:
 
 
 def is_due(state: State) -> bool:
-    """Whether `PlanRemovals` has an answer."""
+    """Whether `PlanRemovals` has work to do."""
     if not state.of(Archive).tasks:
         return False
     block = state.of(Archive).due.first
@@ -193,7 +193,7 @@ class PlanRemovals(Query[Command[Noted] | None]):
 
 @answers(PlanRemovals, scope=all_queues, hides=Hides.NOTHING)
 def plan_removals(state: State, query: PlanRemovals) -> Command[Noted] | None:
-    """Expired and deleted rows go before any other is evicted. Raises `BlockFailed`."""
+    """Remove expired and deleted rows before evicting any others. Raises `BlockFailed`."""
     archive, history = state.of(Archive), disk_quota.evicted_archive(state)
     due: Iterable[Block] = takewhile(lambda block: _has_expired(state, block), archive.due)
     command = expire(state, query, due, rewrites=history is not None)
@@ -217,7 +217,7 @@ def expire(
 ) -> Command[Noted] | None:
     """Remove the expired rows of the first blocks. With *rewrites*, also rewrite them early."""
     now_ms, changes = state.now.wall_ms, []
-    # An oversized block that only needs a rewrite waits for newer rules, or for room in memory.
+    # An oversized block that only needs a rewrite waits for newer rules, or for free memory.
     may_restore = state.machine_version >= BOUNDED_BLOCKS_FROM and not quota.is_memory_short(state)
     ready = (b for b in due if may_restore or b.expires_ms <= now_ms or not _is_oversized(b))
     for block in _for_one_command(ready, query, BLOCKS_MAX):
@@ -264,7 +264,7 @@ def _evict(
 def _evicted(
     state: State, block: Block, columns: Columns, queue: str | None, need: int
 ) -> list[int]:
-    """The first rows of *queue* that have *need* bytes, and more if the rest could not be freed."""
+    """The first rows of *queue* with *need* bytes; more if the rest is too large to rewrite."""
     left, evicted = _left(block, columns), []
     surplus = 0
     if need > 0 and (state.machine_version < BOUNDED_BLOCKS_FROM or quota.is_memory_short(state)):
@@ -337,7 +337,9 @@ def _left(block: Block, columns: Columns) -> list[int]:
 
 
 def _due_ms(block: Block) -> int:
-    return block.due[0] + -block.due[0] % ROUND_MS
+    """When the leader must next read *block*, rounded up to a multiple of `ROUND_MS`."""
+    due_ms, _ = block.due
+    return due_ms + -due_ms % ROUND_MS
 
 
 def _has_expired(state: State, block: Block) -> bool:

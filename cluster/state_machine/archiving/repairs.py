@@ -1,7 +1,8 @@
-"""Replaces what no member can read, if intact blocks have all its content. It deletes no task.
+"""Rebuilds the *lost* bodies of the archive (no member has them) from intact blocks.
 
-That is so for a block's manifest and for a page of the index. A block is also rewritten early if a
-deleted row may refer to a lost body, because backups are incomplete until then.
+This works for a block's manifest and for a page of the index, and deletes no task. A block is also
+rewritten early if a deleted row may refer to a lost body, because backups are incomplete until
+then.
 """
 
 from __future__ import annotations
@@ -77,7 +78,7 @@ class PlanRepairs(Query[Command[Noted] | None]):
 
 @answers(PlanRepairs, scope=all_queues, hides=Hides.NOTHING)
 def plan_repairs(state: State, query: PlanRepairs) -> Command[Noted] | None:
-    """Manifests go first. Raises `BlockFailed`."""
+    """Rewrite blocks first, and then rebuild pages of the index. Raises `BlockFailed`."""
     archive, lost = state.of(Archive), query.lost()
     ranges = damage.ranges_of(lost)
     due = (
@@ -135,4 +136,5 @@ def _terms(state: State, block: Block, index: int) -> list[str]:
     else:
         tasks = [rows.unpack(row) for row in left]
         names, searched = [task.id for task in tasks], terms.of_tasks(tasks)
-    return ([name for name in names if terms.is_dated(name)], names, searched)[index]
+    dated_ids = [name for name in names if terms.is_dated(name)]
+    return (dated_ids, names, searched)[index]  # In the order of `ArchiveSection.indexes`.

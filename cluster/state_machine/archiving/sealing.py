@@ -45,11 +45,11 @@ from quorate.cluster.state_machine.tasks import transitions
 TASK_BYTES_MAX: Final = 3 << 20  # A larger record would take too long to read, and stays in memory.
 ROW_BYTES: Final = 1_500  # A block of larger tasks has fewer rows.
 BLOCK_PARTS: Final = 2  # A block ends with the row that takes it to this many times its usual size.
-# Ended tasks leave early if they and the archive's summaries take one in this many bytes of the
-# quota. So the memory stays level while the history grows.
+# The next three are divisors. Ended tasks are archived early if they and the archive's summaries
+# take more than this fraction of the memory quota. So the memory stays level as the history grows.
 HISTORY_PARTS: Final = 4
-RECENT_PARTS: Final = 16  # But ended tasks may always take one in this many, and so may keys.
-SMALLEST_PARTS: Final = 8  # Even if memory is short, a block has one in this many of its rows.
+RECENT_PARTS: Final = 16  # But ended tasks may always take this fraction, and so may keys.
+SMALLEST_PARTS: Final = 8  # Even if memory is short, a block has this fraction of its usual size.
 # On a full disk, rows may outgrow their tasks by the quota, or by this much, within this time.
 _REST_BYTES_MAX: Final = 512 << 20
 _REST_MS: Final = 16_000
@@ -116,7 +116,7 @@ def _oldest_keys(state: State) -> Block | None:
 
 
 def _is_enabled(state: State) -> bool:
-    """A small state has nothing to archive, and a tiny quota has no room for the indexes."""
+    """A small state has nothing to archive, and a tiny quota is too small for the indexes."""
     settings = state.of(Archive).settings
     return (
         0 < settings.block_rows * sizes.KEY_BYTES <= state.bytes_used
@@ -142,6 +142,7 @@ def _waits_for_eviction(state: State) -> bool:
 
 
 def _advance(state: State) -> bool:
+    """Seal the keys or stage some tasks that are due. Return whether any were due."""
     now_ms = state.now.wall_ms
     keys_ms = _keys_due_ms(state)
     if keys_ms is not None and keys_ms <= now_ms:
@@ -175,7 +176,8 @@ def _due_ms(state: State, task: Task) -> int:
     if ended > max(room, state.memory_bytes_max // RECENT_PARTS) or quota.is_memory_short(state):
         return state.now.wall_ms
     due_ms = blocks.finished_ms(task) + archive.settings.after_ms
-    return due_ms + -due_ms % max(1, archive.settings.after_ms // _WAKEUPS)
+    interval_ms = max(1, archive.settings.after_ms // _WAKEUPS)
+    return due_ms + -due_ms % interval_ms  # Rounded up.
 
 
 def _keys_due_ms(state: State) -> int | None:
@@ -204,13 +206,13 @@ def stage(state: State, task: Task) -> bool:
 
 
 def _section_of(task: Task) -> int:
-    """Each section's retentions are four times those of the last."""
+    """The section for *task*. The retentions in each section are four times those in the last."""
     if is_dead_letter(task):
         return DEAD
     expiry_ms = blocks.expiry_of(task)
     if expiry_ms == NEVER:
         return KEPT
-    return DEAD + 1 + (expiry_ms - blocks.finished_ms(task) >> 20).bit_length() // 2
+    return DEAD + 1 + ((expiry_ms - blocks.finished_ms(task)) >> 20).bit_length() // 2
 
 
 def _add(archive: Archive, section: int, task: Task, size: int) -> int:
@@ -260,7 +262,7 @@ def _fullest(state: State) -> int | None:
 
 
 def _seal(state: State, section: int) -> None:
-    """Make a block of the first staged tasks. Those for which it has no room stay staged."""
+    """Make a block of the first staged tasks. Those that do not fit stay staged."""
     archive, tasks, rest = state.of(Archive), [], Staged()
     room = BLOCK_PARTS * archive.settings.block_rows * ROW_BYTES
     for task_id, sort_key in archive.staged.pop(section).sort_keys.items():
@@ -292,8 +294,8 @@ def _seal(state: State, section: int) -> None:
 def _rest(state: State, block: Block, tasks: list[Task]) -> None:
     """On a full disk, pause after a block that is larger than its tasks were.
 
-    An evicted block leaves the files only after a snapshot. No submission has brought these bytes,
-    so nothing else limits how fast they come.
+    The space of an evicted block is freed only after a snapshot. The extra bytes come from no
+    submission, so nothing else limits how fast the disk fills.
     """
     if state.machine_version >= BOUNDED_BLOCKS_FROM and disk_quota.excess(state) > 0:
         growth = block.body.size - sum([sizes.task_bytes(task) for task in tasks])
@@ -311,7 +313,7 @@ def _note_last_run(state: State, task: Task) -> None:
 
 
 def _store_large_bodies(state: State, task: Task) -> None:
-    """Keep the row of a task small that was submitted under older rules."""
+    """Move a large payload or result out of the row. Older rules kept these inline."""
     run = task.run
     if payloads.inline_size(task.payload) > payloads.INLINE_BYTES_MAX:
         task.payload = state.store(state.read(task.payload))

@@ -25,7 +25,7 @@ from quorate.cluster.state_machine.state import State
 
 
 class TrailPage(NamedTuple):
-    """Some records, the newest first, and what holds for the whole trail."""
+    """A page of records, the newest first, with the trail's retention and its counts of drops."""
 
     records: tuple[Record, ...]
     next: int | None

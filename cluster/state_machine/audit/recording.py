@@ -75,7 +75,8 @@ def _described(outer: Audited[Any]) -> dict[str, Any]:
 @handles(Audited, code=71, since=AUDIT_FROM, traffic=UPKEEP, scope=all_queues, describe=_described)
 def apply_audited(state: State, outer: Audited[Any]) -> Any:
     """Apply the inner command, and record it."""
-    subjects, events = changing_subjects(state, outer), len(state.events)
+    subjects = changing_subjects(state, outer)
+    events = len(state.events)
     reply = REGISTRY.commands[type(outer.command)].handler(state, outer.command)
     if has_changed(reply, has_events=len(state.events) > events):
         is_done = not isinstance(outer.command, Announce)
@@ -100,7 +101,7 @@ def changing_subjects(state: State, outer: Audited[Any]) -> tuple[Subject, ...]:
 def with_recipient(
     state: State, subjects: tuple[Subject, ...], reply: object
 ) -> tuple[Subject, ...]:
-    """The gateway cannot know which task will get a message."""
+    """Make the task that got a message the target, which the gateway cannot know in advance."""
     if isinstance(reply, Sent) and state.machine_version >= MESSAGE_TARGETS_FROM:
         return tuple((reply.task_id, details) for _, details in subjects)
     return subjects
@@ -117,7 +118,7 @@ def has_changed(reply: object, *, has_events: bool) -> bool:
 
 @handles(Announce, code=73, since=AUDIT_FROM, traffic=UPKEEP, scope=all_queues, describe=all_fields)
 def announce(_state: State, _command: Announce) -> Noted:
-    """Only the record is wanted."""
+    """Change nothing: the `Audited` command around it writes the record."""
     return Noted(is_news=True)
 
 

@@ -1,8 +1,8 @@
 """The records of the audit trail, and the rule that bounds them.
 
-Each action has its own room, so no number of cancellations displaces the record of a backup. In a
-full room, the caller with the most records loses its oldest, so an application does not displace
-what a person did.
+Each action has its own byte quota, so no number of cancellations displaces the record of a backup.
+When a quota is exceeded, the caller with the most records loses its oldest, so a busy application
+does not displace what a person did.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class Record(NamedTuple):
 
     @property
     def size(self) -> int:
-        """What the record takes of its room."""
+        """How much the record counts against the quota of its action."""
         return RECORD_BYTES + len(self.target or "") + len(self.details)
 
 
@@ -43,7 +43,7 @@ class Room:
 
     def first_to_go(self) -> Record:
         """The oldest record of the callers that have the most."""
-        return max(self.by_caller.values(), key=lambda own: (len(own), -own[0].number))[0]
+        return max(self.by_caller.values(), key=lambda kept: (len(kept), -kept[0].number))[0]
 
 
 class Trail:
@@ -52,13 +52,13 @@ class Trail:
     def __init__(self) -> None:
         self.retention_ms = RETENTION_MS
         self.newest_number = 0
-        self.dropped: dict[str, int] = {}  # By action: how many records went for lack of room.
+        self.dropped: dict[str, int] = {}  # By action: how many records the quota displaced.
         self.by_number: OrderedDict[int, Record] = OrderedDict()
         self.rooms: dict[str, Room] = {}
         self.oldest: Record | None = None
 
     def append(self, record: Record) -> None:
-        """Keep a record that is newer than all others, and make room for it."""
+        """Keep a record that is newer than all others, and enforce the quota of its action."""
         self.by_number[record.number] = record
         self.oldest = self.oldest or record
         room = self.rooms.setdefault(record.action, Room())

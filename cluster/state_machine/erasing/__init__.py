@@ -1,1 +1,1 @@
-"""Erases a tenant: its tasks, and all else that the state has of it."""
+"""Erases a tenant: its tasks, and all its other records in the state."""

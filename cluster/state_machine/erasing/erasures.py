@@ -49,7 +49,7 @@ class EraseTenant(Command[Started | Refused]):
     EraseTenant, code=75, since=ERASING_FROM, traffic=UPKEEP, scope=all_queues, describe=all_fields
 )
 def erase_tenant(state: State, command: EraseTenant) -> Started | Refused:
-    """Refused: UPGRADE_PENDING, and as `bulk_operations.start`."""
+    """Start the operation. Refused: UPGRADE_PENDING, and as `bulk_operations.start`."""
     if state.machine_version < ERASING_FROM:
         return too_early(state.machine_version, "erasing", ERASING_FROM)
     operation = Operation(
@@ -118,7 +118,7 @@ class PlanErasure(Query[Command[Noted] | None]):
 
 @answers(PlanErasure, scope=all_queues, hides=Hides.NOTHING)
 def plan_erasure(state: State, query: PlanErasure) -> Command[Noted] | None:
-    """It waits for a block that cannot be read, because that has tasks of other tenants."""
+    """An unreadable block delays the erasure: it has other tenants' tasks, so it is not dropped."""
     operation = next(iter(ready(state)), None)
     if operation is None:
         return None
@@ -165,9 +165,8 @@ def _stage(state: State, operation: Operation) -> Stage:
         return "tasks"
     if state.of(Maintenance).mode is not None:
         return "maintenance"
-    return (
-        "handlers" if _has_runs(state, state.of(Maintenance).erasing[operation.id]) else "records"
-    )
+    tenant = state.of(Maintenance).erasing[operation.id]
+    return "handlers" if _has_runs(state, tenant) else "records"
 
 
 def _has_runs(state: State, tenant: str) -> bool:
@@ -180,7 +179,7 @@ def _busy_workers(state: State, tenant: str) -> list[int]:
 
 
 def _outdated_blocks(state: State, operation: Operation) -> Iterator[Block]:
-    """These include the blocks from which the tenant's tasks had gone before the erasure."""
+    """The blocks to rewrite, including those that lost the tenant's tasks before the erasure."""
     until_ms = (operation.emptied_ms or 0) + state.of(Archive).settings.rewrite_ms
     return (
         block for block in state.of(Archive).to_rewrite.values() if block.rewrite_ms <= until_ms

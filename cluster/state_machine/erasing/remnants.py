@@ -1,4 +1,4 @@
-"""Removes what the state has of a tenant besides its tasks, which must have gone.
+"""Removes a tenant's records other than its tasks, which must have been removed already.
 
 Idempotency keys stay: they are digests, and they keep a late repetition from adding its task again.
 """
@@ -62,9 +62,8 @@ def _weights(state: State, tenant: str) -> Iterator[int]:
     queues = state.tables.queues
     for queue in [each for each in queues if tenant in each.tenant_weights]:
         others = tuple([pair for pair in queue.settings.tenant_weights if pair[0] != tenant])
-        changes.set_queue(
-            state, SetQueue(queue.name, queue.settings._replace(tenant_weights=others))
-        )
+        settings = queue.settings._replace(tenant_weights=others)
+        changes.set_queue(state, SetQueue(queue.name, settings))
         yield _CHANGE_WORK
 
 
@@ -101,7 +100,10 @@ def _uploads(state: State) -> Iterator[int]:
 
 
 def _unique_periods(state: State, tenant: str) -> Iterator[int]:
-    """These outlast their tasks. The scope of one without a queue in its key is no tenant."""
+    """Forget the periods of unique tasks, which outlast the tasks.
+
+    The scope of a period is a tenant only if its key has a queue.
+    """
     for each in [each for each in state.of(UniqueTasks) if each.scope == tenant and each.key[0]]:
         state.of(UniqueTasks).forget(each)
         state.bytes_used -= sizes.KEY_BYTES
@@ -110,7 +112,7 @@ def _unique_periods(state: State, tenant: str) -> Iterator[int]:
 
 def _without_names(tenant: str, schedules: Container[str], event: Event) -> Event:
     if event.schedule is not None and event.schedule in schedules:
-        error = event.error if event.task_id else event.error and ERASED
+        error = ERASED if event.error and not event.task_id else event.error
         return event._replace(schedule=ERASED, error=error)
     if event.kind in ("limit_paused", "limit_resumed"):
         return event._replace(error=pauses.without_tenant(event.error or "", tenant))

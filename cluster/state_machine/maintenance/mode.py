@@ -77,12 +77,12 @@ def end(state: State, _command: EndMaintenance) -> Noted:
 
 
 def stop_now(state: State, reason: str | None) -> Restriction:
-    """The record of a stop that the current command makes."""
+    """A restriction that begins now, in the name of the current command's sender."""
     return Restriction(calendar.date_ms(state, state.now.wall_ms), reason, state.actor)
 
 
 def _extend_sessions(state: State) -> None:
-    """Give every worker a whole lease period. One that is overdue gets no task until it answers."""
+    """Give every worker a whole lease period. One that is overdue gets no task until it reports."""
     now_ms = state.now.cluster_ms
     state.grace_until_ms = max(state.grace_until_ms, now_ms + state.lease_ms)
     for worker in state.sessions.values():
@@ -92,7 +92,7 @@ def _extend_sessions(state: State) -> None:
 
 
 def _restart_timeouts(state: State) -> None:
-    """A handler may have waited for the mode to end, or its worker for the restored cluster."""
+    """Restart the timeouts of all runs, which may have waited for the cluster meanwhile."""
     for task in list(state.timeouts):
         run = transitions.run_of(state, task)
         leases.restart_timeout(state, task, run, max(0, run.stepped_at_ms - state.now.cluster_ms))

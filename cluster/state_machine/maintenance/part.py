@@ -29,7 +29,7 @@ class GetMaintenance(Query[MaintenanceView]):
 
 @answers(GetMaintenance, scope=all_queues, hides=Hides.NOTHING)
 def get_maintenance(state: State, _query: GetMaintenance) -> MaintenanceView:
-    """All of the records."""
+    """The mode, and all refused types."""
     maintenance = state.of(Maintenance)
     return MaintenanceView(maintenance.mode, tuple(sorted(maintenance.refused_types.items())))
 

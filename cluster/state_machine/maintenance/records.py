@@ -1,6 +1,6 @@
 """What an operator has stopped: the whole cluster, or the submissions of some types or tenants.
 
-`maintenance/` has the commands. The rules that are held read these records themselves.
+`mode.py` and `refused_types.py` change these records. Each affected rule checks them itself.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Messages: signals that start their task if there is none, and that no completion loses."""
+"""Messages: signals that start their task if needed, and are not lost when the task completes."""

@@ -1,9 +1,9 @@
 """Moves the messages that a completed task has not read to a next task.
 
 No quota, queue length or refused type prevents that: the messages were accepted, and the cluster
-needs no more room for them than before. A task that ends in another way keeps them for its retry.
+needs no more space for them than before. A task that ends in another way keeps them for its retry.
 
-Each message pays for one hand-over (`Steps.hand_overs`). So n messages cause at most n next tasks,
+Each message allows one hand-over (`Steps.hand_overs`). So n messages cause at most n next tasks,
 and all are read if each task reads at least one.
 """
 
@@ -33,7 +33,7 @@ def task_ended(state: State, task: Task) -> None:
     if why := reason_to_stop(state, task, own):
         text = f"no task will read {len(unread):,} of the messages, because {why}"
         warning_texts.keep(state, task, (text,))
-        if text not in own.warnings:  # There is no room for it, but the loss must not be silent.
+        if text not in own.warnings:  # It did not fit, but the loss must not be silent.
             state.emit_event("warning", task, error=text)
         return
 
@@ -59,9 +59,10 @@ def reason_to_stop(state: State, task: Task, own: Steps) -> str | None:
 
 
 def equal_task(state: State, task: Task, unread: list[Step]) -> Task | None:
-    """The task that new messages go to, if it has room. One exists after the retry of *task*.
+    """The unfinished task with the same unique key, if it has space for the *unread* messages.
 
-    It must be in the same queue, because a sender's token may be valid for no other.
+    Such a task can exist if *task* was retried. It must be in the same queue, because a sender's
+    token may be valid for no other.
     """
     spec, unique = task.spec, (task.extras or NO_EXTRAS).unique
     assert unique is not None, "only a unique task gets messages"

@@ -1,6 +1,6 @@
 """Appends to the output and the logs of tasks.
 
-A batch is never refused for lack of room, because the run's outcome waits for it. The oldest
+A batch is never refused for lack of space, because the run's outcome waits for it. The oldest
 values are dropped instead.
 """
 
@@ -34,7 +34,7 @@ from quorate.cluster.state_machine.tasks import forwarding, leases, step_output
 class _News(NamedTuple):
     """The part of a batch that is not stored yet."""
 
-    missing: int  # How many values before it never came.
+    missing: int  # How many earlier values never arrived.
     values: tuple[bytes, ...]
     sources: list[tuple[Source, int]]  # Each with its number of values, if the stream has sources.
 
@@ -129,6 +129,7 @@ def _output_of(state: State, run: Run) -> Stream:
 
 
 def _news(stream: Stream, command: Emit | KeepLogs, run: Run) -> _News:
+    # Positive if values are missing before the batch, and negative if it repeats stored values.
     ahead = stream.start + command.offset - stream.end
     known = max(0, -ahead)
     values = command.values[known:]
@@ -142,7 +143,7 @@ def _news(stream: Stream, command: Emit | KeepLogs, run: Run) -> _News:
 
 
 def _append(state: State, stream: Stream, news: _News, size_max: int, left: int) -> Appended:
-    """The stream may grow by *left* bytes, and up to *size_max*."""
+    """Append *batch*. The stream may grow by at most *left* bytes, and up to *size_max*."""
     size, dropped, memory, stored = stream.size, stream.dropped, stream.memory, stream.stored
     # Each lease can add its offset, and snapshots hold only numbers of 64 bits.
     first = min(stream.end + news.missing, max(stream.end, 2 * OFFSET_MAX))
@@ -161,7 +162,7 @@ def _append(state: State, stream: Stream, news: _News, size_max: int, left: int)
 
 
 def _forward(state: State, task: Task, sources: Sources, news: _News) -> None:
-    """Append *news* to the output of the workflows that get that of *task*."""
+    """Append *batch* to the output of the workflows to which *task* forwards its output."""
     for receiver in forwarding.receivers(state, task):
         left = quota.left_for_output(state)
         renamed = [(receiver.source_for(sources, each), count) for each, count in news.sources]

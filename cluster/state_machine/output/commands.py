@@ -18,7 +18,7 @@ OFFSET_MAX = 1 << 53
 
 
 class Appended(NamedTuple):
-    """How many values were new, and how many old or new ones the task has lost for lack of room."""
+    """How many values were new, and how many old or new ones were dropped for lack of space."""
 
     added: int
     dropped: int

@@ -1,4 +1,4 @@
-"""Queries for the output and the logs of a task, and their answers."""
+"""Queries for the output and the logs of a task, and their results."""
 
 from __future__ import annotations
 

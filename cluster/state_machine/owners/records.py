@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.rule_versions import OWNERS_FROM
 
 OWNERS_MAX: Final = 100  # How many owners one item may have.
+_NAMED_MAX: Final = 3  # How many owners an event names.
 
 Owners = tuple[str, ...]  # In a record, they are sorted and distinct.
 
@@ -42,5 +43,5 @@ def claim(
 
 def described(item: str, owners: Owners) -> str:
     """The text of the event `owners_changed`."""
-    others = f" and {len(owners) - 3} more" if len(owners) > 3 else ""
-    return f"{item} belongs to {', '.join(owners[:3])}{others}"
+    others = f" and {len(owners) - _NAMED_MAX} more" if len(owners) > _NAMED_MAX else ""
+    return f"{item} belongs to {', '.join(owners[:_NAMED_MAX])}{others}"
