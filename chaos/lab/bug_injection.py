@@ -105,7 +105,7 @@ def _timer_raises(stack: ExitStack) -> None:
 
 def _upkeep_raises(stack: ExitStack) -> None:
     """Raise when the task is removed from the archive, which takes in ended tasks at once."""
-    replace(stack, removals, "_announce", _raising(lambda _state, _id, of, *_rest: of.type))
+    replace(stack, removals, "_emit_removed", _raising(lambda _state, _id, of, *_rest: of.type))
     archive = ArchiveSettings(block_rows=4, after_ms=100)
     replace(stack, node, "ReplicaSettings", lambda original: partial(original, archive=archive))
 

@@ -54,26 +54,26 @@ def set_backs(state: State) -> list[SetBack]:
     if not state.set_backs and state.calendar_offset_ms <= -SET_BACK_MS_MIN:
         # Earlier versions have only the offset, which begins at 0.
         return [SetBack(0, 0, hides_outage=False)]
-    return [SetBack(*each) for each in state.set_backs]
+    return [SetBack(*values) for values in state.set_backs]
 
 
 def _update_set_backs(state: State, command: SetCalendar) -> list[Correction]:
     """Remember a jump back. Return what a jump forward undoes of each earlier one."""
     before_ms = state.calendar_offset_ms
     now_ms = state.now.wall_ms + command.offset_ms
-    known = set_backs(state)
+    jumps = set_backs(state)
     if command.offset_ms < before_ms:
-        known.append(SetBack(before_ms, date_ms(state, state.now.wall_ms), command.hides_outage))
+        jumps.append(SetBack(before_ms, date_ms(state, state.now.wall_ms), command.hides_outage))
     elif command.hides_outage:  # The clocks were corrected only in part during an outage.
-        known = [each._replace(hides_outage=True) for each in known]
+        jumps = [jump._replace(hides_outage=True) for jump in jumps]
     kept, undone = [], []
-    for each in known:
-        if each.offset_ms - command.offset_ms >= SET_BACK_MS_MIN:
-            kept.append((each.offset_ms, each.date_ms, each.hides_outage))
-        size_ms = min(each.offset_ms, command.offset_ms) - before_ms
+    for jump in jumps:
+        if jump.offset_ms - command.offset_ms >= SET_BACK_MS_MIN:
+            kept.append((jump.offset_ms, jump.date_ms, jump.hides_outage))
+        size_ms = min(jump.offset_ms, command.offset_ms) - before_ms
         if size_ms > 0:
-            since_ms = each.date_ms - (each.offset_ms - before_ms)
-            undone.append(Correction(since_ms, min(each.date_ms, now_ms), size_ms))
+            since_ms = jump.date_ms - (jump.offset_ms - before_ms)
+            undone.append(Correction(since_ms, min(jump.date_ms, now_ms), size_ms))
     state.set_backs = tuple(kept[-SET_BACKS_MAX:])
     return undone
 

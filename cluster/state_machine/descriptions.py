@@ -38,17 +38,17 @@ def task_fields(task: NewTask) -> dict[str, Any]:
 
 def summarized(values: dict[str, Any]) -> dict[str, Any]:
     """*values* without those that are None, with the size of bytes and the keys of `meta`."""
-    shown = {name: _shown(value) for name, value in values.items() if value is not None}
-    if "meta" in shown:
-        shown["meta"] = [key for key, _ in values["meta"]]
-    return shown
+    summary = {name: _summarize_value(value) for name, value in values.items() if value is not None}
+    if "meta" in summary:
+        summary["meta"] = [key for key, _ in values["meta"]]
+    return summary
 
 
-def _shown(value: Any) -> Any:
+def _summarize_value(value: Any) -> Any:
     if isinstance(value, bytes):
         return f"{len(value)} bytes"
     if isinstance(value, str) and len(value) > STRING_CHARACTERS_MAX:
         return f"{value[:STRING_CHARACTERS_MAX]}… {len(value)} characters"
     if isinstance(value, Policy):
         return value._asdict() | {"backoff": value.backoff._asdict()}
-    return [_shown(each) for each in value] if isinstance(value, tuple) else value
+    return [_summarize_value(item) for item in value] if isinstance(value, tuple) else value

@@ -199,7 +199,7 @@ def extended(timeline: Packed, entry: PackedEntry) -> Packed:
     return (timeline[0] + 1, *timeline[1 + FIELDS :], *entry)
 
 
-def loaded(timeline: Packed, one: Callable[[Any], Any]) -> Packed:
+def loaded(timeline: Packed, intern: Callable[[Any], Any]) -> Packed:
     """Load a timeline from a snapshot. The function *intern* shares strings to save memory.
 
     Raises:
@@ -209,7 +209,7 @@ def loaded(timeline: Packed, one: Callable[[Any], Any]) -> Packed:
         raise ValueError(f"invalid timeline length {len(timeline)}")
     values = list(timeline)
     for words in (slice(1 + _KIND, None, FIELDS), slice(1 + _WORKER, None, FIELDS)):
-        values[words] = map(one, values[words])
+        values[words] = map(intern, values[words])
     return tuple(values)
 
 

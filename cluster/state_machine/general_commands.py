@@ -19,12 +19,12 @@ def tick(state: State, _command: Tick) -> Ticked:
     return Ticked(timers.run_timers(state))
 
 
-def _described(signed: Signed[Any]) -> dict[str, Any]:
+def _describe(signed: Signed[Any]) -> dict[str, Any]:
     command = signed.command
     return {"op": command.op, **REGISTRY.commands[type(command)].describe(command), "by": signed.by}
 
 
-@handles(Signed, code=35, since=SIGNED_FROM, traffic=UPKEEP, scope=all_queues, describe=_described)
+@handles(Signed, code=35, since=SIGNED_FROM, traffic=UPKEEP, scope=all_queues, describe=_describe)
 def apply_signed(state: State, signed: Signed[Any]) -> Any:
     """Apply the inner command, so that its events name the sender."""
     if state.machine_version >= SIGNED_FROM:

@@ -49,7 +49,7 @@ def _code(reply: object) -> object:
     if type(reply) is Refused:
         return reply.refusal
     if type(reply) is tuple:  # One reply for each part of the command.
-        return [_code(each) for each in reply]
+        return [_code(part) for part in reply]
     return None
 
 

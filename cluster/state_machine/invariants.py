@@ -14,10 +14,10 @@ def check(machine: StateMachine) -> list[str]:
     """Return a message for each violated invariant, or an empty list if all invariants hold."""
     state = machine.state
     used = quota.bytes_used(state)
-    found: list[str] = []
+    violations: list[str] = []
     if state.bytes_used != used:
-        found.append(f"bytes_used is {state.bytes_used}, expected {used}")
+        violations.append(f"bytes_used is {state.bytes_used}, expected {used}")
     for part in state.parts:
         if part.check is not None:
-            found += part.check(state)
-    return found
+            violations += part.check(state)
+    return violations

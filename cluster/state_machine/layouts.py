@@ -40,7 +40,7 @@ class Layout(Generic[R]):
         """
         declared: Any = record
         self._record = record
-        self._names = tuple(each.name for each in fields(declared) if each.name not in derived)
+        self._names = tuple(field.name for field in fields(declared) if field.name not in derived)
         self._counts = {version: self._names.index(name) + 1 for version, name in last.items()}
         self._shared = shared
         self._namespace_at = namespace_at

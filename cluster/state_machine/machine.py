@@ -215,9 +215,9 @@ class StateMachine:
             was_held = state.of(Maintenance).mode is not None
             try:
                 replies.append(COMMANDS[type(command)].handler(state, command))
-            except NotLookedUp as needs:
+            except NotLookedUp as error:
                 state.actor = None
-                replies.append(needs.with_traceback(None))
+                replies.append(error.with_traceback(None))
             has_work = fresh or opening or (yielded and state.machine_version >= ONE_ORDER_FROM)
             # The timers go first, so that the children of a cancelled workflow do not start.
             if has_work and not (was_held and isinstance(innermost(command), EndMaintenance)):
@@ -230,8 +230,8 @@ class StateMachine:
         Raises:
             BodiesMissing: the query needs bodies that are neither in *loaded* nor in memory.
         """
-        answer: A = self.state.answer(QUERIES[type(query)].handler, query, loaded)
-        return answer
+        result: A = self.state.answer(QUERIES[type(query)].handler, query, loaded)
+        return result
 
     def next_deadline(self) -> Deadline:
         """When the next action is due."""

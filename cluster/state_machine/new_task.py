@@ -45,7 +45,7 @@ class Policy(NamedTuple):
     retention_ms: int = 86_400_000  # How long the task is kept after it has ended.
 
 
-_PLAIN = Policy()
+_DEFAULT_POLICY = Policy()
 
 
 class Notify(NamedTuple):
@@ -66,7 +66,7 @@ class TaskSpec(NamedTuple):
     content_type: str  # The content type of the payload.
     queue: str = DEFAULT_QUEUE
     priority: int = PRIORITY_NORMAL
-    policy: Policy = _PLAIN
+    policy: Policy = _DEFAULT_POLICY
     requires: tuple[str, ...] = ()  # The tags that a worker must have, sorted.
     namespace: str = DEFAULT_NAMESPACE
     # Older releases do not know the following fields, so `values_of_spec` omits them if unset.
@@ -101,17 +101,17 @@ class TaskSpec(NamedTuple):
     @classmethod
     def of_plain(cls, values: Iterable[Any]) -> TaskSpec:
         """Build a `TaskSpec` from unpacked *values*, in which the policy is a plain tuple."""
-        given: list[Any] = list(cls(*values))
-        given[POLICY] = _policy_of(given[POLICY])
-        if given[_NOTIFY] is not None:
-            given[_NOTIFY] = Notify(*given[_NOTIFY])
-        spec: TaskSpec = _new(cls, given)
+        fields: list[Any] = list(cls(*values))
+        fields[POLICY] = _policy_of(fields[POLICY])
+        if fields[_NOTIFY] is not None:
+            fields[_NOTIFY] = Notify(*fields[_NOTIFY])
+        spec: TaskSpec = _new(cls, fields)
         return spec
 
 
 def _policy_of(values: tuple[Any, ...]) -> Policy:
-    if values == _PLAIN:
-        return _PLAIN
+    if values == _DEFAULT_POLICY:
+        return _DEFAULT_POLICY
     max_attempts, backoff, *limits = values
     return Policy(max_attempts, Backoff(*backoff), *limits)
 
@@ -297,9 +297,9 @@ class Extras(NamedTuple):
         if len(values) <= _UNIQUE or values[_UNIQUE] is None:
             return cls(*values)
         digest, among, *others = values[_UNIQUE]
-        given = list(values)
-        given[_UNIQUE] = Unique(digest, UniqueAmong(among), *others)
-        return cls(*given)
+        fields = list(values)
+        fields[_UNIQUE] = Unique(digest, UniqueAmong(among), *others)
+        return cls(*fields)
 
 
 NO_EXTRAS = Extras()
@@ -364,11 +364,11 @@ class Idempotency(NamedTuple):
 DIGEST_BYTES: Final[int] = 16  # Enough to rule out accidental collisions.
 
 
-def is_same_body(stored: bytes, given: bytes) -> bool:
+def is_same_body(stored: bytes, submitted: bytes) -> bool:
     """Whether two values of `Idempotency.body` agree in one of their digests."""
-    if stored[:DIGEST_BYTES] == given[:DIGEST_BYTES]:
+    if stored[:DIGEST_BYTES] == submitted[:DIGEST_BYTES]:
         return True
-    return len(given) > DIGEST_BYTES and stored[DIGEST_BYTES:] == given[DIGEST_BYTES:]
+    return len(submitted) > DIGEST_BYTES and stored[DIGEST_BYTES:] == submitted[DIGEST_BYTES:]
 
 
 class NewTask(NamedTuple):
@@ -395,7 +395,7 @@ class NewTask(NamedTuple):
         priority: int = PRIORITY_NORMAL,
         delay_ms: int = 0,
         run_at_ms: int | None = None,
-        policy: Policy = _PLAIN,
+        policy: Policy = _DEFAULT_POLICY,
         requires: tuple[str, ...] = (),
         meta: tuple[tuple[str, str], ...] = (),
         traceparent: str | None = None,
@@ -420,9 +420,9 @@ class NewTask(NamedTuple):
         )  # fmt: skip
         if tenant is not None or limits or holds_key or notify:
             spec = spec._replace(tenant=tenant, limits=limits, holds_key=holds_key, notify=notify)
-        given = Extras(
+        all_extras = Extras(
             meta, traceparent, submitted_by, key, unique, origin, None, None, depends_on,
             runs_anyway,
         )  # fmt: skip
-        extras = None if given == NO_EXTRAS else given
+        extras = None if all_extras == NO_EXTRAS else all_extras
         return cls(id, payload, spec, delay_ms, run_at_ms, extras, idempotency)

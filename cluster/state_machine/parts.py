@@ -159,10 +159,11 @@ class Parts:
             raise ValueError(f"the names of sections must differ: {sorted(names)}")
         timers = [timer for part in parts for timer in part.timers]
         self.urgent, self.background, self.ordinary = (
-            tuple(timer.run_due for timer in timers if timer.urgency is each) for each in Urgency
+            tuple(timer.run_due for timer in timers if timer.urgency is urgency)
+            for urgency in Urgency
         )
         self.cluster_deadlines, self.wall_deadlines = (
-            tuple(timer.next_ms for timer in timers if timer.clock is each) for each in Clock
+            tuple(timer.next_ms for timer in timers if timer.clock is clock) for clock in Clock
         )
         self.in_maintenance = tuple(timer for timer in timers if timer.runs_in_maintenance)
         assert all(timer.clock is Clock.CLUSTER for timer in self.in_maintenance)

@@ -7,7 +7,7 @@ from typing import NamedTuple, TypeVar
 from prometheus_client.core import Metric
 
 from quorate.cluster.constants import DEFAULT_QUEUE, WORKER_QUEUES_MAX
-from quorate.cluster.state_machine.model import AHEAD_TYPES_MAX, SLOTS_MAX
+from quorate.cluster.state_machine.model import PREFETCH_TYPES_MAX, SLOTS_MAX
 from quorate.cluster.state_machine.problems.remaining import CountRemaining, Remaining
 from quorate.cluster.state_machine.rule_versions import (
     BATCH_HANDLERS_FROM,
@@ -242,7 +242,7 @@ OFFERED_SLOTS = Field(
 AHEAD = Field(
     "ahead",
     field_types.object_of(
-        check_type, field_types.integer(1, SLOTS_MAX), entries_max=AHEAD_TYPES_MAX
+        check_type, field_types.integer(1, SLOTS_MAX), entries_max=PREFETCH_TYPES_MAX
     ),
     "For each task type, how many tasks the worker prefetches while its slots are busy.",
 )

@@ -90,7 +90,7 @@ class RecordedReads:
             raise Problem("no_quorum", detail) from None
 
     def _is_recorded(self, by: str, read: Read) -> bool:
-        room = self._replica.machine.state.of(Trail).rooms.get(read.action)
+        room = self._replica.machine.state.of(Trail).by_action.get(read.action)
         own, now_ms = () if room is None else room.by_caller.get(by, ()), wall_ms()
         recent = takewhile(lambda each: abs(now_ms - each.date_ms) < REPEAT_MS, reversed(own))
         return any((each.target, each.details) == read.subject for each in recent)

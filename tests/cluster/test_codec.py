@@ -6,7 +6,7 @@ import pytest
 from quorate.cluster import codec
 from quorate.cluster.errors import StorageDamaged, UnsupportedVersion, WireError
 from quorate.cluster.replication.log_reader import describe
-from quorate.cluster.state_machine.archive.blocks import Written
+from quorate.cluster.state_machine.archive.blocks import PackedBlock
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archive.records import ArchiveSettings, Found
 from quorate.cluster.state_machine.archiving.awaited import EndAwaited
@@ -171,7 +171,7 @@ WRITTEN = {
     WithRows(Tick(), (Found("a", 2, ((1, 0, b"r"),)),)): "933a910c9193a1610291930100c40172",
     ActOnFound("o", 1, None, (("a", 2),)): "953ba16f01c09192a16102",
     RemoveArchived(
-        (BlockChange(1, 2, (), 3, Written(b"c", b"m", (("q", 4),))),), None
+        (BlockChange(1, 2, (), 3, PackedBlock(b"c", b"m", (("q", 4),))),), None
     ): "933791950102900393c40163c4016d9192a17104c0",
     EndAwaited(): "9138",
     ReleaseChildren(): "913d",

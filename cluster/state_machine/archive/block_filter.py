@@ -22,60 +22,72 @@ _TERMS_MAX: Final = 4
 _SORTED_PAGES_MAX: Final = 5_000  # With more, it is quicker to go through all pages.
 
 
-def classes_of(state: State, wanted: TaskFilter) -> list[TaskClass]:
+def classes_of(state: State, task_filter: TaskFilter) -> list[TaskClass]:
     """The classes of the archived tasks that may match. This reads no block."""
-    if wanted.signal is not None or wanted.needs_limit:
+    if task_filter.signal is not None or task_filter.needs_limit:
         return []
-    status, queue, type_ = wanted[:3]
+    status, queue, type_ = task_filter[:3]
     return [
-        each
-        for each in state.of(Archive).classes
-        if (status is None or status is each.status)
-        and (queue is None or queue == each.queue)
-        and (type_ is None or type_ == each.type)
-        and not (each.is_child and wanted.skips_children)
+        task_class
+        for task_class in state.of(Archive).classes
+        if (status is None or status is task_class.status)
+        and (queue is None or queue == task_class.queue)
+        and (type_ is None or type_ == task_class.type)
+        and not (task_class.is_child and task_filter.skips_children)
     ]
 
 
 class BlockFilter:
     """Applies one query's filter to blocks. The times in the filter must be wall times."""
 
-    def __init__(self, state: State, wanted: TaskFilter, sees: Sees | None) -> None:
-        self.wanted = wanted
-        self.terms = terms.of_filter(wanted)
-        self.classes = dict.fromkeys(classes_of(state, wanted))
+    def __init__(self, state: State, task_filter: TaskFilter, sees: Sees | None) -> None:
+        self.task_filter = task_filter
+        self.terms = terms.of_filter(task_filter)
+        self.classes = dict.fromkeys(classes_of(state, task_filter))
         self.queues: dict[str, None] | None = None  # Those that the reader may see; None for all.
         if sees is not None:
-            self.queues = dict.fromkeys(filter(sees, {each.queue: None for each in self.classes}))
-            self.classes = {each: None for each in self.classes if each.queue in self.queues}
+            self.queues = dict.fromkeys(
+                filter(sees, {task_class.queue: None for task_class in self.classes})
+            )
+            self.classes = {
+                task_class: None for task_class in self.classes if task_class.queue in self.queues
+            }
         self._state = state
 
     def may_have(self, block: Block) -> bool:
         """False if no task of *block* matches, now or later."""
-        wanted, indexed = self.wanted, self._indexed
+        task_filter, indexed = self.task_filter, self._indexed
         return (
             (indexed is None or block.number in indexed)
-            and _is_within(block.created[::-1], wanted.created_from_ms, wanted.created_before_ms)
-            and _is_within(block.finished[::-1], wanted.finished_from_ms, wanted.finished_before_ms)
+            and _is_within(
+                block.created[::-1], task_filter.created_from_ms, task_filter.created_before_ms
+            )
+            and _is_within(
+                block.finished[::-1], task_filter.finished_from_ms, task_filter.finished_before_ms
+            )
             and not block.classes.keys().isdisjoint(self.classes.keys())
         )
 
     def covers(self, block: Block) -> bool:
         """Whether all tasks of *block* are in the wanted periods."""
-        wanted = self.wanted
-        if not _is_within(block.created, wanted.created_from_ms, wanted.created_before_ms):
+        task_filter = self.task_filter
+        if not _is_within(
+            block.created, task_filter.created_from_ms, task_filter.created_before_ms
+        ):
             return False
-        return _is_within(block.finished, wanted.finished_from_ms, wanted.finished_before_ms)
+        return _is_within(
+            block.finished, task_filter.finished_from_ms, task_filter.finished_before_ms
+        )
 
     def pages(self, first: int, sign: int) -> Iterable[PageBlocks]:
         """The pages from *first* on, upwards (1) or downwards (-1), that may have a match."""
         archive, indexed = self._state.of(Archive), self._indexed
-        spans = [archive.blocks[each].pages for each in indexed or ()]
+        spans = [archive.blocks[number].pages for number in indexed or ()]
         if indexed is None or sum(map(len, spans)) > _SORTED_PAGES_MAX:
             return archive.pages.after(first - 1) if sign > 0 else archive.pages.before(first + 1)
         numbers = [sign * page for pages in spans for page in pages]
-        ahead = sorted(dict.fromkeys([number for number in numbers if number >= sign * first]))
-        return (archive.by_page[sign * number] for number in ahead)
+        remaining = sorted(dict.fromkeys([number for number in numbers if number >= sign * first]))
+        return (archive.by_page[sign * number] for number in remaining)
 
     @cached_property
     def _indexed(self) -> dict[int, None] | None:
@@ -90,7 +102,7 @@ class BlockFilter:
 
     def _blocks_with(self, term: str) -> list[int] | None:
         """The blocks that may have *term*; None if they are too many, or a page is unreadable."""
-        hashed, numbers, is_whole = hash_of(term), [], True
+        hashed, numbers, is_complete = hash_of(term), [], True
         for section in self._state.of(Archive).sections.values():
             in_memory, pages = section.terms.find(term, hashed)
             numbers += in_memory
@@ -98,8 +110,8 @@ class BlockFilter:
                 if len(numbers) <= COMMON_BLOCKS:
                     content = self._state.read_archive(page.body)
                     numbers += blocks_in(content, hashed)
-                    is_whole &= bool(content) or self._state.lacks_bodies()
-        return numbers if is_whole and len(numbers) <= COMMON_BLOCKS else None
+                    is_complete &= bool(content) or self._state.lacks_bodies()
+        return numbers if is_complete and len(numbers) <= COMMON_BLOCKS else None
 
 
 def _is_within(span: tuple[int, int], start: int | None, end: int | None) -> bool:

@@ -32,7 +32,7 @@ class Columns(NamedTuple):
     sizes: list[int]  # With the bodies to which no earlier row refers.
 
 
-class Written(NamedTuple):
+class PackedBlock(NamedTuple):
     """What is stored for a block of tasks."""
 
     content: bytes
@@ -40,7 +40,7 @@ class Written(NamedTuple):
     sizes: tuple[tuple[str, int], ...]  # By queue.
 
     @classmethod
-    def of_plain(cls, values: tuple[Any, ...]) -> Written:
+    def of_plain(cls, values: tuple[Any, ...]) -> PackedBlock:
         """Build the record from unpacked *values*."""
         return cls(*values)
 
@@ -51,7 +51,7 @@ def read(state: State, block: Block) -> Columns:
     return Columns(*msgspec.msgpack.decode(content)) if content else Columns([], [], [], [])
 
 
-def write(tasks: Sequence[Task | None]) -> Written:
+def write(tasks: Sequence[Task | None]) -> PackedBlock:
     """The block with these tasks. None keeps the position of a row that is gone."""
     packer, columns = Packer(), Columns([], [], [], [])
     specs: dict[SharedSpec, bytes] = {}
@@ -71,7 +71,7 @@ def write(tasks: Sequence[Task | None]) -> Written:
         columns.expiries.append(0 if task is None else expiry_of(task))
         columns.sizes.append(size)
     manifest = b"".join(sorted([pack_reference(stored) for stored in bodies]))
-    return Written(msgspec.msgpack.encode(columns), manifest, tuple(by_queue.items()))
+    return PackedBlock(msgspec.msgpack.encode(columns), manifest, tuple(by_queue.items()))
 
 
 def write_keys(keys: Sequence[Remembered]) -> bytes:

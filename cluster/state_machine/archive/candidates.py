@@ -31,7 +31,7 @@ class Candidates:
         self._rows: dict[int, dict[int, bytes]] = {}  # Cached rows, by block and position.
         self._used: dict[int, tuple[int, int]] = {}  # The last step's rows, by task number.
 
-    def add(self, block: int, columns: Columns, chosen: Mapping[int, bytes], room: int) -> None:
+    def add(self, block: int, columns: Columns, chosen: Mapping[int, bytes], size_max: int) -> None:
         """Note the result of `Prefilter.choose`. Cache the rows too, if they fit in *size_max*."""
         self.rule_out(block)
         pages = len(self._pages)
@@ -43,7 +43,7 @@ class Candidates:
         self.size += 2 * _ITEM_BYTES * (len(self._pages) - pages)
         rows = {at: columns.rows[at] for at, references in chosen.items() if not references}
         size = _ITEM_BYTES * (2 + len(rows)) + sum(map(len, rows.values()))
-        if rows and self.size + size <= room:
+        if rows and self.size + size <= size_max:
             self._rows[block] = rows
             self.size += size
 

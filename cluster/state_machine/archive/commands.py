@@ -24,19 +24,19 @@ class WithRows(Command[R_co]):
     found: tuple[Found, ...]
 
 
-def _described(outer: WithRows[Any]) -> dict[str, Any]:
+def _describe(outer: WithRows[Any]) -> dict[str, Any]:
     command = outer.command
-    described = REGISTRY.commands[type(command)].describe(command)
-    count = sum([len(each.rows) for each in outer.found])
-    return {"op": command.op, **described, "archived_rows": count}
+    fields = REGISTRY.commands[type(command)].describe(command)
+    count = sum([len(found.rows) for found in outer.found])
+    return {"op": command.op, **fields, "archived_rows": count}
 
 
 @handles(
-    WithRows, code=58, since=ARCHIVE_FROM, traffic=UPKEEP, scope=all_queues, describe=_described
+    WithRows, code=58, since=ARCHIVE_FROM, traffic=UPKEEP, scope=all_queues, describe=_describe
 )
 def apply_with_rows(state: State, outer: WithRows[Any]) -> Any:
     """Apply the inner command."""
-    state.of(Archive).looked_up = {each.name: each for each in outer.found}
+    state.of(Archive).looked_up = {found.name: found for found in outer.found}
     try:
         return REGISTRY.commands[type(outer.command)].handler(state, outer.command)
     finally:
@@ -58,9 +58,9 @@ def read_rows(state: State, query: ReadRows) -> tuple[Found, ...]:
     ids = [name for name in query.names if not name.startswith(terms.KEY_PREFIX)]
     ids += [lookups.key_of_row(row).task_id for found in keys for _, _, row in found.rows]
     tasks = [lookups.read(state, task_id) for task_id in dict.fromkeys(ids)]
-    return (*keys, *(tasks if query.needs_whole_rows else map(_shortened, tasks)))
+    return (*keys, *(tasks if query.needs_whole_rows else map(_shorten_rows, tasks)))
 
 
-def _shortened(found: Found) -> Found:
+def _shorten_rows(found: Found) -> Found:
     short = [(block, position, rows.shortened(row)) for block, position, row in found.rows]
     return found._replace(rows=tuple(short))

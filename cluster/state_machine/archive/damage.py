@@ -26,4 +26,4 @@ def ranges_of(lost: Collection[Stored]) -> dict[int, None]:
 
 def may_refer_to(block: Block, ranges: Container[int]) -> bool:
     """Whether a row of *block* may have a body in these ranges."""
-    return block.manifest is not None and any(each in ranges for each in block.manifest.ranges)
+    return block.manifest is not None and any(number in ranges for number in block.manifest.ranges)

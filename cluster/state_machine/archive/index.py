@@ -92,7 +92,7 @@ class Index:
                 continue
             self.count(bucket, -1)
             bucket.pages = [
-                each for each in bucket.pages if has_any(each.first_block, each.last_block)
+                page for page in bucket.pages if has_any(page.first_block, page.last_block)
             ]
             postings, end = bytes(bucket.postings), 0
             while end < len(postings) and _block_at(postings, end) not in live:
@@ -103,8 +103,8 @@ class Index:
     def postings_in(self, bucket: int, terms: list[str], block: int) -> bytes:
         """What `add` would append to the bucket with this number."""
         number = block.to_bytes(POSTING_BYTES - _MARK_BYTES, "big")
-        hashes = [each for each in map(hash_of, terms) if self._bucket_of(each) == bucket]
-        return b"".join([each[:_MARK_BYTES] + number for each in hashes])
+        hashes = [hashed for hashed in map(hash_of, terms) if self._bucket_of(hashed) == bucket]
+        return b"".join([hashed[:_MARK_BYTES] + number for hashed in hashes])
 
     def rebuild(
         self,

@@ -71,7 +71,7 @@ def is_undecided(state: State, name: str) -> bool:
     if not archive.blocks or (name > archive.highest_dated_id and terms.is_dated(name)):
         return False
     if not name.startswith(terms.KEY_PREFIX) and (
-        state.task(name) is not None or carried(state, name)
+        state.task(name) is not None or carried_rows(state, name)
     ):
         return False
     found = state.of(Archive).looked_up.get(name)
@@ -87,7 +87,7 @@ def known_task(state: State, task_id: str) -> Task | None:
     task = state.task(task_id)
     if task is not None or not state.of(Archive).looked_up:
         return task
-    found = carried(state, task_id)
+    found = carried_rows(state, task_id)
     return rows.unpack(found[-1][2]) if found else None
 
 
@@ -95,7 +95,7 @@ def known_keys(state: State, slot: str) -> list[Remembered]:
     """The records of an idempotency key that the command carries or that are in memory."""
     if not state.of(Archive).looked_up:
         return state.of(Keys).find(slot)
-    old = [key_of_row(row) for _, _, row in carried(state, terms.KEY_PREFIX + slot)]
+    old = [key_of_row(row) for _, _, row in carried_rows(state, terms.KEY_PREFIX + slot)]
     kept = [key for key in old if state.of(Keys).expiry_ms(key.created_ms) > state.now.wall_ms]
     return kept + state.of(Keys).find(slot)
 
@@ -105,7 +105,7 @@ def key_of_row(row: bytes) -> Remembered:
     return Remembered(*packing.unpack(row))
 
 
-def carried(state: State, name: str) -> list[tuple[int, int, bytes]]:
+def carried_rows(state: State, name: str) -> list[tuple[int, int, bytes]]:
     """The rows with this name that the command carries, unless they have left the archive since."""
     archive = state.of(Archive)
     found, live = archive.looked_up.get(name), archive.blocks

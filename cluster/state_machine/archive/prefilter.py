@@ -46,22 +46,29 @@ _FIRST_OF_MSGPACK: Final = b"\x80"  # JSON is lower, and msgpack only if it has 
 class Prefilter:
     """Tests the packed bytes of rows and bodies against one filter."""
 
-    def __init__(self, wanted: TaskFilter, queues: Container[str] | None = None) -> None:
+    def __init__(self, task_filter: TaskFilter, queues: Container[str] | None = None) -> None:
         """Rows of other *queues* are never chosen, so that no cursor reveals their content."""
-        named = [*terms.of_filter(wanted).values(), wanted.type, wanted.queue, wanted.status]
-        self._values = [msgspec.msgpack.encode(each) for each in named if each is not None]
-        self._values += [each.encode() for each in _parts_of_errors(wanted) if each]
+        values = [
+            *terms.of_filter(task_filter).values(),
+            task_filter.type,
+            task_filter.queue,
+            task_filter.status,
+        ]
+        self._values = [msgspec.msgpack.encode(value) for value in values if value is not None]
+        self._values += [part.encode() for part in _parts_of_errors(task_filter) if part]
         self._queues = queues
-        self._text = None if wanted.arguments else wanted.text
+        self._text = None if task_filter.arguments else task_filter.text
         self._needles: list[bytes] = []  # Content that matches has one of these, or the digits.
         self._digits: bytes | None = None
-        if wanted.arguments:
-            self._needles = Argument(*max(wanted.arguments, key=lambda pair: len(pair[1]))).needles
-        elif wanted.text is not None:
-            self._needles = payloads.literals(wanted.text)
-            if payloads.may_be_number(wanted.text):
+        if task_filter.arguments:
+            self._needles = Argument(
+                *max(task_filter.arguments, key=lambda pair: len(pair[1]))
+            ).needles
+        elif task_filter.text is not None:
+            self._needles = payloads.literals(task_filter.text)
+            if payloads.may_be_number(task_filter.text):
                 # Encoders of floats differ in the place of the point, and in leading zeros.
-                self._digits = max(re.findall(r"0*(\d*)", wanted.text), key=len).encode()
+                self._digits = max(re.findall(r"0*(\d*)", task_filter.text), key=len).encode()
 
     @property
     def unpacks(self) -> bool:
@@ -86,7 +93,7 @@ class Prefilter:
         found = self._by_content([rows[at] for at in chosen])
         return {chosen[at]: references for at, references in found.items()}
 
-    def among(self, contents: list[bytes]) -> list[int]:
+    def search(self, contents: list[bytes]) -> list[int]:
         """The positions of the data or results that may match."""
         found = _containing(contents, self._needles)
         if self._digits is not None:
@@ -108,14 +115,14 @@ class Prefilter:
                 else:
                     likely.append(at)
                 values[at] = b""
-            likely += self.among(values)
+            likely += self.search(values)
         return stored | dict.fromkeys(likely, b"")
 
 
-def _parts_of_errors(wanted: TaskFilter) -> Iterable[str]:
-    if wanted.error_variant not in (None, NO_VARIANT):
-        yield from (wanted.error_variant or "").split(" ", 1)
-    for pattern in (wanted.error, wanted.error_group):
+def _parts_of_errors(task_filter: TaskFilter) -> Iterable[str]:
+    if task_filter.error_variant not in (None, NO_VARIANT):
+        yield from (task_filter.error_variant or "").split(" ", 1)
+    for pattern in (task_filter.error, task_filter.error_group):
         yield max((pattern or "").split("…"), key=len)
 
 
@@ -132,10 +139,12 @@ def _containing(contents: list[bytes], needles: list[bytes]) -> list[int]:
 def _with_packed_digits(contents: list[bytes], digits: bytes) -> list[int]:
     """The positions of the msgpack values whose JSON has *digits*; of all, if decoding fails."""
     packed = [
-        each for each in dict.fromkeys(contents) if each >= _FIRST_OF_MSGPACK or len(each) == 1
+        content
+        for content in dict.fromkeys(contents)
+        if content >= _FIRST_OF_MSGPACK or len(content) == 1
     ]
     with suppress(ValueError, TypeError, RecursionError):
         as_text = list(map(_as_json, map(_decode, packed)))
         packed = [packed[at] for at in _containing(as_text, [digits])]
     found = dict.fromkeys(packed)
-    return [at for at, each in enumerate(contents) if each in found] if found else []
+    return [at for at, content in enumerate(contents) if content in found] if found else []

@@ -156,7 +156,7 @@ class Archive:
         self.settings = DEFAULT_SETTINGS
         self.newest_block = 0
         self.highest_dated_id = ""
-        self.rests_until_ms = 0  # Nothing is sealed before this wall time: see `sealing._pause`.
+        self.paused_until_ms = 0  # Nothing is sealed before this wall time: see `sealing._pause`.
         self.sections: dict[int, ArchiveSection] = {}
         self.staged: dict[int, Staged] = {}
         # Up to which sort key the other ended tasks, and the dead letters, were staged.
@@ -180,6 +180,6 @@ class Archive:
         self.task_memory = self.key_memory = 0  # Both are part of `State.bytes_used`.
         self.task_bytes = self.key_bytes = 0  # On disk.
 
-    def each_class(self) -> list[TaskClass]:
+    def class_of_each_task(self) -> list[TaskClass]:
         """The class of each archived task. Use this only to check invariants."""
         return list(Counter(self.classes).elements())

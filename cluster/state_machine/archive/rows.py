@@ -46,7 +46,7 @@ RARE_OF_RUN: Final = (
 )  # fmt: skip
 _rare_of_task: Final[Any] = attrgetter(*RARE_OF_TASK)
 _rare_of_run: Final[Any] = attrgetter(*RARE_OF_RUN)
-_USUAL: Final[Any] = ((None, None, False, False), _rare_of_run(blank_run()))
+_RARE_DEFAULTS: Final[Any] = ((None, None, False, False), _rare_of_run(blank_run()))
 _STATUSES: Final = {status.value: status for status in TaskStatus}
 _NO_TABLES: Final = Tables()
 _SHORT_BYTES: Final = 2_048
@@ -76,7 +76,7 @@ def pack(packer: Packer, task: Task, packed_spec: bytes) -> bytes:
             run.worker_id, run.lease_token, run.accepted_token, run.deliveries, run.code_version,
             run.started_at_ms, run.finished_at_ms, run.leased_at_ms,
             run.result, run.result_content_type, run.timeline,
-            None if rare == _USUAL else rare,
+            None if rare == _RARE_DEFAULTS else rare,
             values_of_stream(run.output), values_of_stream(run.logs),
             None if run.steps is None else _values_of_steps(run.steps),
         )
@@ -165,15 +165,15 @@ def _queue(name: str) -> Queue:
     return Queue(name, _NO_TABLES.queues.turns)
 
 
-def _values_of_steps(own: Steps) -> list[tuple[Any, ...]]:
-    rows = [step_rows.row_of(step, step.outcome) for step in own.by_name.values()]
-    return [step_rows.head_of(own), *rows]
+def _values_of_steps(steps: Steps) -> list[tuple[Any, ...]]:
+    rows = [step_rows.row_of(step, step.outcome) for step in steps.by_name.values()]
+    return [step_rows.head_of(steps), *rows]
 
 
 def _steps_of_values(values: tuple[Any, ...]) -> Steps:
-    own = step_rows.of_head(values[0])
+    steps = step_rows.of_head(values[0])
     for row in values[1:]:
         step = step_rows.of_row(row)
-        step_rows.put(own, step)
-        own.stored += disk_use.step_bytes(step)
-    return own
+        step_rows.put(steps, step)
+        steps.stored += disk_use.step_bytes(step)
+    return steps

@@ -26,13 +26,13 @@ from quorate.cluster.state_machine.records.task_index import PAGE_BITS
 from quorate.cluster.state_machine.state import State
 
 # What costs one unit of `Look.examined`.
-_BLOCK_BYTES_A_LOOK: Final = 1_500
-_ITEMS_A_LOOK: Final = 16  # Blocks of a page, or classes of a block.
+_BLOCK_BYTES_PER_UNIT: Final = 1_500
+_ITEMS_PER_UNIT: Final = 16  # Blocks of a page, or classes of a block.
 _READ_WORK: Final = 10  # The fixed cost of reading a block.
 _BODY_WORK: Final = 4  # The fixed cost of reading a body.
 _BODY_BYTES_AT_ONCE: Final = 100_000
 _UNPACKING_FACTOR: Final = 3
-_PAGES_AHEAD: Final = 64  # A step reads the blocks of this many pages at once, if it has time.
+_PAGES_AT_ONCE: Final = 64  # A step reads the blocks of this many pages at once, if it has time.
 
 _Undecided = tuple[Stored, tuple[int, Block, int]]  # A body, and where its task is.
 
@@ -49,30 +49,32 @@ class Scan:
     """One query's scan, upwards (*sign* 1) or downwards (-1)."""
 
     def __init__(
-        self, state: State, by: BlockFilter, takes: Callable[[Block], bool], sign: int
+        self, state: State, block_filter: BlockFilter, accepts: Callable[[Block], bool], sign: int
     ) -> None:
         """*accepts* rules out further blocks, but only for this query."""
         self._state = state
-        self._by = by
-        self._takes = takes
+        self._filter = block_filter
+        self._accepts = accepts
         self._sign = sign
-        self._prefilter = Prefilter(by.wanted, by.queues)
+        self._prefilter = Prefilter(block_filter.task_filter, block_filter.queues)
         self._factor = _UNPACKING_FACTOR if self._prefilter.unpacks else 1
-        self._key = search_cache.key_of("candidates", by.wanted, sorted(by.queues or ()))
-        self._room = search_cache.bytes_max(state.memory_bytes_max)
-        known = state.search_cache.get(self._key)
-        self._known = known if isinstance(known, Candidates) else Candidates()
-        self._is_taken: dict[int, bool] = {}  # The results of *accepts*, by block number.
+        self._key = search_cache.key_of(
+            "candidates", block_filter.task_filter, sorted(block_filter.queues or ())
+        )
+        self._cache_bytes_max = search_cache.bytes_max(state.memory_bytes_max)
+        cached = state.search_cache.get(self._key)
+        self._candidates = cached if isinstance(cached, Candidates) else Candidates()
+        self._is_accepted: dict[int, bool] = {}  # The results of *accepts*, by block number.
         self._read: dict[int, blocks.Columns] = {}  # The blocks that this query has read.
 
     def after(self, cursor: int) -> Iterator[Step]:
         """The steps beyond *cursor*. They end early if the query has to be asked again."""
         sign = self._sign
         first = (cursor + sign) >> PAGE_BITS
-        if self._known.size > self._room and self._known.page != first:
-            self._known = Candidates()
-        self._known.release_behind(cursor, sign)
-        for number, listed in self._by.pages(first, sign):
+        if self._candidates.size > self._cache_bytes_max and self._candidates.page != first:
+            self._candidates = Candidates()
+        self._candidates.release_behind(cursor, sign)
+        for number, listed in self._filter.pages(first, sign):
             low, high = number << PAGE_BITS, ((number + 1) << PAGE_BITS) - 1
             low, high = (max(low, cursor + 1), high) if sign > 0 else (low, min(high, cursor - 1))
             start, end = (low - 1, high) if sign > 0 else (high + 1, low)
@@ -82,22 +84,22 @@ class Scan:
                 if self._state.lacks_bodies():
                     return
             yield from self._steps(low, high)
-            yield Step(end, 1 + len(listed) // _ITEMS_A_LOOK + self._known.count_in(number))
+            yield Step(end, 1 + len(listed) // _ITEMS_PER_UNIT + self._candidates.count_in(number))
 
     def _unread(self, listed: list[Block]) -> Iterator[Block]:
-        done = self._known.blocks
-        for block in [each for each in listed if each.number not in done]:
+        done = self._candidates.blocks
+        for block in [block for block in listed if block.number not in done]:
             if block.number not in self._read and self._is_wanted(block):
                 yield block
 
     def _is_wanted(self, block: Block) -> bool:
-        if block.number not in self._is_taken:
-            self._is_taken[block.number] = self._takes(block)
-        return self._is_taken[block.number]
+        if block.number not in self._is_accepted:
+            self._is_accepted[block.number] = self._accepts(block)
+        return self._is_accepted[block.number]
 
     def _read_blocks(self, page: int) -> int:
         """Add the candidates of as many blocks as one step may read, and return the work."""
-        state, known = self._state, self._known
+        state, candidates = self._state, self._candidates
         batch, work = self._next_blocks(page)
         for block in filter(batch.get, batch):
             state.read_archive(block.body)
@@ -105,41 +107,41 @@ class Scan:
             return EXAMINED_MAX
         for block, may_have in batch.items():
             if not may_have:
-                known.rule_out(block.number)
+                candidates.rule_out(block.number)
             elif (columns := self._columns(block)).rows:
                 chosen = self._prefilter.choose(block, columns.rows)
-                known.add(block.number, columns, chosen, self._room // 2)
+                candidates.add(block.number, columns, chosen, self._cache_bytes_max // 2)
             else:
-                known.unreadable[block.number] = None
-        known.page = page
-        state.search_cache.put(self._key, known, self._room)
+                candidates.unreadable[block.number] = None
+        candidates.page = page
+        state.search_cache.put(self._key, candidates, self._cache_bytes_max)
         return work
 
     def _next_blocks(self, page: int) -> tuple[dict[Block, bool], int]:
         """The blocks, each with whether it must be read, and the work for all."""
         batch, work = dict[Block, bool](), 0
-        for _, listed in islice(self._by.pages(page, self._sign), _PAGES_AHEAD):
+        for _, listed in islice(self._filter.pages(page, self._sign), _PAGES_AT_ONCE):
             for block in self._unread(listed):
                 if work >= EXAMINED_MAX:
                     return batch, work
                 if block not in batch:
-                    batch[block] = self._by.may_have(block)
+                    batch[block] = self._filter.may_have(block)
                     work += self._work_for(block, is_read=batch[block])
         return batch, work
 
     def _work_for(self, block: Block, *, is_read: bool) -> int:
-        if block.number in self._known.unreadable:
+        if block.number in self._candidates.unreadable:
             return 0  # Otherwise enough lost blocks would take all the time of each step.
         if not is_read:
-            return 1 + len(block.classes) // _ITEMS_A_LOOK
-        return _reading(block) + self._factor * block.count
+            return 1 + len(block.classes) // _ITEMS_PER_UNIT
+        return _read_work(block) + self._factor * block.count
 
     def _steps(self, low: int, high: int) -> Iterator[Step]:
         """The candidates with numbers in this range. Their bodies are searched in batches."""
         live = self._state.of(Archive).blocks
         waiting, size = list[_Undecided](), 0
-        for number, of_block, at, references in self._known.between(low, high, self._sign):
-            block = live.get(of_block)
+        for number, block_number, at, references in self._candidates.between(low, high, self._sign):
+            block = live.get(block_number)
             if block is None or not block.has(at) or not self._is_wanted(block):
                 continue
             if waiting and (not references or size >= _BODY_BYTES_AT_ONCE):
@@ -157,7 +159,7 @@ class Scan:
 
     def _search_bodies(self, waiting: list[_Undecided]) -> Iterator[Step]:
         contents = [self._state.read(stored) for stored, _ in waiting]
-        found = [] if self._state.lacks_bodies() else sorted(self._prefilter.among(contents))
+        found = [] if self._state.lacks_bodies() else sorted(self._prefilter.search(contents))
         for candidate in dict.fromkeys([waiting[at][1] for at in found]):
             yield self._with_row(*candidate)
         size = self._factor * sum([stored.size for stored, _ in waiting])
@@ -165,9 +167,9 @@ class Scan:
         yield Step(last_number, _BODY_WORK * len(waiting) + size // text_search.BYTES_A_LOOK)
 
     def _with_row(self, number: int, block: Block, at: int) -> Step:
-        row, work = self._known.row(number, block.number, at), 0
+        row, work = self._candidates.row(number, block.number, at), 0
         if row is None:
-            work = 0 if block.number in self._read else _reading(block)
+            work = 0 if block.number in self._read else _read_work(block)
             row = b"".join(self._columns(block).rows[at : at + 1])
         return Step(number, work, (block.number, at, row))
 
@@ -177,5 +179,5 @@ class Scan:
         return self._read[block.number]
 
 
-def _reading(block: Block) -> int:
-    return _READ_WORK + block.body.size // _BLOCK_BYTES_A_LOOK
+def _read_work(block: Block) -> int:
+    return _READ_WORK + block.body.size // _BLOCK_BYTES_PER_UNIT

@@ -34,7 +34,7 @@ from quorate.cluster.state_machine.state import State
 SUMMARY_WORK: Final = 1
 BLOCK_WORK: Final = 250
 ROW_WORK: Final = 10
-_DEAD_A_STEP: Final = 250
+_DEAD_PER_STEP: Final = 250
 
 
 class Search:
@@ -43,26 +43,26 @@ class Search:
     def __init__(
         self,
         state: State,
-        wanted: TaskFilter,
+        task_filter: TaskFilter,
         *,
         sees: Sees | None = None,
         among: Callable[[TaskClass], bool] | None = None,
         lost: Collection[Stored] = (),
     ) -> None:
-        """*wanted* has wall times. *among* rules out further archived tasks.
+        """*task_filter* has wall times. *among* rules out further archived tasks.
 
         *sees* rejects the queues that are hidden from the reader. *lost* are the bodies that no
         member has.
         """
         self._lost = lost
-        self._lost_ranges = damage.ranges_of(lost) if wanted.is_damaged else None
-        wanted = wanted._replace(is_damaged=False)
+        self._lost_ranges = damage.ranges_of(lost) if task_filter.is_damaged else None
+        task_filter = task_filter._replace(is_damaged=False)
         self._state = state
         self._tables = state.tables
-        self._wanted = wanted
+        self._filter = task_filter
         self._sees = sees
-        self._by = BlockFilter(state, wanted, sees)
-        self._classes = self._by.classes
+        self._block_filter = BlockFilter(state, task_filter, sees)
+        self._classes = self._block_filter.classes
         if among is not None:
             self._classes = dict.fromkeys(filter(among, self._classes))
         self.counted_until = 0  # Skip the blocks up to this number that `count_covered` counts.
@@ -70,18 +70,18 @@ class Search:
 
     def newest_first(self, number: int) -> Iterator[Look]:
         """The tasks with numbers below *number*."""
-        recent = self._tables.listing.search(number, self._wanted, self._sees)
+        recent = self._tables.listing.search(number, self._filter, self._sees)
         return self._merged(recent, self._by_number(number, -1), -1)
 
     def oldest_first(self, number: int) -> Iterator[Look]:
         """The tasks with numbers above *number*."""
-        recent = self._tables.listing.search_oldest_first(number, self._wanted, self._sees)
+        recent = self._tables.listing.search_oldest_first(number, self._filter, self._sees)
         return self._merged(recent, self._by_number(number, 1), 1)
 
     def children(self, number: int) -> Iterator[Look]:
         """Like `oldest_first`, but quicker, for a filter that has only `parent`."""
         assert self._sees is None
-        tasks = self._tables.listing.children_after(self._wanted.parent or "", number)
+        tasks = self._tables.listing.children_after(self._filter.parent or "", number)
         recent = (Look(task.number, 1, task) for task in tasks)
         return self._merged(recent, self._by_number(number, 1), 1)
 
@@ -93,52 +93,58 @@ class Search:
 
     def count_covered(self) -> int:
         """The number of matches in the blocks that can be counted from their summaries alone."""
-        covered = filter(self._by.covers, self._state.of(Archive).blocks.values())
+        covered = filter(self._block_filter.covers, self._state.of(Archive).blocks.values())
         if self._lost_ranges is not None:
             return sum([block.count for block in self.lost_blocks()])
-        if not self._classes or not self._has_summed_filters():
+        if not self._classes or not self._summaries_suffice():
             return 0
         counts = (pair for block in covered for pair in block.classes.items())
         return sum([count for task_class, count in counts if task_class in self._classes])
 
     def lost_blocks(self) -> list[Block]:
         """The blocks that no member has, and whose summaries show that all their tasks match."""
-        if not (self._lost and self._classes and self._has_summed_filters()):
+        if not (self._lost and self._classes and self._summaries_suffice()):
             return []
         return [
             block
             for block in self._state.of(Archive).blocks.values()
-            if block.body in self._lost and block.classes and self._by.covers(block)
-            if all(each in self._classes for each in block.classes)
+            if block.body in self._lost and block.classes and self._block_filter.covers(block)
+            if all(task_class in self._classes for task_class in block.classes)
         ]
 
-    def _merged(self, recent: Iterator[Look], old: Iterator[Look], sign: int) -> Iterator[Look]:
-        looks = recent
+    def _merged(
+        self, recent: Iterator[Look], archived: Iterator[Look], sign: int
+    ) -> Iterator[Look]:
+        steps = recent
         if self._classes:
             # A cursor must not pass a task of the other list that has the same position.
-            looks = iter(
-                heapq.merge(recent, old, key=lambda at: (sign * at.cursor, at.task is None))
+            steps = iter(
+                heapq.merge(
+                    recent, archived, key=lambda step: (sign * step.cursor, step.task is None)
+                )
             )
-        return looks if self._lost_ranges is None else map(self._if_damaged, looks)
+        return steps if self._lost_ranges is None else map(self._if_damaged, steps)
 
-    def _if_damaged(self, look: Look) -> Look:
-        if look.task is None:
-            return look
-        task = look.task if damage.is_damaged(look.task, self._lost) else None
-        return look._replace(task=task, examined=look.examined + ROW_WORK)
+    def _if_damaged(self, step: Look) -> Look:
+        if step.task is None:
+            return step
+        task = step.task if damage.is_damaged(step.task, self._lost) else None
+        return step._replace(task=task, examined=step.examined + ROW_WORK)
 
     def _by_number(self, bound: int, sign: int) -> Iterator[Look]:
-        if self._lost_ranges is not None or not self._has_summed_filters():
+        if self._lost_ranges is not None or not self._summaries_suffice():
             self.counted_until = 0
-        for cursor, work, row in Scan(self._state, self._by, self._takes, sign).after(bound):
+        for cursor, work, row in Scan(self._state, self._block_filter, self._accepts, sign).after(
+            bound
+        ):
             if row is None:
                 yield Look(cursor, work, None)
                 continue
-            look = next(with_error(self._tasks([row]), self._wanted), Look(cursor, 0, None))
-            yield Look(cursor, look.examined + work + ROW_WORK, look.task, look.surcharge)
+            step = next(with_error(self._tasks([row]), self._filter), Look(cursor, 0, None))
+            yield Look(cursor, step.examined + work + ROW_WORK, step.task, step.surcharge)
 
     def _by_sort_key(self, bound: int, sign: int) -> Iterator[Look]:
-        prefilter = Prefilter(self._wanted, self._by.queues)
+        prefilter = Prefilter(self._filter, self._block_filter.queues)
         dead = self._state.of(Archive).dead
         listed = dead.before((bound, 0))
         if sign > 0:
@@ -149,7 +155,7 @@ class Search:
         for block in listed:
             near, far = block.sort_keys[::sign]
             tasks, work = list[Task](), SUMMARY_WORK
-            if self._by.may_have(block) and self._takes(block):
+            if self._block_filter.may_have(block) and self._accepts(block):
                 before_block = sign * max(sign * bound, sign * near - 1)
                 yield Look(before_block, 0, None)
                 packed = blocks.read(self._state, block).rows
@@ -162,28 +168,32 @@ class Search:
             yield Look(far, work, None)
 
     def _selected(self, dead: Iterator[Task]) -> Iterator[Look]:
-        while tasks := list(islice(dead, _DEAD_A_STEP)):
-            matching = dict.fromkeys(self._wanted.select(visible(tasks, self._sees)))
-            surcharge = self._wanted.surcharge
+        while tasks := list(islice(dead, _DEAD_PER_STEP)):
+            matching = dict.fromkeys(self._filter.select(visible(tasks, self._sees)))
+            surcharge = self._filter.surcharge
             for task in tasks:
                 yield Look(task.sort_key, 1, task if task in matching else None, surcharge)
 
-    def _takes(self, block: Block) -> bool:
-        has_all_classes = len(self._classes) == len(self._by.classes)
+    def _accepts(self, block: Block) -> bool:
+        has_all_classes = len(self._classes) == len(self._block_filter.classes)
         return (
             (self._lost_ranges is None or damage.may_refer_to(block, self._lost_ranges))
-            and not (block.number <= self.counted_until and self._by.covers(block))
+            and not (block.number <= self.counted_until and self._block_filter.covers(block))
             and (has_all_classes or not block.classes.keys().isdisjoint(self._classes.keys()))
         )
 
-    def _has_summed_filters(self) -> bool:
+    def _summaries_suffice(self) -> bool:
         """Whether the filter asks only for classes and times."""
-        return not (self._by.terms or self._wanted.reads_content or self._wanted.reads_error)
+        return not (
+            self._block_filter.terms or self._filter.reads_content or self._filter.reads_error
+        )
 
     def _tasks(self, found: list[tuple[int, int, bytes]]) -> list[Task]:
         """The tasks of these rows that match the simple filters. A missing row is empty."""
         by_task = {rows.unpack(row): (block, at, row) for block, at, row in found if row}
-        tasks = [t for t in self._wanted.select([*by_task]) if rows.class_of(t) in self._classes]
+        tasks = [
+            task for task in self._filter.select([*by_task]) if rows.class_of(task) in self._classes
+        ]
         newest_block = self._state.of(Archive).newest_block
         for task in tasks:
             self.rows[task.number] = Found(task.id, newest_block, (by_task[task],))

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from quorate.cluster.state_machine import packing
-from quorate.cluster.state_machine.archive.blocks import Written
+from quorate.cluster.state_machine.archive.blocks import PackedBlock
 from quorate.cluster.state_machine.archive.records import (
     DEAD,
     KEYS,
@@ -33,12 +33,12 @@ def open_section(state: State, number: int) -> ArchiveSection:
     return archive.sections[number]
 
 
-def store_manifest(state: State, written: Written) -> Manifest | None:
+def store_manifest(state: State, packed: PackedBlock) -> Manifest | None:
     """Store the list of the bodies to which a block refers, if there are any."""
-    if not written.manifest:
+    if not packed.manifest:
         return None
-    ranges = packing.ranges_of(packing.references_in(written.manifest))
-    return Manifest(state.store_outside(written.manifest), ranges)
+    ranges = packing.ranges_of(packing.references_in(packed.manifest))
+    return Manifest(state.store_outside(packed.manifest), ranges)
 
 
 def add(state: State, block: Block) -> None:

@@ -53,12 +53,12 @@ def of_tasks(tasks: Iterable[Task]) -> list[str]:
     return [f"{name}={text}" for name, text in pairs if text is not None]
 
 
-def of_filter(wanted: TaskFilter) -> dict[str, str]:
+def of_filter(task_filter: TaskFilter) -> dict[str, str]:
     """The terms that a task must have to match, each with its value."""
     pairs: list[tuple[str, str | None]] = [
-        ("\nparent", wanted.parent), ("\norigin", wanted.origin), ("\nkey", wanted.key),
-        *wanted.meta,
-        ("\ntenant", wanted.tenant), ("\nschedule", wanted.schedule),
-        ("\nworker", wanted.worker_id), ("\nversion", wanted.code_version),
+        ("\nparent", task_filter.parent), ("\norigin", task_filter.origin), ("\nkey", task_filter.key),
+        *task_filter.meta,
+        ("\ntenant", task_filter.tenant), ("\nschedule", task_filter.schedule),
+        ("\nworker", task_filter.worker_id), ("\nversion", task_filter.code_version),
     ]  # fmt: skip
     return {f"{name}={value}": value for name, value in pairs if value is not None}

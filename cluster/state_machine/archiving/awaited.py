@@ -45,8 +45,8 @@ def end_awaited(state: State, _command: EndAwaited) -> Noted:
     for task_id, name, may_fail in awaited:
         del state.of(Archive).awaited[task_id, name, may_fail]
         task = state.task(task_id)
-        own = None if task is None else steps_of(task)
-        step = None if own is None else own.by_name.get(name)
+        steps = None if task is None else steps_of(task)
+        step = None if steps is None else steps.by_name.get(name)
         if task is not None and step is not None and step.status is OPEN:
             dependencies.check_again(state, task, step, may_fail=may_fail)
     return Noted(is_news=bool(awaited))

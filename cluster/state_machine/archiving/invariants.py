@@ -15,17 +15,17 @@ def check(state: State) -> Iterator[str]:
     """Yield a message for each derived value that is wrong."""
     archive = state.of(Archive)
     blocks = [block for block in archive.blocks.values() if block.section != KEYS]
-    of_keys = [block for block in archive.blocks.values() if block.section == KEYS]
+    key_blocks = [block for block in archive.blocks.values() if block.section == KEYS]
     dead = [block for block in blocks if block.section == DEAD]
     sizes = [Counter({(b.section == DEAD, q): n for q, n in b.sizes.items()}) for b in blocks]
     pages = sorted([(page, block.number) for block in blocks for page in block.pages])
-    stored = [block.body.size for block in of_keys] + [sum(each.values()) for each in sizes]
+    stored = [block.body.size for block in key_blocks] + [sum(counts.values()) for counts in sizes]
     stored += [page.body.size for section in archive.sections.values() for page in _pages(section)]
     due = sorted([block.due for block in blocks if block.due[0] != NEVER])
     to_rewrite = [block.number for block in blocks if block.rewrite_ms < NEVER]
     pairs = {
         "tasks": (archive.tasks, sum([block.count for block in blocks])),
-        "keys": (archive.keys, sum([block.count for block in of_keys])),
+        "keys": (archive.keys, sum([block.count for block in key_blocks])),
         "classes": (archive.classes, sum([Counter(block.classes) for block in blocks], Counter())),
         "counts": ([b.count for b in blocks], [sum(b.classes.values()) or -1 for b in blocks]),
         "sizes": (archive.sizes, sum(sizes, Counter())),

@@ -70,7 +70,7 @@ def plan_operation(state: State, query: PlanOperation) -> Command[Noted] | None:
     """A deletion of damaged tasks includes the repairs, so that the next backup is complete."""
     operation, command = archived_tasks.waiting(state), None
     if operation is not None and (lost := query.lost()):
-        command = _dropping(state, operation, _lost_blocks(state, operation, lost)[:DROPPED_MAX])
+        command = _plan_drop(state, operation, _lost_blocks(state, operation, lost)[:DROPPED_MAX])
         repairs_too = operation.filter is not None and operation.filter.is_damaged
         if command is None and repairs_too and state.of(Maintenance).mode is None:
             command = repairs.plan_repairs(state, repairs.PlanRepairs(query.lost, query.is_paused))
@@ -81,7 +81,7 @@ def plan_operation(state: State, query: PlanOperation) -> Command[Noted] | None:
     return command or archived_tasks.plan_action(state, archived_tasks.PlanAction(query.lost))
 
 
-def _dropping(state: State, operation: Operation, blocks: list[Block]) -> Command[Noted] | None:
+def _plan_drop(state: State, operation: Operation, blocks: list[Block]) -> Command[Noted] | None:
     if not blocks:
         return None
     if state.machine_version >= DAMAGED_FROM:

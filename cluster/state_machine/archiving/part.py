@@ -72,14 +72,14 @@ def _dump_head(state: State) -> Contents:
         archive.highest_dated_id,
         tuple(archive.cursors),
         [
-            (section, each.size, [*each.sort_keys.items()])
-            for section, each in archive.staged.items()
+            (section, staged.size, [*staged.sort_keys.items()])
+            for section, staged in archive.staged.items()
         ],
         [
             (number, section.names.width, section.dated_ids.highest, section.names.swept)
             for number, section in archive.sections.items()
         ],
-        *([archive.rests_until_ms] if archive.rests_until_ms else []),
+        *([archive.paused_until_ms] if archive.paused_until_ms else []),
     )
 
 
@@ -87,11 +87,11 @@ def _load_head(loading: Loading, settings: Row, *values: Any) -> None:
     archive = loading.state.of(Archive)
     archive.settings = ArchiveSettings(*settings)
     archive.newest_block, archive.highest_dated_id, archive.cursors[:] = values[:3]
-    staged, sections, *later = values[3:]
-    archive.rests_until_ms = later[0] if later else 0
-    for number, size, sort_keys in staged:
-        each = archive.staged[number] = Staged()
-        each.size, each.sort_keys = size, dict(sort_keys)
+    staged_rows, sections, *later = values[3:]
+    archive.paused_until_ms = later[0] if later else 0
+    for number, size, sort_keys in staged_rows:
+        staged = archive.staged[number] = Staged()
+        staged.size, staged.sort_keys = size, dict(sort_keys)
     for number, width, highest, swept in sections:
         section = archive.sections[number] = ArchiveSection(width)
         section.dated_ids.highest = highest
@@ -153,7 +153,7 @@ def _load_awaited(loading: Loading, row: Row) -> None:
     loading.state.of(Archive).awaited[key] = dependency
 
 
-def _each(load: Callable[[Loading, Row], None]) -> Callable[..., None]:
+def _load_rows_with(load: Callable[[Loading, Row], None]) -> Callable[..., None]:
     """Load each row of a section. The snapshot's header has counted its memory already."""
 
     def load_all(loading: Loading, *loaded: Row) -> None:
@@ -171,12 +171,18 @@ ARCHIVE = Part(
     sections=(
         Section("archive", _dump_head, _load_head, is_before_tasks=True),
         # Later sections of the tables need the queues that only have archived tasks.
-        TablesSection("blocks", _dump_blocks, _each(_load_block)),
-        Section("archive_index", _dump_buckets, _each(_load_bucket)),
+        TablesSection("blocks", _dump_blocks, _load_rows_with(_load_block)),
+        Section("archive_index", _dump_buckets, _load_rows_with(_load_bucket)),
         Section(
-            "last_runs", lambda s: batches(s.of(Archive).last_runs.items()), _each(_load_last_run)
+            "last_runs",
+            lambda s: batches(s.of(Archive).last_runs.items()),
+            _load_rows_with(_load_last_run),
         ),
-        Section("awaited", lambda s: batches(s.of(Archive).awaited.items()), _each(_load_awaited)),
+        Section(
+            "awaited",
+            lambda s: batches(s.of(Archive).awaited.items()),
+            _load_rows_with(_load_awaited),
+        ),
     ),
     free=None,
     check=invariants.check,

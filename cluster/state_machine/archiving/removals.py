@@ -16,7 +16,7 @@ from itertools import takewhile
 from typing import Any, ClassVar, Final, NamedTuple
 
 from quorate.cluster.state_machine.archive import blocks, lookups, rows, summaries
-from quorate.cluster.state_machine.archive.blocks import Columns, Written
+from quorate.cluster.state_machine.archive.blocks import Columns, PackedBlock
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archive.records import (
     DEAD,
@@ -46,7 +46,7 @@ BLOCKS_MAX: Final = 4
 BYTES_MAX: Final = 4 << 20
 REWRITTEN_BYTES_MAX: Final = 32 << 20  # A block whose rows have more is oversized.
 # An eviction costs a rewrite, so it frees this fraction (1/n) of the disk more than is needed.
-SPARE_PARTS: Final = 256
+SPARE_DIVISOR: Final = 256
 
 # The values of a `TaskClass`, a schedule, and the position and id of each task that has these.
 Removed = tuple[tuple[str, str, str, bool], str | None, tuple[tuple[int, str], ...]]
@@ -59,13 +59,15 @@ class BlockChange(NamedTuple):
     rows_before: int  # If the block has another number of rows by now, nothing is changed.
     removed: tuple[Removed, ...] | None  # None drops a block that no member can read.
     expires_ms: int = NEVER
-    rewritten: Written | None = None
+    rewritten: PackedBlock | None = None
 
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> BlockChange:
         """Build the record from unpacked *values*."""
         change = cls(*values)
-        return change._replace(rewritten=change.rewritten and Written.of_plain(change.rewritten))
+        return change._replace(
+            rewritten=change.rewritten and PackedBlock.of_plain(change.rewritten)
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +79,7 @@ class RemoveArchived(Command[Noted]):
     why: str | None
 
 
-def _described(command: RemoveArchived) -> dict[str, Any]:
+def _describe(command: RemoveArchived) -> dict[str, Any]:
     count = sum([len(tasks) for change in command.changes for _, _, tasks in change.removed or ()])
     return {"blocks": len(command.changes), "removed": count, "why": command.why or "retention"}
 
@@ -88,22 +90,22 @@ def _described(command: RemoveArchived) -> dict[str, Any]:
     since=ARCHIVE_FROM,
     traffic=UPKEEP,
     scope=all_queues,
-    describe=_described,
+    describe=_describe,
 )
 def remove_archived(state: State, command: RemoveArchived) -> Noted:
     """Change the blocks that have not changed since the leader read them."""
     if state.of(Maintenance).mode is not None:  # The leader proposed it before the mode began.
         return Noted(is_news=False)
-    is_news = False
+    has_changed = False
     for change in command.changes:
         block = state.of(Archive).blocks.get(change.block)
         if block is not None and block.count == change.rows_before:
-            _change(state, block, change, command.why)
-            is_news = True
-    return Noted(is_news)
+            _apply_change(state, block, change, command.why)
+            has_changed = True
+    return Noted(has_changed)
 
 
-def _change(state: State, block: Block, change: BlockChange, why: str | None) -> None:
+def _apply_change(state: State, block: Block, change: BlockChange, why: str | None) -> None:
     tally = state.tables.tally
     if change.removed is None:
         tally.removed_ever += block.count
@@ -116,7 +118,7 @@ def _change(state: State, block: Block, change: BlockChange, why: str | None) ->
             state.last_task = task_id
             taken.append((position, task_class))
             summaries.forget_last_run(state, task_id, schedule)
-            _announce(state, task_id, task_class, schedule, why)
+            _emit_removed(state, task_id, task_class, schedule, why)
     tally.removed_ever += len(taken)
     if taken:
         summaries.take_out(state, block, taken)
@@ -147,9 +149,9 @@ class RestoreRows(Command[Noted]):
 )
 def restore_rows(state: State, _command: RestoreRows) -> Noted:
     """Skip the rows that have left their block since the leader read them."""
-    names = [name for name in state.of(Archive).looked_up if lookups.carried(state, name)]
+    names = [name for name in state.of(Archive).looked_up if lookups.carried_rows(state, name)]
     for name in names:
-        restoring.restore(state, rows.unpack(lookups.carried(state, name)[-1][2]))
+        restoring.restore(state, rows.unpack(lookups.carried_rows(state, name)[-1][2]))
     return Noted(is_news=bool(names))
 
 
@@ -200,7 +202,7 @@ def plan_removals(state: State, query: PlanRemovals) -> Command[Noted] | None:
     if command is None and history is not None:
         command = expire(state, query, archive.to_rewrite.values(), rewrites=True)
     if command is None and history is not None:
-        need = disk_quota.excess(state) + state.disk.room // SPARE_PARTS
+        need = disk_quota.excess(state) + state.disk.room // SPARE_DIVISOR
         command = _removal(_evict(state, query, *history, need), disk_quota.EVICTED)
     if command is None and quota.is_archive_too_large(state):
         is_dead = all(section in (KEYS, DEAD) for section in archive.sections)
@@ -221,16 +223,16 @@ def expire(
     may_restore = state.machine_version >= BOUNDED_BLOCKS_FROM and not quota.is_memory_short(state)
     ready = (b for b in due if may_restore or b.expires_ms <= now_ms or not _is_oversized(b))
     for block in _for_one_command(ready, query, BLOCKS_MAX):
-        with _blaming(block):
+        with _wrapping_errors(block):
             if block.body in query.lost:
                 changes.append(BlockChange(block.number, block.count, None))
             elif (columns := blocks.read(state, block)).rows:
-                left = _left(block, columns)
-                expired = [at for at in left if columns.expiries[at] <= now_ms]
+                remaining = _remaining(block, columns)
+                expired = [at for at in remaining if columns.expiries[at] <= now_ms]
                 is_rewritten = rewrites or block.rewrite_ms <= now_ms
-                if is_rewritten and may_restore and not (expired or _fit(columns, left)):
-                    return _restoring(state, block, columns)
-                changes.append(_planned(block, columns, expired, rewrites=is_rewritten))
+                if is_rewritten and may_restore and not (expired or _fit(columns, remaining)):
+                    return _plan_restore(state, block, columns)
+                changes.append(_plan_change(block, columns, expired, rewrites=is_rewritten))
     return _removal(changes, None)
 
 
@@ -252,24 +254,24 @@ def _evict(
     for block in _for_one_command(oldest, query, 1 if queue is None else BLOCKS_MAX):
         if block.body in query.lost:
             return [BlockChange(block.number, block.count, None)]
-        with _blaming(block):
+        with _wrapping_errors(block):
             columns = blocks.read(state, block)
-            evicted = _evicted(state, block, columns, queue, need)
+            evicted = _rows_to_evict(state, block, columns, queue, need)
             if evicted:
                 need -= sum([columns.sizes[at] for at in evicted])
-                changes.append(_planned(block, columns, evicted, rewrites=True))
+                changes.append(_plan_change(block, columns, evicted, rewrites=True))
     return changes
 
 
-def _evicted(
+def _rows_to_evict(
     state: State, block: Block, columns: Columns, queue: str | None, need: int
 ) -> list[int]:
     """The first rows of *queue* with *need* bytes; more if the rest is too large to rewrite."""
-    left, evicted = _left(block, columns), []
+    remaining, evicted = _remaining(block, columns), []
     surplus = 0
     if need > 0 and (state.machine_version < BOUNDED_BLOCKS_FROM or quota.is_memory_short(state)):
-        surplus = sum([len(columns.rows[at]) for at in left]) - REWRITTEN_BYTES_MAX
-    for at in left:
+        surplus = sum([len(columns.rows[at]) for at in remaining]) - REWRITTEN_BYTES_MAX
+    for at in remaining:
         if max(need, surplus) > 0 and queue in (None, rows.label_of(columns.rows[at])[1].queue):
             evicted.append(at)
             need, surplus = need - columns.sizes[at], surplus - len(columns.rows[at])
@@ -281,7 +283,7 @@ def _evicted(
 def _for_one_command(due: Iterable[Block], query: PlanRemovals, count: int) -> Iterator[Block]:
     """The first blocks that are not paused. A rewritten block is never larger than it was."""
     size = 0
-    for taken, block in enumerate(each for each in due if not query.is_paused(each.number)):
+    for taken, block in enumerate(block for block in due if not query.is_paused(block.number)):
         size += block.body.size + (0 if block.manifest is None else block.manifest.body.size)
         if taken == count or (taken and size > BYTES_MAX):
             return
@@ -289,16 +291,16 @@ def _for_one_command(due: Iterable[Block], query: PlanRemovals, count: int) -> I
 
 
 @contextmanager
-def _blaming(block: Block) -> Iterator[None]:
+def _wrapping_errors(block: Block) -> Iterator[None]:
     try:
         yield
     except Exception as error:
         raise BlockFailed(block.number) from error
 
 
-def _restoring(state: State, block: Block, columns: Columns) -> Command[Noted]:
+def _plan_restore(state: State, block: Block, columns: Columns) -> Command[Noted]:
     found, size = [], 0
-    for at in _left(block, columns):
+    for at in _remaining(block, columns):
         if size < BYTES_MAX:
             row = columns.rows[at]
             place = block.number, at, row
@@ -307,19 +309,23 @@ def _restoring(state: State, block: Block, columns: Columns) -> Command[Noted]:
     return WithRows(RestoreRows(), tuple(found))
 
 
-def _planned(block: Block, columns: Columns, going: list[int], *, rewrites: bool) -> BlockChange:
+def _plan_change(
+    block: Block, columns: Columns, removing: list[int], *, rewrites: bool
+) -> BlockChange:
     groups: dict[tuple[Any, str | None], list[tuple[int, str]]] = {}
-    left = dict.fromkeys(_left(block, columns))
-    for at in going:
+    remaining = dict.fromkeys(_remaining(block, columns))
+    for at in removing:
         task_id, task_class, schedule = rows.label_of(columns.rows[at])
         groups.setdefault((task_class, schedule), []).append((at, task_id))
-        del left[at]
+        del remaining[at]
     rewritten = None
-    if rewrites and left and _fit(columns, left):
-        kept = [rows.unpack(row) if at in left else None for at, row in enumerate(columns.rows)]
+    if rewrites and remaining and _fit(columns, remaining):
+        kept = [
+            rows.unpack(row) if at in remaining else None for at, row in enumerate(columns.rows)
+        ]
         rewritten = blocks.write(kept)
     removed = tuple([(*group, tuple(tasks)) for group, tasks in groups.items()])
-    expires_ms = min([NEVER, *[columns.expiries[at] for at in left]])
+    expires_ms = min([NEVER, *[columns.expiries[at] for at in remaining]])
     return BlockChange(block.number, block.count, removed, expires_ms, rewritten)
 
 
@@ -332,7 +338,7 @@ def _is_oversized(block: Block) -> bool:
     return block.body.size > REWRITTEN_BYTES_MAX
 
 
-def _left(block: Block, columns: Columns) -> list[int]:
+def _remaining(block: Block, columns: Columns) -> list[int]:
     return [at for at in range(len(columns.rows)) if block.has(at)]
 
 
@@ -346,11 +352,23 @@ def _has_expired(state: State, block: Block) -> bool:
     return _due_ms(block) <= state.now.wall_ms
 
 
-def _announce(
-    state: State, task_id: str, of: TaskClass, schedule: str | None, why: str | None
+def _emit_removed(
+    state: State, task_id: str, task_class: TaskClass, schedule: str | None, why: str | None
 ) -> None:
     """Add the event for a task that was removed from the archive."""
     now = state.now
     place = now.index, len(state.events), now.term, now.cluster_ms
-    task = "removed", task_id, of.queue, of.status, None, None, None, why, None, schedule, None
+    task = (
+        "removed",
+        task_id,
+        task_class.queue,
+        task_class.status,
+        None,
+        None,
+        None,
+        why,
+        None,
+        schedule,
+        None,
+    )
     state.events.append(Event._make((*place, *task)))

@@ -38,7 +38,7 @@ class RebuildPage(Command[Noted]):
     postings: bytes
 
 
-def _described(command: RebuildPage) -> dict[str, int]:
+def _describe(command: RebuildPage) -> dict[str, int]:
     return {name: getattr(command, name) for name in ("page", "first_block", "last_block")}
 
 
@@ -48,7 +48,7 @@ def _described(command: RebuildPage) -> dict[str, int]:
     since=BOUNDED_BLOCKS_FROM,
     traffic=UPKEEP,
     scope=all_queues,
-    describe=_described,
+    describe=_describe,
 )
 def rebuild_page(state: State, command: RebuildPage) -> Noted:
     """Change nothing if the page has gone or has been shortened since the leader read it."""
@@ -102,12 +102,12 @@ def _rebuilt_pages(state: State, lost: Collection[Stored]) -> Iterator[RebuildPa
                 for page in bucket.pages:
                     if page.body not in lost:
                         continue
-                    some, last = _next_blocks(state, number, page, lost)
+                    batch, last = _next_blocks(state, number, page, lost)
                     if last < page.first_block:
                         continue  # It waits until an operator deletes the lost block.
                     postings = b"".join(
                         index.postings_in(bucket_number, _terms(state, block, at), block.number)
-                        for block in some
+                        for block in batch
                     )
                     place = number, at, bucket_number, page.body.number
                     yield RebuildPage(*place, page.first_block, last, postings)
@@ -117,24 +117,27 @@ def _next_blocks(
     state: State, section: int, page: IndexPage, lost: Collection[Stored]
 ) -> tuple[list[Block], int]:
     """The blocks of *page* that one step reads, and up to which number they are complete."""
-    some, size = list[Block](), 0
+    batch, size = list[Block](), 0
     for block in state.of(Archive).sections[section].blocks.after(page.first_block - 1):
         if block.number > page.last_block:
             break
         if block.body in lost or size >= removals.BYTES_MAX:
-            return some, block.number - 1
-        some.append(block)
+            return batch, block.number - 1
+        batch.append(block)
         size += block.body.size
-    return some, page.last_block
+    return batch, page.last_block
 
 
 def _terms(state: State, block: Block, index: int) -> list[str]:
     """At least the terms that sealing has put into this index for the rows that are left."""
-    left = [row for at, row in enumerate(blocks.read(state, block).rows) if block.has(at)]
+    remaining = [row for at, row in enumerate(blocks.read(state, block).rows) if block.has(at)]
     if block.section == KEYS:
-        names, searched = [terms.KEY_PREFIX + lookups.key_of_row(row).slot for row in left], []
+        names, search_terms = (
+            [terms.KEY_PREFIX + lookups.key_of_row(row).slot for row in remaining],
+            [],
+        )
     else:
-        tasks = [rows.unpack(row) for row in left]
-        names, searched = [task.id for task in tasks], terms.of_tasks(tasks)
+        tasks = [rows.unpack(row) for row in remaining]
+        names, search_terms = [task.id for task in tasks], terms.of_tasks(tasks)
     dated_ids = [name for name in names if terms.is_dated(name)]
-    return (dated_ids, names, searched)[index]  # In the order of `ArchiveSection.indexes`.
+    return (dated_ids, names, search_terms)[index]  # In the order of `ArchiveSection.indexes`.

@@ -47,21 +47,21 @@ ROW_BYTES: Final = 1_500  # A block of larger tasks has fewer rows.
 BLOCK_PARTS: Final = 2  # A block ends with the row that takes it to this many times its usual size.
 # The next three are divisors. Ended tasks are archived early if they and the archive's summaries
 # take more than this fraction of the memory quota. So the memory stays level as the history grows.
-HISTORY_PARTS: Final = 4
-RECENT_PARTS: Final = 16  # But ended tasks may always take this fraction, and so may keys.
-SMALLEST_PARTS: Final = 8  # Even if memory is short, a block has this fraction of its usual size.
+HISTORY_DIVISOR: Final = 4
+RECENT_DIVISOR: Final = 16  # But ended tasks may always take this fraction, and so may keys.
+SMALLEST_DIVISOR: Final = 8  # Even if memory is short, a block has this fraction of its usual size.
 # On a full disk, rows may outgrow their tasks by the quota, or by this much, within this time.
-_REST_BYTES_MAX: Final = 512 << 20
-_REST_MS: Final = 16_000
+_PAUSE_BYTES_MAX: Final = 512 << 20
+_PAUSE_MS: Final = 16_000
 _UNITS_MIN: Final = 500  # A block is sealed only if the entry has this much work left.
-_STAGED_A_UNIT: Final = 16
+_STAGED_PER_UNIT: Final = 16
 _WAKEUPS: Final = 10  # How often tasks are staged within `after_ms`.
 
 
 def next_ms(state: State) -> int | None:
     """The wall time at which the next task is staged or the next keys are sealed."""
-    if state.now.wall_ms < state.of(Archive).rests_until_ms:
-        return state.of(Archive).rests_until_ms
+    if state.now.wall_ms < state.of(Archive).paused_until_ms:
+        return state.of(Archive).paused_until_ms
     if not _is_enabled(state):
         return None
     times = [_due_ms(state, tasks[0]) for tasks in _unstaged(state, 1) if tasks]
@@ -78,7 +78,9 @@ def run_due(state: State) -> bool:
 
 def next_urgent_ms(state: State) -> int | None:
     """The current cluster time, if a block must be sealed before it is full."""
-    is_due = quota.is_memory_short(state) and _is_enabled(state) and _fullest(state) is not None
+    is_due = (
+        quota.is_memory_short(state) and _is_enabled(state) and _fullest_section(state) is not None
+    )
     return state.now.cluster_ms if is_due else None
 
 
@@ -88,7 +90,7 @@ def run_urgent(state: State) -> bool:
         return False
     if _advance(state):
         return True
-    section = _fullest(state)
+    section = _fullest_section(state)
     if section is not None:
         _seal(state, section)
     return section is not None
@@ -131,10 +133,10 @@ def _waits_for_eviction(state: State) -> bool:
 
     But dead letters must not be evicted from a full memory while the archive has other tasks.
     """
-    is_resting = state.now.wall_ms < state.of(Archive).rests_until_ms
+    is_paused = state.now.wall_ms < state.of(Archive).paused_until_ms
     if state.machine_version < BOUNDED_BLOCKS_FROM:
         return False
-    if not is_resting and disk_quota.used(state) <= state.disk.room:
+    if not is_paused and disk_quota.used(state) <= state.disk.room:
         return False
     has_only_dead = state.tables.ended.first is None
     has_other_history = not all(is_dead for is_dead, _ in state.of(Archive).sizes)
@@ -150,7 +152,7 @@ def _advance(state: State) -> bool:
         return True
     for at, first in enumerate(_unstaged(state, 1)):
         if first and _due_ms(state, first[0]) <= now_ms:
-            for task in _unstaged(state, _STAGED_A_UNIT)[at]:
+            for task in _unstaged(state, _STAGED_PER_UNIT)[at]:
                 if _due_ms(state, task) > now_ms:
                     break
                 state.of(Archive).cursors[at] = task.sort_key
@@ -171,9 +173,11 @@ def _unstaged(state: State, count: int) -> list[list[Task]]:
 
 def _due_ms(state: State, task: Task) -> int:
     archive = state.of(Archive)
-    ended = state.bytes_ended - archive.task_memory - state.of(Store).evictable.memory
-    room = state.memory_bytes_max // HISTORY_PARTS - archive.task_memory
-    if ended > max(room, state.memory_bytes_max // RECENT_PARTS) or quota.is_memory_short(state):
+    ended_bytes = state.bytes_ended - archive.task_memory - state.of(Store).evictable.memory
+    allowance = state.memory_bytes_max // HISTORY_DIVISOR - archive.task_memory
+    if ended_bytes > max(
+        allowance, state.memory_bytes_max // RECENT_DIVISOR
+    ) or quota.is_memory_short(state):
         return state.now.wall_ms
     due_ms = blocks.finished_ms(task) + archive.settings.after_ms
     interval_ms = max(1, archive.settings.after_ms // _WAKEUPS)
@@ -184,19 +188,19 @@ def _keys_due_ms(state: State) -> int | None:
     keys, settings = state.of(Keys), state.of(Archive).settings
     if len(keys) < settings.block_rows:
         return None
-    if len(keys) > min(KEYS_MAX // 4, state.memory_bytes_max // RECENT_PARTS // sizes.KEY_BYTES):
+    if len(keys) > min(KEYS_MAX // 4, state.memory_bytes_max // RECENT_DIVISOR // sizes.KEY_BYTES):
         return state.now.wall_ms
     return keys.in_order[settings.block_rows - 1].created_ms + settings.after_ms
 
 
 def stage(state: State, task: Task) -> bool:
     """Stage *task*, unless other tasks depend on its record. Return whether a block was sealed."""
-    own, size = steps_of(task), sizes.task_bytes(task)
-    if task.has_key or (own is not None and own.open) or size > TASK_BYTES_MAX:
+    steps, size = steps_of(task), sizes.task_bytes(task)
+    if task.has_key or (steps is not None and steps.open) or size > TASK_BYTES_MAX:
         return False
-    if own is not None and (own.source or own.dormant_at is not None):
+    if steps is not None and (steps.source or steps.dormant_at is not None):
         return False
-    if own is not None and task.spec.is_child and _has_unfinished_descendant(state, task):
+    if steps is not None and task.spec.is_child and _has_unfinished_descendant(state, task):
         return False
     archive, section = state.of(Archive), _section_of(task)
     is_full = _add(archive, section, task, size) >= archive.settings.block_rows * ROW_BYTES
@@ -240,8 +244,10 @@ def _has_unfinished_descendant(state: State, task: Task) -> bool:
     parents = [task]
     while parents:
         parent = parents.pop()
-        own = steps_of(parent)
-        ids = [] if own is None else [*own.former_children, *children_of(own.by_name.values())]
+        steps = steps_of(parent)
+        ids = (
+            [] if steps is None else [*steps.former_children, *children_of(steps.by_name.values())]
+        )
         for task_id in ids:
             child = state.task(task_id)
             if child is not None and child.number > parent.number:
@@ -251,11 +257,11 @@ def _has_unfinished_descendant(state: State, task: Task) -> bool:
     return False
 
 
-def _fullest(state: State) -> int | None:
+def _fullest_section(state: State) -> int | None:
     """The section with most staged tasks, if they are worth a block. Dead letters always are."""
     archive = state.of(Archive)
-    size, section = max([(0, 0), *[(each.size, at) for at, each in archive.staged.items()]])
-    if size * SMALLEST_PARTS >= archive.settings.block_rows * ROW_BYTES:
+    size, section = max([(0, 0), *[(staged.size, at) for at, staged in archive.staged.items()]])
+    if size * SMALLEST_DIVISOR >= archive.settings.block_rows * ROW_BYTES:
         return section
     is_next = state.tables.ended.first is None
     return DEAD if is_next and DEAD in archive.staged else None
@@ -264,7 +270,7 @@ def _fullest(state: State) -> int | None:
 def _seal(state: State, section: int) -> None:
     """Make a block of the first staged tasks. Those that do not fit stay staged."""
     archive, tasks, rest = state.of(Archive), [], Staged()
-    room = BLOCK_PARTS * archive.settings.block_rows * ROW_BYTES
+    bytes_left = BLOCK_PARTS * archive.settings.block_rows * ROW_BYTES
     for task_id, sort_key in archive.staged.pop(section).sort_keys.items():
         task = state.task(task_id)
         if task is None or task.sort_key != sort_key or not task.status.is_final:
@@ -272,7 +278,7 @@ def _seal(state: State, section: int) -> None:
         if _is_misplaced(state, section, task):
             _add(archive, _section_of(task), task, sizes.task_bytes(task))
             continue
-        if room <= 0:
+        if bytes_left <= 0:
             archive.staged[section] = rest
             rest.sort_keys[task_id] = sort_key
             rest.size += max(sizes.task_bytes(task), ROW_BYTES)
@@ -282,16 +288,16 @@ def _seal(state: State, section: int) -> None:
         transitions.leave_memory(state, task)
         _store_large_bodies(state, task)
         if state.machine_version >= BOUNDED_BLOCKS_FROM:
-            room -= len(rows.pack(Packer(), task, rows.pack_spec(task.spec.plain)))
+            bytes_left -= len(rows.pack(Packer(), task, rows.pack_spec(task.spec.plain)))
     if tasks:
         block = _block_of(state, section, tasks)
         summaries.add(state, block)
         _index(state, block, [task.id for task in tasks], terms.of_tasks(tasks))
         _spend(state, state.of(Archive).settings.block_rows * 3 // 4)
-        _rest(state, block, tasks)
+        _pause(state, block, tasks)
 
 
-def _rest(state: State, block: Block, tasks: list[Task]) -> None:
+def _pause(state: State, block: Block, tasks: list[Task]) -> None:
     """On a full disk, pause after a block that is larger than its tasks were.
 
     The space of an evicted block is freed only after a snapshot. The extra bytes come from no
@@ -299,9 +305,9 @@ def _rest(state: State, block: Block, tasks: list[Task]) -> None:
     """
     if state.machine_version >= BOUNDED_BLOCKS_FROM and disk_quota.excess(state) > 0:
         growth = block.body.size - sum([sizes.task_bytes(task) for task in tasks])
-        bytes_a_ms = max(1, min(state.disk.room, _REST_BYTES_MAX) // _REST_MS)
+        bytes_per_ms = max(1, min(state.disk.room, _PAUSE_BYTES_MAX) // _PAUSE_MS)
         if growth > 0:
-            state.of(Archive).rests_until_ms = state.now.wall_ms + growth // bytes_a_ms
+            state.of(Archive).paused_until_ms = state.now.wall_ms + growth // bytes_per_ms
 
 
 def _note_last_run(state: State, task: Task) -> None:
@@ -328,15 +334,15 @@ def _block_of(state: State, section: int, tasks: list[Task]) -> Block:
     for task in tasks:
         task_class = rows.class_of(task)
         classes[task_class] = classes.get(task_class, 0) + 1
-    written, created = blocks.write(tasks), [task.created.wall_ms for task in tasks]
+    packed, created = blocks.write(tasks), [task.created.wall_ms for task in tasks]
     first, last = min(tasks, key=by_sort_key), max(tasks, key=by_sort_key)
     state.of(Archive).newest_block += 1
     return Block(
         number=state.of(Archive).newest_block,
         section=section,
-        body=state.store_outside(written.content),
-        manifest=summaries.store_manifest(state, written),
-        sizes=dict(written.sizes),
+        body=state.store_outside(packed.content),
+        manifest=summaries.store_manifest(state, packed),
+        sizes=dict(packed.sizes),
         count=len(tasks),
         classes=classes,
         created=(min(created), max(created)),
@@ -361,7 +367,7 @@ def _seal_keys(state: State) -> None:
     _spend(state, len(keys) // 4)
 
 
-def _index(state: State, block: Block, names: list[str], searched: list[str]) -> None:
+def _index(state: State, block: Block, names: list[str], search_terms: list[str]) -> None:
     archive = state.of(Archive)
     section = archive.sections[block.section]
     # An id from a clock that is ahead would make new ids look old, so it is indexed like others.
@@ -372,7 +378,7 @@ def _index(state: State, block: Block, names: list[str], searched: list[str]) ->
     archive.highest_dated_id = max([archive.highest_dated_id, *dated])
     section.dated_ids.highest = max([section.dated_ids.highest, *past])
     summaries.count_indexes(state, block.section, -1)
-    for index, added in zip(section.indexes, (past, others, searched), strict=True):
+    for index, added in zip(section.indexes, (past, others, search_terms), strict=True):
         index.add(added, block.number, archive.settings.page_postings, state.store_outside)
     summaries.count_indexes(state, block.section, 1)
 

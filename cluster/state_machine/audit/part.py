@@ -55,7 +55,7 @@ class ReadTrail(Query[TrailPage]):
             and (self.by is None or (record.by is not None and self.by(record.by)))
             and (
                 self.target in (None, record.target)
-                or any(each in record.details for each in self.mentions)
+                or any(text in record.details for text in self.mentions)
             )
             and (self.from_ms is None or record.date_ms >= self.from_ms)
             and (self.before_ms is None or record.date_ms < self.before_ms)
@@ -70,8 +70,8 @@ def read_trail(state: State, query: ReadTrail) -> TrailPage:
     older = dropwhile(lambda record: record.number >= cursor, reversed(trail.by_number.values()))
     matching = filter(query.matches, older)
     records = tuple(islice(matching, query.limit))
-    following = records[-1].number if next(matching, None) else None
-    return TrailPage(records, following, trail.retention_ms, tuple(sorted(trail.dropped.items())))
+    next_cursor = records[-1].number if next(matching, None) else None
+    return TrailPage(records, next_cursor, trail.retention_ms, tuple(sorted(trail.dropped.items())))
 
 
 def _next_ms(state: State) -> int | None:

@@ -56,12 +56,12 @@ class SetAuditRetention(Command[Noted]):
     retention_ms: int
 
 
-def _described(outer: Audited[Any]) -> dict[str, Any]:
+def _describe(outer: Audited[Any]) -> dict[str, Any]:
     command = outer.command
-    described = REGISTRY.commands[type(command)].describe(command)
+    fields = REGISTRY.commands[type(command)].describe(command)
     action = {"action": outer.action} if isinstance(command, Announce) else {}
     by = {} if outer.by is None else {"by": outer.by}
-    return {"op": command.op, **described, **action, **by}
+    return {"op": command.op, **fields, **action, **by}
 
 
 @handles(
@@ -70,15 +70,15 @@ def _described(outer: Audited[Any]) -> dict[str, Any]:
     since=AUDIT_FROM,
     traffic=SUBMISSION,
     scope=all_queues,
-    describe=_described,
+    describe=_describe,
 )
-@handles(Audited, code=71, since=AUDIT_FROM, traffic=UPKEEP, scope=all_queues, describe=_described)
+@handles(Audited, code=71, since=AUDIT_FROM, traffic=UPKEEP, scope=all_queues, describe=_describe)
 def apply_audited(state: State, outer: Audited[Any]) -> Any:
     """Apply the inner command, and record it."""
     subjects = changing_subjects(state, outer)
-    events = len(state.events)
+    events_before = len(state.events)
     reply = REGISTRY.commands[type(outer.command)].handler(state, outer.command)
-    if has_changed(reply, has_events=len(state.events) > events):
+    if has_changed(reply, has_events=len(state.events) > events_before):
         is_done = not isinstance(outer.command, Announce)
         for subject in with_recipient(state, subjects, reply):
             _record(state, state.now.wall_ms, outer.action, outer.by, subject, is_done=is_done)
@@ -90,11 +90,11 @@ def changing_subjects(state: State, outer: Audited[Any]) -> tuple[Subject, ...]:
     command = innermost(outer)
     if not isinstance(command, SetTypeOptions):
         return outer.subjects
-    stated = {each.type: each for each in command.options}
+    new_options = {options.type: options for options in command.options}
     return tuple(
         (type_, details)
         for type_, details in outer.subjects
-        if type_ and state.of(OptionsByType).get(type_) != stated.get(type_)
+        if type_ and state.of(OptionsByType).get(type_) != new_options.get(type_)
     )
 
 

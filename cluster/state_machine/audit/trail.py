@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 DAY_MS = 86_400_000
 RETENTION_MS = 90 * DAY_MS
-ROOM_BYTES = 1 << 20
+ACTION_BYTES_MAX = 1 << 20
 RECORD_BYTES = 400  # The memory of a record without its target and details.
 
 
@@ -34,7 +34,7 @@ class Record(NamedTuple):
         return RECORD_BYTES + len(self.target or "") + len(self.details)
 
 
-class Room:
+class ActionLog:
     """The records of one action, by caller, the oldest first."""
 
     def __init__(self) -> None:
@@ -54,26 +54,26 @@ class Trail:
         self.newest_number = 0
         self.dropped: dict[str, int] = {}  # By action: how many records the quota displaced.
         self.by_number: OrderedDict[int, Record] = OrderedDict()
-        self.rooms: dict[str, Room] = {}
+        self.by_action: dict[str, ActionLog] = {}
         self.oldest: Record | None = None
 
     def append(self, record: Record) -> None:
         """Keep a record that is newer than all others, and enforce the quota of its action."""
         self.by_number[record.number] = record
         self.oldest = self.oldest or record
-        room = self.rooms.setdefault(record.action, Room())
-        room.by_caller.setdefault(record.by, deque()).append(record)
-        room.bytes_used += record.size
-        while room.bytes_used > ROOM_BYTES:
-            self.remove(room.first_to_go())
+        log = self.by_action.setdefault(record.action, ActionLog())
+        log.by_caller.setdefault(record.by, deque()).append(record)
+        log.bytes_used += record.size
+        while log.bytes_used > ACTION_BYTES_MAX:
+            self.remove(log.first_to_go())
             self.dropped[record.action] = self.dropped.get(record.action, 0) + 1
 
     def remove(self, record: Record) -> None:
         """Remove a record, which must be its caller's oldest of that action."""
         del self.by_number[record.number]
         self.oldest = next(iter(self.by_number.values()), None)
-        room = self.rooms[record.action]
-        room.bytes_used -= record.size
-        room.by_caller[record.by].popleft()
-        if not room.by_caller[record.by]:
-            del room.by_caller[record.by]
+        log = self.by_action[record.action]
+        log.bytes_used -= record.size
+        log.by_caller[record.by].popleft()
+        if not log.by_caller[record.by]:
+            del log.by_caller[record.by]

@@ -86,7 +86,9 @@ class FinishErasure(Command[Noted]):
 )
 def finish_erasure(state: State, command: FinishErasure) -> Noted:
     """Change nothing if the erasure was cancelled or held meanwhile."""
-    operation = next((each for each in ready(state) if each.id == command.operation_id), None)
+    operation = next(
+        (erasure for erasure in ready(state) if erasure.id == command.operation_id), None
+    )
     if operation is None:
         return Noted(is_news=False)
     state.actor = operation.by
@@ -105,7 +107,11 @@ def ready(state: State) -> list[Operation]:
     """The erasures whose tasks and handlers have gone."""
     if not state.of(Maintenance).erasing:
         return []
-    return [each for each in state.of(Operations).open.values() if _stage(state, each) == "records"]
+    return [
+        operation
+        for operation in state.of(Operations).open.values()
+        if _stage(state, operation) == "records"
+    ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,7 +158,7 @@ def get_erasure(state: State, query: GetErasure) -> ErasureView | None:
         return None
     tenant = state.of(Maintenance).erasing.get(operation.id)
     numbers = {} if tenant is None else dict.fromkeys(_busy_workers(state, tenant))
-    workers = sorted([each.id for each in state.all_workers() if each.number in numbers])
+    workers = sorted([worker.id for worker in state.all_workers() if worker.number in numbers])
     return ErasureView(
         _stage(state, operation), operation.done, tuple(workers), operation.erase_before
     )
@@ -171,11 +177,15 @@ def _stage(state: State, operation: Operation) -> Stage:
 
 def _has_runs(state: State, tenant: str) -> bool:
     holds = state.of(Holds).by_number.values()
-    return bool(_busy_workers(state, tenant)) or any(each.spec.tenant == tenant for each in holds)
+    return bool(_busy_workers(state, tenant)) or any(hold.spec.tenant == tenant for hold in holds)
 
 
 def _busy_workers(state: State, tenant: str) -> list[int]:
-    return [each.worker for each in state.flow.overruns.by_token.values() if each.tenant == tenant]
+    return [
+        overrun.worker
+        for overrun in state.flow.overruns.by_token.values()
+        if overrun.tenant == tenant
+    ]
 
 
 def _outdated_blocks(state: State, operation: Operation) -> Iterator[Block]:

@@ -37,12 +37,12 @@ def remove(state: State, tenant: str) -> bool:
     """Remove as much as one command may. Return whether that was all."""
     schedules: dict[str, None] = {}
     costs = chain(
-        _schedules(state, tenant, schedules),
-        _weights(state, tenant),
-        _limits(state, tenant),
-        _statistics(state, tenant),
-        _uploads(state),
-        _unique_periods(state, tenant),
+        _delete_schedules(state, tenant, schedules),
+        _remove_weights(state, tenant),
+        _reset_limits(state, tenant),
+        _remove_statistics(state, tenant),
+        _remove_uploads(state),
+        _forget_unique_periods(state, tenant),
     )
     is_all = all(work < WORK_MAX for work in accumulate(costs))
     without_names = partial(_without_names, tenant, schedules)
@@ -51,35 +51,37 @@ def remove(state: State, tenant: str) -> bool:
     return is_all
 
 
-def _schedules(state: State, tenant: str, deleted: dict[str, None]) -> Iterator[int]:
-    for each in [each for each in state.of(Schedules) if each.definition.spec.tenant == tenant]:
-        delete(state, DeleteSchedule(each.name))
-        deleted[each.name] = None
+def _delete_schedules(state: State, tenant: str, deleted: dict[str, None]) -> Iterator[int]:
+    for schedule in [
+        schedule for schedule in state.of(Schedules) if schedule.definition.spec.tenant == tenant
+    ]:
+        delete(state, DeleteSchedule(schedule.name))
+        deleted[schedule.name] = None
         yield _CHANGE_WORK
 
 
-def _weights(state: State, tenant: str) -> Iterator[int]:
+def _remove_weights(state: State, tenant: str) -> Iterator[int]:
     queues = state.tables.queues
-    for queue in [each for each in queues if tenant in each.tenant_weights]:
+    for queue in [queue for queue in queues if tenant in queue.tenant_weights]:
         others = tuple([pair for pair in queue.settings.tenant_weights if pair[0] != tenant])
         settings = queue.settings._replace(tenant_weights=others)
         changes.set_queue(state, SetQueue(queue.name, settings))
         yield _CHANGE_WORK
 
 
-def _limits(state: State, tenant: str) -> Iterator[int]:
+def _reset_limits(state: State, tenant: str) -> Iterator[int]:
     """End the tenant's pauses, and forget how much of its rates it has used."""
     for limit in state.flow.listing:
         if tenant in limit.pauses:
             pauses.resume_limit(state, ResumeLimit(limit.name, tenant))
             yield _CHANGE_WORK
-    for limiter in [each for each in state.flow.timers if each.tenant == tenant]:
+    for limiter in [limiter for limiter in state.flow.timers if limiter.tenant == tenant]:
         limiter.free_from = limiter.line_until = 0
         usage.reopen(state, limiter)
         yield 1
 
 
-def _statistics(state: State, tenant: str) -> Iterator[int]:
+def _remove_statistics(state: State, tenant: str) -> Iterator[int]:
     table, name = state.of(Statistics).tenants, tenant.encode()
     table.open = {key: row for key, row in table.open.items() if key[1] != tenant}
     for periods in table.tiers:
@@ -91,7 +93,7 @@ def _statistics(state: State, tenant: str) -> Iterator[int]:
                 yield _PERIOD_WORK
 
 
-def _uploads(state: State) -> Iterator[int]:
+def _remove_uploads(state: State) -> Iterator[int]:
     """An upload has no tenant. But if it is the result of a task that has gone, nobody needs it."""
     for upload in list(state.of(Uploads)):
         if upload.result_of and state.task(upload.result_of) is None:
@@ -99,13 +101,15 @@ def _uploads(state: State) -> Iterator[int]:
             yield _CHANGE_WORK
 
 
-def _unique_periods(state: State, tenant: str) -> Iterator[int]:
+def _forget_unique_periods(state: State, tenant: str) -> Iterator[int]:
     """Forget the periods of unique tasks, which outlast the tasks.
 
     The scope of a period is a tenant only if its key has a queue.
     """
-    for each in [each for each in state.of(UniqueTasks) if each.scope == tenant and each.key[0]]:
-        state.of(UniqueTasks).forget(each)
+    for period in [
+        period for period in state.of(UniqueTasks) if period.scope == tenant and period.key[0]
+    ]:
+        state.of(UniqueTasks).forget(period)
         state.bytes_used -= sizes.KEY_BYTES
         yield 1
 

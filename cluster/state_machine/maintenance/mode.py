@@ -49,7 +49,7 @@ def begin(state: State, command: BeginMaintenance) -> Noted:
     """Hold the cluster, and the unfinished operations. Operations that start later do run."""
     if state.of(Maintenance).mode is not None:
         return Noted(is_news=False)
-    state.of(Maintenance).mode = stop_now(state, command.reason)
+    state.of(Maintenance).mode = new_restriction(state, command.reason)
     state.of(Operations).set_held(is_held=True)
     state.emit_cluster_event("maintenance_began", error=command.reason)
     return Noted(is_news=True)
@@ -76,7 +76,7 @@ def end(state: State, _command: EndMaintenance) -> Noted:
     return Noted(is_news=True)
 
 
-def stop_now(state: State, reason: str | None) -> Restriction:
+def new_restriction(state: State, reason: str | None) -> Restriction:
     """A restriction that begins now, in the name of the current command's sender."""
     return Restriction(calendar.date_ms(state, state.now.wall_ms), reason, state.actor)
 

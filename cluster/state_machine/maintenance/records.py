@@ -34,15 +34,15 @@ class Maintenance:
         """The refusal of a submission or a signal, if the mode is on."""
         if self.mode is None:
             return None
-        detail = f"the cluster is in maintenance mode{_why(self.mode)}: try again later"
+        detail = f"the cluster is in maintenance mode{_format_reason(self.mode)}: try again later"
         return Refused(Refusal.IN_MAINTENANCE, detail)
 
     def refuse_type(self, type_: str) -> Refused | None:
         """The refusal of a new task of this type, if an operator has asked for that."""
-        stop = self.refused_types.get(type_)
-        if stop is None:
+        restriction = self.refused_types.get(type_)
+        if restriction is None:
             return None
-        detail = f"an operator has refused tasks of the type {type_}{_why(stop)}"
+        detail = f"an operator has refused tasks of the type {type_}{_format_reason(restriction)}"
         return Refused(Refusal.TYPE_REFUSED, detail)
 
     def refuse_submission(self, types: list[str]) -> Refused | None:
@@ -62,5 +62,5 @@ class Maintenance:
         return self.mode is not None or bool(self.refused_types)
 
 
-def _why(stop: Restriction) -> str:
-    return "" if stop.reason is None else f" ({stop.reason})"
+def _format_reason(restriction: Restriction) -> str:
+    return "" if restriction.reason is None else f" ({restriction.reason})"

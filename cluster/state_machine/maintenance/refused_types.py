@@ -7,7 +7,7 @@ from typing import ClassVar
 
 from quorate.cluster.state_machine.commands import Command, Noted, Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.maintenance.mode import stop_now
+from quorate.cluster.state_machine.maintenance.mode import new_restriction
 from quorate.cluster.state_machine.maintenance.records import REFUSED_TYPES_MAX, Maintenance
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
@@ -48,7 +48,7 @@ def refuse(state: State, command: RefuseType) -> Noted | Refused:
     if len(refused) >= REFUSED_TYPES_MAX:
         detail = f"{REFUSED_TYPES_MAX:,} types are refused, which is the limit: accept some"
         return Refused(Refusal.TYPES_FULL, detail)
-    refused[command.type] = stop_now(state, command.reason)
+    refused[command.type] = new_restriction(state, command.reason)
     state.emit_cluster_event("type_refused", error=command.type)
     return Noted(is_news=True)
 

@@ -24,36 +24,36 @@ from quorate.cluster.state_machine.workflows import signals
 
 def task_ended(state: State, task: Task) -> None:
     """Hand the unread messages of a completed task over, or say why they stay."""
-    own = steps_of(task)
-    if own is None or task.status is not COMPLETED:
+    task_steps = steps_of(task)
+    if task_steps is None or task.status is not COMPLETED:
         return
-    unread = [step for step in own.by_name.values() if step.is_message]
+    unread = [step for step in task_steps.by_name.values() if step.is_message]
     if not unread:
         return
-    if why := reason_to_stop(state, task, own):
+    if why := reason_to_stop(state, task, task_steps):
         text = f"no task will read {len(unread):,} of the messages, because {why}"
         warning_texts.keep(state, task, (text,))
-        if text not in own.warnings:  # It did not fit, but the loss must not be silent.
+        if text not in task_steps.warnings:  # It did not fit, but the loss must not be silent.
             state.emit_event("warning", task, error=text)
         return
 
-    following = equal_task(state, task, unread) or _start_next(state, task)
+    next_task = equal_task(state, task, unread) or _start_next(state, task)
     steps.discard(state, task, unread)
     steps.spend(state, (len(unread) + 3) * steps.STEPS_A_UNIT)
     for step in unread:
         assert step.outcome is not None, "a signal must have its data"
-        signals.store(state, following, signal_of(step.name)[0], step.outcome, is_message=True)
-    steps.of(state, following).hand_overs += min(own.hand_overs, len(unread)) - 1
-    own.next_task = following.id
+        signals.store(state, next_task, signal_of(step.name)[0], step.outcome, is_message=True)
+    steps.of(state, next_task).hand_overs += min(task_steps.hand_overs, len(unread)) - 1
+    task_steps.next_task = next_task.id
 
 
-def reason_to_stop(state: State, task: Task, own: Steps) -> str | None:
+def reason_to_stop(state: State, task: Task, task_steps: Steps) -> str | None:
     """Why no next task may follow *task*."""
     if transitions.run_of(state, task).cancel_requested:
         return "this task was asked to cancel"
     if origins.is_being_erased(state, task):
         return "the tenant is being erased"
-    if not own.hand_overs:
+    if not task_steps.hand_overs:
         return "they were handed over before, and the handler has returned without reading them"
     return None
 

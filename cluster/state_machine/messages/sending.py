@@ -53,13 +53,13 @@ class Send(Command[Sent | Refused]):
     visible: tuple[str, ...] | None = None  # As in `Submit`.
 
 
-def _described(command: Send) -> dict[str, Any]:
+def _describe(command: Send) -> dict[str, Any]:
     message = summarized({"name": command.name, "payload": command.payload})
     return {**message, "tasks": [task_fields(task) for task in command.tasks]}
 
 
 @handles(
-    Send, code=79, since=MESSAGES_FROM, traffic=SUBMISSION, scope=new_tasks, describe=_described
+    Send, code=79, since=MESSAGES_FROM, traffic=SUBMISSION, scope=new_tasks, describe=_describe
 )
 def send(state: State, command: Send) -> Sent | Refused:
     """Submit the task unless an equal one is unfinished, and store the message as its signal.
@@ -68,8 +68,8 @@ def send(state: State, command: Send) -> Sent | Refused:
     """
     if state.machine_version < MESSAGES_FROM:
         return too_early(state.machine_version, "a message", MESSAGES_FROM)
-    (given,) = command.tasks
-    if refused := state.of(Maintenance).refuse_submission([given.spec.type]):
+    (submitted,) = command.tasks
+    if refused := state.of(Maintenance).refuse_submission([submitted.spec.type]):
         return refused
     require_looked_up(state, command.tasks, command.visible)
     (new,) = state.of(OptionsByType).apply(command.tasks)
@@ -81,8 +81,8 @@ def send(state: State, command: Send) -> Sent | Refused:
         return refused
 
     # Workers with earlier versions of replays do not say which messages they have read.
-    given = given._replace(spec=given.spec._replace(replay=THIRD_REPLAY))
-    reply = submissions.submit(state, Submit((given,), command.visible))
+    submitted = submitted._replace(spec=submitted.spec._replace(replay=THIRD_REPLAY))
+    reply = submissions.submit(state, Submit((submitted,), command.visible))
     if isinstance(reply, Refused):
         return reply
     task = state.tables.tasks[reply.tasks[0].task_id]

@@ -31,7 +31,7 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import forwarding, leases, step_output
 
 
-class _News(NamedTuple):
+class _NewValues(NamedTuple):
     """The part of a batch that is not stored yet."""
 
     missing: int  # How many earlier values never arrived.
@@ -39,7 +39,7 @@ class _News(NamedTuple):
     sources: list[tuple[Source, int]]  # Each with its number of values, if the stream has sources.
 
 
-def _described(command: Emit | KeepLogs) -> dict[str, Any]:
+def _describe(command: Emit | KeepLogs) -> dict[str, Any]:
     size = sum(map(len, command.values))
     return {
         "task_id": command.task_id,
@@ -56,7 +56,7 @@ def _described(command: Emit | KeepLogs) -> dict[str, Any]:
     since=OUTPUT_FROM,
     traffic=UPKEEP,
     scope=of_task,
-    describe=_described,
+    describe=_describe,
     is_signed=False,
 )
 def emit(state: State, command: Emit) -> Appended | Refused:
@@ -69,12 +69,12 @@ def emit(state: State, command: Emit) -> Appended | Refused:
     output = _output_of(state, run)
     if command.steps or run.steps is not None or forwarding.is_wanted(task):
         step_output.sources_of(state, run, output)
-    news = _news(output, command, run)
-    appended = _append(state, output, news, OUTPUT_BYTES_MAX, quota.left_for_output(state))
+    batch = _new_values(output, command, run)
+    appended = _append(state, output, batch, OUTPUT_BYTES_MAX, quota.left_for_output(state))
     if appended.added:
         state.emit_event("output", task, worker_id=run.worker_id, attempt=run.attempts + 1)
         if output.sources is not None:
-            _forward(state, task, output.sources, news)
+            _forward(state, task, output.sources, batch)
     return appended
 
 
@@ -84,7 +84,7 @@ def emit(state: State, command: Emit) -> Appended | Refused:
     since=OUTPUT_FROM,
     traffic=UPKEEP,
     scope=of_task,
-    describe=_described,
+    describe=_describe,
     is_signed=False,
 )
 def keep_logs(state: State, command: KeepLogs) -> Appended | Refused:
@@ -101,8 +101,8 @@ def keep_logs(state: State, command: KeepLogs) -> Appended | Refused:
         # Each lease can add its offset, and snapshots hold only numbers of 64 bits.
         run.logs.dropped = min(run.logs.dropped, OFFSET_MAX)
         run.logs.lease_token, run.logs.start = command.lease_token, run.logs.end
-    news = _news(run.logs, command, run)
-    return _append(state, run.logs, news, LOGS_BYTES_MAX, quota.left_for_details(state))
+    batch = _new_values(run.logs, command, run)
+    return _append(state, run.logs, batch, LOGS_BYTES_MAX, quota.left_for_details(state))
 
 
 def _open_run(state: State, command: Emit | KeepLogs) -> tuple[Task, Run] | Refused:
@@ -128,48 +128,48 @@ def _output_of(state: State, run: Run) -> Stream:
     return output
 
 
-def _news(stream: Stream, command: Emit | KeepLogs, run: Run) -> _News:
+def _new_values(stream: Stream, command: Emit | KeepLogs, run: Run) -> _NewValues:
     # Positive if values are missing before the batch, and negative if it repeats stored values.
-    ahead = stream.start + command.offset - stream.end
-    known = max(0, -ahead)
-    values = command.values[known:]
+    gap = stream.start + command.offset - stream.end
+    repeated = max(0, -gap)
+    values = command.values[repeated:]
     sources = []
     if stream.sources is not None and isinstance(command, Emit):
         position = 0 if run.steps is None else run.steps.ended
-        for name, same in groupby(command.steps[known:] or (None,) * len(values)):
+        for name, same in groupby(command.steps[repeated:] or (None,) * len(values)):
             source = Source(name, run.deliveries, position if name is None else 0)
             sources.append((source, len(list(same))))
-    return _News(max(0, ahead), values, sources)
+    return _NewValues(max(0, gap), values, sources)
 
 
-def _append(state: State, stream: Stream, news: _News, size_max: int, left: int) -> Appended:
+def _append(state: State, stream: Stream, batch: _NewValues, size_max: int, left: int) -> Appended:
     """Append *batch*. The stream may grow by at most *left* bytes, and up to *size_max*."""
     size, dropped, memory, stored = stream.size, stream.dropped, stream.memory, stream.stored
     # Each lease can add its offset, and snapshots hold only numbers of 64 bits.
-    first = min(stream.end + news.missing, max(stream.end, 2 * OFFSET_MAX))
+    first = min(stream.end + batch.missing, max(stream.end, 2 * OFFSET_MAX))
     if first > stream.end:
         stream.skip_to(first)
     if stream.sources is not None:
-        for source, count in news.sources:
+        for source, count in batch.sources:
             stream.sources.extend(source, first, count)
             first += count
-    stream.extend(news.values)
+    stream.extend(batch.values)
     stream.trim(min(size_max, size + max(0, left)))
     stream.store_buffer(state.store)
     state.bytes_used += stream.memory - memory
     state.disk.bytes_used += stream.stored - stored
-    return Appended(len(news.values), stream.dropped - dropped)
+    return Appended(len(batch.values), stream.dropped - dropped)
 
 
-def _forward(state: State, task: Task, sources: Sources, news: _News) -> None:
+def _forward(state: State, task: Task, sources: Sources, batch: _NewValues) -> None:
     """Append *batch* to the output of the workflows to which *task* forwards its output."""
     for receiver in forwarding.receivers(state, task):
         left = quota.left_for_output(state)
-        renamed = [(receiver.source_for(sources, each), count) for each, count in news.sources]
-        news = _News(news.missing, news.values, renamed)
+        renamed = [(receiver.source_for(sources, source), count) for source, count in batch.sources]
+        batch = _NewValues(batch.missing, batch.values, renamed)
         forwarding.before_change(state, receiver.task)
         output = _output_of(state, receiver.run)
         sources, end = step_output.sources_of(state, receiver.run, output), output.end
-        _append(state, output, news, OUTPUT_BYTES_MAX, left)
+        _append(state, output, batch, OUTPUT_BYTES_MAX, left)
         output.start += output.end - end  # The offsets of a run count only its own values.
         forwarding.after_change(state, receiver.task)

@@ -22,7 +22,7 @@ def check(state: State) -> Iterator[str]:
 
 def _queues(state: State) -> Iterator[str]:
     """A queue exists if it has tasks, overruns or settings, or is paused. Its counts are right."""
-    queues, archived = state.tables.queues, state.of(Archive).each_class()
+    queues, archived = state.tables.queues, state.of(Archive).class_of_each_task()
     tasks: dict[str, list[Task]] = {each.queue: [] for each in archived}
     for task in state.tables.listing:
         tasks.setdefault(task.spec.queue, []).append(task)

@@ -33,7 +33,7 @@ def _counters(state: State) -> Iterator[str]:
     """The counters and the listing match the tables."""
     tables = state.tables
     tally = tables.tally
-    archived = state.of(Archive).each_class()
+    archived = state.of(Archive).class_of_each_task()
     counted = Counter(task.status for task in tables.tasks.values())
     counted.update(each.status for each in archived)
     for status, number in tally.by_status.items():
@@ -178,7 +178,7 @@ def _overruns(state: State) -> Iterator[str]:
 
 def _dead(state: State) -> Iterator[str]:
     """The dead letters are the failed tasks, in order and counted correctly."""
-    tables, archived = state.tables, state.of(Archive).each_class()
+    tables, archived = state.tables, state.of(Archive).class_of_each_task()
     failed = [task for task in tables.listing if is_dead_letter(task)]
     if list(tables.dead) != sorted(failed, key=by_sort_key):
         yield "the dead letters do not match the failed tasks in order"

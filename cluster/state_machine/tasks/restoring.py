@@ -32,7 +32,7 @@ def restore(state: State, task: Task) -> None:
     """
     if not _is_archived(state, task):
         return
-    number, position, _ = lookups.carried(state, task.id)[-1]
+    number, position, _ = lookups.carried_rows(state, task.id)[-1]
     plain = task.spec.plain
     spec = task.spec = state.specs.find(plain) or state.open_spec(plain)
     for neighbour in spec.tables.listing.insert(task):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.cluster.state_machine.model import AHEAD_TYPES_MAX
+from quorate.cluster.state_machine.model import PREFETCH_TYPES_MAX
 
 # These bounds hold for short types.
 WORK_SECONDS: Final = 0.05  # The worker asks for as many tasks as it can start in this time.
@@ -69,7 +69,7 @@ class Ahead:
         tasks = self._tasks_for(runs, before, factor)
         if not tasks:
             self.wanted.pop(type_, None)
-        elif before or len(self.wanted) < AHEAD_TYPES_MAX:
+        elif before or len(self.wanted) < PREFETCH_TYPES_MAX:
             self.wanted[type_] = tasks
         self.has_changed |= self.wanted.get(type_, 0) != before
         if factor == LONGER and type_ in self.wanted:

@@ -36,7 +36,7 @@ def _stale_rows_accepted(stack: ExitStack) -> None:
             else []
         )
 
-    replace(stack, lookups, "carried", lambda _original: carried)
+    replace(stack, lookups, "carried_rows", lambda _original: carried)
 
 
 @planted("newer-blocks-unchecked", removes="a lookup covers only older blocks", profile=_PROFILE)

@@ -41,15 +41,15 @@ def _messages_recorded_without_task(stack: ExitStack) -> None:
 
 @planted("floods-displace-records", removes=rules.KEPT, profile=PROFILE)
 def _floods_displace_records(stack: ExitStack) -> None:
-    def oldest(room: trail.Room) -> trail.Record:
+    def oldest(room: trail.ActionLog) -> trail.Record:
         return min(own[0] for own in room.by_caller.values())
 
-    replace(stack, trail.Room, "first_to_go", lambda _original: oldest)
+    replace(stack, trail.ActionLog, "first_to_go", lambda _original: oldest)
 
 
 @planted("trail-unbounded", removes=rules.BOUNDED, profile=PROFILE)
 def _trail_unbounded(stack: ExitStack) -> None:
-    replace(stack, trail, "ROOM_BYTES", lambda _original: 1 << 60)
+    replace(stack, trail, "ACTION_BYTES_MAX", lambda _original: 1 << 60)
 
 
 @planted("audit-retention-ignored", removes=rules.EXPIRING, profile=PROFILE)

@@ -13,7 +13,7 @@ from typing import Any
 from quorate.chaos.simulation.invariants.entries import Answered, Finding
 from quorate.cluster.state_machine import event_dates
 from quorate.cluster.state_machine.audit.recording import Audited, SetAuditRetention
-from quorate.cluster.state_machine.audit.trail import RETENTION_MS, ROOM_BYTES, Record, Trail
+from quorate.cluster.state_machine.audit.trail import ACTION_BYTES_MAX, RETENTION_MS, Record, Trail
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit
@@ -85,10 +85,10 @@ class AuditPromises:
         gone = [each for number, each in before.items() if number not in self._kept]
         early = [each for each in gone if each.wall_ms > expired_ms]
         for action in dict.fromkeys(each.action for each in (*new, *early)):
-            if sum(r.size for r in self._kept.values() if r.action == action) > ROOM_BYTES:
+            if sum(r.size for r in self._kept.values() if r.action == action) > ACTION_BYTES_MAX:
                 yield BOUNDED, f"those of {action} do not"
             offered = [each for each in (*before.values(), *new) if each.action == action]
-            is_full = sum(each.size for each in offered) > ROOM_BYTES
+            is_full = sum(each.size for each in offered) > ACTION_BYTES_MAX
             ((busiest, _),) = Counter(each.by for each in offered).most_common(1)
             for each in early:
                 if each.action == action and not (is_full and each.by == busiest):

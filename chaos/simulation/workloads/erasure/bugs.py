@@ -54,12 +54,12 @@ def _erasure_leaves_blocks(stack: ExitStack) -> None:
 
 @planted("erasure-leaves-statistics", removes=rules.STATE, profile=PROFILE)
 def _erasure_leaves_statistics(stack: ExitStack) -> None:
-    replace(stack, remnants, "_statistics", constant(()))
+    replace(stack, remnants, "_remove_statistics", constant(()))
 
 
 @planted("erasure-leaves-periods", removes=rules.STATE, profile=PROFILE)
 def _erasure_leaves_periods(stack: ExitStack) -> None:
-    replace(stack, remnants, "_unique_periods", constant(()))
+    replace(stack, remnants, "_forget_unique_periods", constant(()))
 
 
 @planted("erasure-leaves-packs", removes=rules.FILES, profile=PROFILE)

@@ -103,7 +103,7 @@ def _change_offsets(stack: ExitStack, choose: Callable[[int, int], int]) -> None
         offset = choose(command.offset, stream.end - stream.start)
         return original(stream, dataclasses.replace(command, offset=offset), run)
 
-    wrap(stack, appending, "_news", news)
+    wrap(stack, appending, "_new_values", news)
 
 
 def _before_first_batch(

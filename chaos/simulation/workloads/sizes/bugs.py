@@ -41,7 +41,7 @@ def _sealing_outruns_eviction(stack: ExitStack) -> None:
 
 @planted("sealing-never-rests", removes="rows outgrow their tasks slowly", profile=_FULL)
 def _sealing_never_rests(stack: ExitStack) -> None:
-    replace(stack, sealing, "_rest", constant(None))
+    replace(stack, sealing, "_pause", constant(None))
 
 
 @planted("all-taken-for-damaged", removes="only damaged tasks match the filter", profile=_PROFILE)
@@ -56,7 +56,7 @@ def _oversized_rewritten(stack: ExitStack) -> None:
 
 @planted("oversized-kept", removes="an oversized block gives up its rows", profile=_UPGRADED)
 def _oversized_kept(stack: ExitStack) -> None:
-    replace(stack, removals, "_restoring", constant(None))
+    replace(stack, removals, "_plan_restore", constant(None))
 
 
 @planted("upkeep-error-is-fatal", removes="failed upkeep does not stop a node", profile=_PROFILE)

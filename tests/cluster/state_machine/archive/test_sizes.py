@@ -131,7 +131,7 @@ def test_a_block_that_is_smaller_than_its_tasks_causes_no_pause_on_a_full_disk()
 
     assert driver.is_archived("later0")
     assert disk_quota.excess(driver.machine.state) > 0
-    assert not driver.archive.rests_until_ms
+    assert not driver.archive.paused_until_ms
 
 
 def test_a_task_is_not_archived_early_with_those_that_ended_before_it():
