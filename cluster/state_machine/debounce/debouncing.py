@@ -41,14 +41,14 @@ _US_PER_SECOND: Final = 1_000_000
 
 
 class Forecast:
-    """Finds out what the debounced submissions of one command will do. It changes nothing."""
+    """Predicts what the debounced submissions of one command will do. It changes no state."""
 
     def __init__(self, state: State) -> None:
         self._state = state
         self._ranks: dict[Slot, Rank] = {}  # Of the keys that the command has changed so far.
-        self.replacing: list[NewTask] = []
-        self.memory = 0  # What must be free for these and for new records.
-        self.stored = 0
+        self.replacing: list[NewTask] = []  # The submissions that will replace a task's data.
+        self.memory = 0  # The bytes of memory that these and the records of new keys will need.
+        self.stored = 0  # The bytes by which the stored bodies will grow.
 
     def refusal(self, new: NewTask, known: Task | NewTask | None) -> Refused | None:
         """Why *new* is refused. *known* is the earlier task with its id, which it must repeat."""
@@ -94,7 +94,7 @@ class Forecast:
 
 
 def earlier_ids(state: State, news: Sequence[NewTask]) -> list[str]:
-    """The tasks with which the outdated ones of *news* will be answered. They may be archived."""
+    """The ids of the tasks, possibly archived, that outdated submissions get as their reply."""
     ids = []
     debounced = [new for new in news if new.extras is not None and new.extras.debounce is not None]
     for new in state.of(OptionsByType).apply(tuple(debounced)):
@@ -168,14 +168,14 @@ def _rank_after(state: State, new: NewTask, newest: Rank | None) -> Rank | None:
         return rank
     is_same_version = rank.version == newest.version
     if is_same_version and new.id == newest.submission_id and debounce.made_us is None:
-        return None
+        return None  # The newest submission was delivered again.
     if rank.version is not None and newest.version is not None:
         is_later = debounce.made_us is None or made_us > newest.seen_us
         is_wanted_again = is_same_version and newest.is_abandoned and is_later
         return rank if rank.version > newest.version or is_wanted_again else None
     if newest.made_us > now_us + DEBOUNCE_AHEAD_US:  # The clocks have been set back since.
         return rank
-    if debounce.made_us is None:
+    if debounce.made_us is None:  # Without a time of its own, the last to arrive is the newest.
         return Rank(rank.version, max(made_us, newest.made_us + 1), new.id)
     return rank if (made_us, new.id) > (newest.made_us, newest.submission_id) else None
 
@@ -190,7 +190,7 @@ def _remember(state: State, new: NewTask, record: DebounceKey) -> None:
     if new.id > record.last_alias and tail_of(new.id) == tail_of(record.slot[1]):
         record = record._replace(first_alias=record.first_alias or new.id, last_alias=new.id)
     debounce, rank = _options_of(new), record.rank
-    # `Forecast` need not follow this: an abandoned version with a later time has added a task.
+    # `Forecast` can ignore `seen_us`: a later submission of an abandoned version adds a task.
     if debounce.version == rank.version and (debounce.made_us or 0) > rank.seen_us:
         record = record._replace(rank=rank._replace(seen_us=debounce.made_us or 0))
     state.of(DebounceKeys).put(record)
@@ -204,7 +204,7 @@ def _due_ms(state: State, task: Task, debounce: Debounce) -> int:
 
 
 def _replace(state: State, task: Task, new: NewTask) -> None:
-    """Give *task* the data and options of *new*. After its longest wait, it keeps its place."""
+    """Give *task* the data and options of *new*. Once `max_ms` is over, it is delayed no more."""
     now_ms, ttl_ms = state.now.wall_ms, new.spec.policy.ttl_ms
     task.run_at_ms = due_ms = _due_ms(state, task, _options_of(new))
     task.expires_at_ms = None if ttl_ms is None else max(now_ms, due_ms) + ttl_ms

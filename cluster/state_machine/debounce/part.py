@@ -38,7 +38,8 @@ class Merged(NamedTuple):
 class GetMerged(Query[Merged | None]):
     """The task for an *alias*: the id that an outbox has given to a debounced submission.
 
-    An alias begins with its time and ends like its key, so the cluster need not keep each one.
+    An alias begins with the time of the submission, and ends with the last digits of the debounced
+    key. So the cluster finds the task without storing every alias.
     """
 
     alias: str
@@ -47,7 +48,7 @@ class GetMerged(Query[Merged | None]):
 
 @answers(GetMerged, scope=no_queue, hides=Hides.ANSWER)
 def get_merged(state: State, query: GetMerged) -> Merged | None:
-    """None until this or a later submission has arrived, and if several queues may have it."""
+    """None if neither this nor a later submission has arrived, or if several keys match."""
     records = state.of(DebounceKeys).ending_like(query.alias).values()
     found = [each for each in records if each.last_alias >= query.alias]
     if len(found) != 1:
@@ -56,8 +57,9 @@ def get_merged(state: State, query: GetMerged) -> Merged | None:
     task = state.task(record.task_id)
     is_id_reused = task is not None and task.number != record.task_number
     has_joined = "" < record.first_alias <= query.alias
-    is_meant = not is_id_reused and (has_joined or not query.must_have_joined)
-    return Merged(record.task_id, record.slot[0]) if is_meant else None
+    if is_id_reused or (query.must_have_joined and not has_joined):
+        return None
+    return Merged(record.task_id, queue=record.slot[0])
 
 
 def _dump(state: State) -> Contents:

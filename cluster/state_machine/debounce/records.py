@@ -1,6 +1,6 @@
 """What the cluster remembers of each debounced key. `debounce/debouncing.py` has the rules.
 
-A record has no data, and names neither a tenant nor the caller's key: it has only their digest.
+A record has no task data. It contains only a digest of the tenant and of the caller's key.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.sorted_records import Ordered
 REMEMBERED_MS: Final = 3_600_000
 DEAD_REMEMBERED_MS: Final = 14 * 86_400_000
 
-Slot = tuple[str, str]  # Queue and ordering key.
+Slot = tuple[str, str]  # Identifies a debounced key: its queue and its ordering key.
 
 
 class Rank(NamedTuple):
@@ -39,8 +39,8 @@ class DebounceKey(NamedTuple):
     rank: Rank
     task_id: str
     task_number: int  # A later task may reuse the id.
-    last_alias: str = ""  # The highest id of a submission that ends like the key.
-    until_ms: int | None = None  # None while the task is unfinished.
+    last_alias: str = ""  # The highest submission id that has the key's tail: see `tail_of`.
+    until_ms: int | None = None  # When the record expires. None while the task is unfinished.
     first_alias: str = ""  # The first `last_alias` since the task was added.
     replaced_arrival: int = 0  # `State.newest_arrival` when the task last got new data.
 
@@ -51,7 +51,7 @@ def slot_of(task: Task | NewTask) -> Slot:
 
 
 def tail_of(text: str) -> str:
-    """The digits that a key has in common with the ids that an outbox gives its submissions."""
+    """The last digits of a key or an id. An outbox gives a submission an id with its key's tail."""
     return text[-DEBOUNCE_TAIL:]
 
 
@@ -64,7 +64,7 @@ def _by_task(record: DebounceKey) -> int:
 
 
 class DebounceKeys:
-    """The records of all keys."""
+    """The records of all debounced keys. `expiring` has exactly those with an `until_ms`."""
 
     __slots__ = ("_all", "_by_tail", "expiring")
 
@@ -89,14 +89,14 @@ class DebounceKeys:
         return self.ending_like(slot[1]).get(slot)
 
     def of_newest(self, task: Task) -> DebounceKey | None:
-        """The record of the key of *task*, if that is debounced and has no newer task."""
+        """The record of the key of *task*, if the key is debounced and has no newer task."""
         if task.extras is None or task.extras.debounce is None:
             return None
         record = self.find(slot_of(task))
         return record if record is not None and record.task_number == task.number else None
 
     def is_replaced_after(self, task: Task, arrival: int) -> bool:
-        """Whether *task* has its key's newest data, and got that in place of older data since."""
+        """Whether *task* is the newest of its key, and its data was replaced after *arrival*."""
         record = self.of_newest(task)
         return record is not None and record.replaced_arrival > arrival
 

@@ -1,4 +1,4 @@
-"""What `DiskUse` must contain, from a full scan. For tests only."""
+"""The invariants of `DiskUse`, checked by a full scan. For tests only."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The members' disk quotas: their command, and their section of a snapshot."""
+"""The disk quotas of the cluster's members: the command that sets one, and the snapshot section."""
 
 from __future__ import annotations
 

@@ -48,7 +48,7 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
     """Replace a queue's settings, and lease the tasks that may start now.
 
     Refused: UPGRADE_PENDING before state machine version 3; QUEUES_FULL when too many queues have
-    settings; as `owners.claim`.
+    settings; and any refusal of `claim` (`owners/records.py`).
     """
     if state.machine_version < FLOW_CONTROL_FROM:
         return _limits_unavailable(state)
@@ -102,14 +102,13 @@ def set_limit(state: State, command: SetLimit) -> SettingsChanged | Refused:
     """Create or replace a limit, and lease the tasks that may start now.
 
     Refused: UPGRADE_PENDING before state machine version 3; LIMITS_FULL when there are too many
-    limits; as `owners.claim`.
+    limits; and any refusal of `claim` (`owners/records.py`).
     """
     if state.machine_version < FLOW_CONTROL_FROM:
         return _limits_unavailable(state)
     if command.only_if_missing and state.machine_version < OWNERS_FROM:
         return too_early(state.machine_version, "an owner", OWNERS_FROM)
-    key = command.name
-    known = state.flow.by_key.get(key)
+    known = state.flow.by_key.get(command.name)
     if known is not None and command.only_if_missing:
         return SettingsChanged(command.name, is_duplicate=True)
     owners = claim(
@@ -123,7 +122,7 @@ def set_limit(state: State, command: SetLimit) -> SettingsChanged | Refused:
         return owners
     reply = _replace_limit(state, command, known)
     if not isinstance(reply, Refused):
-        set_owners(state, state.flow.by_key[key], owners)
+        set_owners(state, state.flow.by_key[command.name], owners)
     return reply
 
 
@@ -143,7 +142,6 @@ def _replace_limit(
     state: State, command: SetLimit, known: Limit | None
 ) -> SettingsChanged | Refused:
     flow = state.flow
-    key = command.name
     if known is not None and known.settings == command.settings:
         return SettingsChanged(command.name, is_duplicate=True)
     if known is None and len(flow.by_key) >= LIMITS_MAX:
@@ -153,7 +151,7 @@ def _replace_limit(
             ("limits_full", LIMITS_MAX),
         )
 
-    limit = Limit(key, command.settings)
+    limit = Limit(command.name, command.settings)
     if known is not None:
         flow.remove(known)
         limit.owners = known.owners
@@ -167,7 +165,7 @@ def _replace_limit(
         for name, units in spec.limits:
             if name == command.name:
                 _count(state, limit.limiter(spec.tenant), units)
-    _ask_again(state, key)
+    _ask_again(state, command.name)
     state.emit_cluster_event("limit_changed", error=f"limit {command.name}")
     return SettingsChanged(command.name, is_new=known is None)
 
@@ -182,21 +180,25 @@ def _replace_limit(
 )
 def delete_limit(state: State, command: DeleteLimit) -> SettingsChanged | Refused:
     """Delete a limit, and lease the tasks that may start now."""
-    key = command.name
-    limit = state.flow.by_key.get(key)
+    limit = state.flow.by_key.get(command.name)
     if limit is None:
         return unknown_limit(command.name)
     state.flow.remove(limit)
     pauses.drop_all(state, limit)
-    _ask_again(state, key)
+    _ask_again(state, command.name)
     state.emit_cluster_event("limit_deleted", error=f"limit {command.name}")
     return SettingsChanged(command.name)
 
 
 def limit_queue(state: State, queue: Queue) -> None:
     """Rebuild the limiters that enforce a queue's own limits and its per-tenant limits."""
-    settings, former, former_of_tenants = queue.settings, queue.limiter, queue.tenant_limiters or {}
-    state.flow.retire([*([] if former is None else [former]), *former_of_tenants.values()])
+    settings = queue.settings
+    former = queue.limiter
+    former_of_tenants = queue.tenant_limiters or {}
+    if former is not None:
+        state.flow.retire([former, *former_of_tenants.values()])
+    else:
+        state.flow.retire(former_of_tenants.values())
     queue.limiter = queue.tenant_limiters = None
     if settings.max_concurrency is not None or settings.rate is not None:
         key = ("queue", queue.name, "")
@@ -248,7 +250,7 @@ def recount_tenants(state: State) -> None:
 
 
 def _line_up_anew(state: State) -> None:
-    """With weights, each queue has a line of its own at a limiter."""
+    """Re-sort the waiters of all limiters. With weights, a limiter has one line for each queue."""
     for partition in state.ready.partitions.values():
         for waiter in (partition, *partition.every()):
             waiter.keep_in_line()

@@ -29,7 +29,7 @@ class SetQueue(Command[SettingsChanged | Refused]):
     queue: str
     settings: QueueSettings
     namespace: str = DEFAULT_NAMESPACE
-    # The modules that declare this: see `owners/records.py`.
+    # The modules of the user's program that declare these settings: see `owners/records.py`.
     owners: tuple[str, ...] = field(default=(), metadata={"since": 4})
 
 
@@ -41,9 +41,9 @@ class SetLimit(Command[SettingsChanged | Refused]):
     name: str
     settings: LimitSettings
     namespace: str = DEFAULT_NAMESPACE
-    # The modules that declare this: see `owners/records.py`.
+    # The modules of the user's program that declare these settings: see `owners/records.py`.
     owners: tuple[str, ...] = field(default=(), metadata={"since": 4})
-    # Whether to leave a limit that exists as it is.
+    # If true, an existing limit stays unchanged.
     only_if_missing: bool = field(default=False, metadata={"since": 4})
 
 

@@ -102,11 +102,13 @@ def _waiters(state: State) -> Iterator[str]:
 
 
 def _lines(state: State) -> Iterator[str]:
-    """Each waiter is in its place in the line or is unsorted, and no line is half open."""
+    """Each waiter is at its place in a line or in `unsorted`, and no line is still being opened."""
     for limiter in _all_limiters(state):
         by_key: defaultdict[Queue | None, list[tuple[int, Waiter]]] = defaultdict(list)
         by_turn: defaultdict[Queue, dict[Waiter, None]] = defaultdict(dict)
-        for waiter in [each for each, wait in limiter.waiters.items() if wait == (1, True)]:
+        for waiter, (units, is_closed) in limiter.waiters.items():
+            if units != 1 or not is_closed:
+                continue
             key, queue = waiter.next_line_key(), waiter.next_line_queue()
             if key is not None:
                 by_key[queue].append((key, waiter))

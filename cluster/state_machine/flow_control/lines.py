@@ -1,4 +1,7 @@
-"""Finds the front of a limiter's lines, so that a freed unit need not concern all its waiters.
+"""Opens a limiter for its waiters one by one, so that freeing a unit need not visit all of them.
+
+A *waiter* is a group of pending tasks that need the same limiters. A limiter keeps the blocked
+waiters that need one unit in *lines*, in scheduling order (see `records/limiters.py`).
 
 Many tags, queues or types may wait for one limit. If a freed unit opened the limiter for them all,
 the next lease would close it for them all again. So a scheduler pass opens each line from the
@@ -32,11 +35,11 @@ class LimitLine:
 
     @abstractmethod
     def first_order(self) -> int | None:
-        """The `TaskList.order` at which the front must open; None if no unit or waiter is left."""
+        """The `TaskList.order` of the first waiter; None if no unit is free or no waiter left."""
 
     @abstractmethod
     def open_front(self) -> list[Waiter]:
-        """Open the front that `first_order` has found. Return the waiters that may start now."""
+        """Open the limiter for the waiters that `first_order` found. Return those now unblocked."""
 
 
 class PlainLine(LimitLine):
@@ -59,7 +62,8 @@ class TenantLine(LimitLine):
     """The waiters of one queue, in the order of its tenants' turns.
 
     That order changes with each lease. So the waiters are not sorted, but found by a walk through
-    the lists of the queue. If too many of those wait for something else, the whole line opens.
+    the lists of the queue. If the walk passes too many lists that are not in this line, the whole
+    line opens instead.
     """
 
     __slots__ = ("_queue", "_steps_left", "_walk")
@@ -88,7 +92,7 @@ class TenantLine(LimitLine):
         return self.limiter.update(front, self.now_ms)
 
     def ahead_of(self, order: int) -> list[Waiter]:
-        """At least the waiters with a task before *order* whose tenant may start one."""
+        """The waiters with a task before *order* whose tenant may start one, and perhaps others."""
         found: dict[Waiter, None] = {}
         while (task_list := self._walk.task_list()) is not None and self._walk.order() < order:
             if not self._steps_left:
@@ -114,7 +118,7 @@ class TenantLine(LimitLine):
 
 
 def waiters_of(task_list: TaskList) -> list[Waiter]:
-    """A task list and all that contains it. Each waits for some of the limiters of its tasks."""
+    """A task list and the waiters that contain it. Each waits for some of the tasks' limiters."""
     offered = task_list.offered_in()
     found: list[Waiter] = [offered, offered.partition]
     if isinstance(task_list, Lane):

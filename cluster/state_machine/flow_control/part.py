@@ -55,7 +55,7 @@ def _load_limit_rates(loading: Loading, *rows: Row) -> None:
 
 
 def _lines(state: State) -> Iterator[Row]:
-    """The limiters at which functions have turns."""
+    """The limiters that have given functions (workflow steps) a turn to start in the future."""
     for limit in state.flow.listing:
         for tenant, limiter in sorted(limit.limiters.items(), key=_by_tenant):
             if limiter.line_ms() > state.flow.now_ms:
@@ -74,7 +74,7 @@ def _queues(state: State, tables: Tables) -> Iterator[Row]:
     """Each queue's settings and fair scheduling counters, unless it has neither."""
     clock = tables.queues.turns.clock
     if clock and not tables.queues.by_name and state.machine_version >= ROUND_ROBIN_FROM:
-        yield None, None, clock, 0, 0
+        yield None, None, clock, 0, 0  # There is no queue whose row could store the clock.
     for queue in tables.queues:
         if clock or queue.settings != NO_SETTINGS:
             rates = _rates(state, {} if queue.limiter is None else {None: queue.limiter})
@@ -84,7 +84,7 @@ def _queues(state: State, tables: Tables) -> Iterator[Row]:
 
 def _load_queues(loading: Loading, *rows: Row) -> None:
     state = loading.state
-    there = loading.state.tables.queues
+    there = state.tables.queues
     for name, settings, clock, served, free_from in rows:
         there.turns.clock = clock
         if name is None:
@@ -127,7 +127,7 @@ def _tenant_rates(state: State, tables: Tables) -> Iterator[Row]:
 def _load_tenant_rates(loading: Loading, *rows: Row) -> None:
     state = loading.state
     for name, tenant, free_from in rows:
-        limiter = tenant_limiter(loading.state.tables.queues.open(name), tenant)
+        limiter = tenant_limiter(state.tables.queues.open(name), tenant)
         limiter.free_from = free_from
         state.flow.settle(limiter)
 
@@ -148,7 +148,7 @@ def _last_sort_keys(state: State) -> Iterator[Row]:
 
 
 def _load_last_sort_keys(loading: Loading, *rows: Row) -> None:
-    """Tasks must be loaded first: they keep tenants' limiters."""
+    """Tasks must be loaded first, because a tenant's limiter is stored only while it is in use."""
     state = loading.state
     for (scope, _, name, tenant), sort_key in rows:
         if scope == "limit":
@@ -214,7 +214,7 @@ LIMITS = Part(
     check=check,
     bytes_used=None,
 )
-# What `savings.py` remembers. It is stored in the limiters.
+# `Limiter.last_sort_key`, by which `savings.py` finds out whether a task was overtaken.
 SAVINGS = Part(
     records=None,
     sections=(

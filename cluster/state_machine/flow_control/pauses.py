@@ -36,13 +36,13 @@ from quorate.cluster.state_machine.state import State
 
 
 class PauseSubject(NamedTuple):
-    """What an event about a pause names. Events are stored, so the text is frozen."""
+    """The limit and the tenant in an event about a pause. Events store the text, so it is fixed."""
 
     name: str
     tenant: str | None
 
     def to_text(self) -> str:
-        """The text for the event, which may cut it off."""
+        """The text for the event. The event may truncate it."""
         of_tenant = f" of the tenant {self.tenant}" if self.tenant else ""
         return f"limit {self.name}{of_tenant}"
 
@@ -53,7 +53,7 @@ class PauseSubject(NamedTuple):
 
 
 def begin(state: State, task: Task, name: str, duration_ms: int, of_step: Limits) -> Refused | None:
-    """Pause a limit of *task* or of its function. A pause that lasts longer is not shortened."""
+    """Pause a limit that *task* or its step uses. A pause that lasts longer is not shortened."""
     spec = task.spec
     own = dict(spec.limits + of_step)
     if name not in own:
@@ -90,7 +90,8 @@ def resume_limit(state: State, command: ResumeLimit) -> Noted | Refused:
         pause for tenant, pause in limit.pauses.items() if command.tenant in (None, tenant)
     )
     for pause in ended:
-        limit.limiter(pause.tenant or None).line_until = 0  # Its turns were after the pause.
+        # The turns that waiting functions were given lie after the pause, so they are dropped.
+        limit.limiter(pause.tenant or None).line_until = 0
         _end(state, limit, pause)
     if ended:
         state.emit_cluster_event(

@@ -1,7 +1,4 @@
-"""Queries about limits, and their answers.
-
-They follow the conventions in `state_machine/queries.py`.
-"""
+"""Queries about limits, and their results. `state_machine/queries.py` has the conventions."""
 
 from __future__ import annotations
 
@@ -36,7 +33,7 @@ class LimitView(NamedTuple):
     pauses: int = 0  # How many pauses the limit has: 1 at most, unless it is per tenant.
     # The end of the pause that concerns no single tenant, in calendar time.
     paused_until_ms: int | None = None
-    paused_tenants: tuple[tuple[str, int], ...] = ()  # The first by name, with the end of each.
+    paused_tenants: tuple[tuple[str, int], ...] = ()  # The first few by name, with their end times.
     waiting: int = 0  # The pending tasks that list the limit, unless they wait for a key.
 
 
@@ -117,8 +114,9 @@ def list_page(state: State, query: ListLimits) -> LimitPage:
             is_more = True
             break
         found.append(limit)
-    awaited = max(1, sum([limit.name in state.flow.sub_queues for limit in found]))
-    views = [_view(state, limit, query.sees, LANES_MAX // awaited) for limit in found]
+    with_waiting_tasks = sum([limit.name in state.flow.sub_queues for limit in found])
+    lanes_max = LANES_MAX // max(1, with_waiting_tasks)
+    views = [_view(state, limit, query.sees, lanes_max) for limit in found]
     return LimitPage(tuple(views), views[-1].name if is_more else None)
 
 

@@ -1,9 +1,11 @@
-"""Finds the task for which units are saved, without looking at all that wait for the limit.
+"""Finds the *saver*, the earlier task for which a limit's free units are saved (`savings.py`).
 
-It changes nothing, and its answers do not depend on which lists a pass has hidden or opened.
+The search does not visit all tasks that wait for the limit. It changes nothing, and its results do
+not depend on which lists the scheduler pass has hidden or opened.
+
 `savings.py` decides about each candidate. At a per-tenant limit, the candidates are the first tasks
-of all lanes. At a shared limit, each sub-queue has one: its first task that nothing of its own
-tenant holds back.
+of all lanes. At a shared limit, each sub-queue has one candidate: its first task that no per-tenant
+reason holds back. `records/ready/sub_queues.py` explains lanes, sub-queues and bundles.
 """
 
 from __future__ import annotations
@@ -32,14 +34,15 @@ SEARCHES_MAX = 1  # After this many searches at a shared limit, all its savers a
 
 
 class Findings:
-    """What searches have found since the last lease. It saves time, and changes no answer."""
+    """A cache of what searches have found since the last lease. It changes no result."""
 
     __slots__ = ("latest", "savings", "searches")
 
     def __init__(self) -> None:
         self.latest: Saving | None = None  # It is tried first: many tasks yield to one saver.
-        self.searches: dict[Limiter, int] = {}
-        # Those against a task behind all others, by its units of the limiter and of all limits.
+        self.searches: dict[Limiter, int] = {}  # How often each limiter was searched.
+        # All savings against a task that is behind all others. The key is the limiter, the units
+        # that the task needs of that limiter, and the units that it needs of all limits.
         self.savings: dict[tuple[Limiter, int, int], list[Saving]] = {}
 
 
@@ -95,7 +98,10 @@ def _shared_saving(state: State, task: Task, findings: Findings) -> Saving | Non
 
 
 def _search(state: State, claim: Claim, findings: Findings) -> Saving | None:
-    """A search takes as long as there are queues with tenants, and each of them may need one."""
+    """Find a saving at a shared limit. Repeated searches share one list of all its savings.
+
+    The cost of a search grows with the number of queues with tenants, and each may need a search.
+    """
     limiter = claim.limiter
     count = findings.searches[limiter] = findings.searches.get(limiter, 0) + 1
     if count <= SEARCHES_MAX:
@@ -129,7 +135,7 @@ def _repeated(state: State, likely: Saving | None, claim: Claim) -> Saving | Non
 
 
 def _savings_at(state: State, claim: Claim) -> list[Saving]:
-    """At least one of the savings against *claim* if there is any; all, if it `is_last`."""
+    """Savings against *claim*: all of them if `claim.is_last`, else at least one if any exists."""
     found = [savings.saving_by_suspect(state, each, claim) for each in state.ready.suspects]
     limiter = claim.limiter
     if limiter.rate is not None or not limiter.has_room(claim.units + limiter.largest):
@@ -139,7 +145,7 @@ def _savings_at(state: State, claim: Claim) -> list[Saving]:
 
 
 def _first(found: list[Saving]) -> Saving | None:
-    """The same saving on every node, although the order of *found* differs."""
+    """The saving with the earliest saver. The order of *found* may differ between nodes."""
     return min(found, key=_by_saver) if found else None
 
 
@@ -148,7 +154,7 @@ def _by_saver(saving: Saving) -> int:
 
 
 def _waiters_ahead(state: State, claim: Claim) -> list[tuple[Waiter, int]]:
-    """At least those waiters of the limiter that are ahead of *claim*, with the units they need."""
+    """The limiter's waiters that are ahead of *claim*, and perhaps others, with their units."""
     task, limiter = claim.task, claim.limiter
     waiters: list[Waiter] = []
     for owner, in_order in limiter.sorted_lines.items():
@@ -211,7 +217,7 @@ def _savings_in_bundle(state: State, bundle: Bundle, claim: Claim) -> list[Savin
 def _candidates_ahead(
     state: State, bundle: Bundle, entries: Ordered[BundleEntry], claim: Claim
 ) -> Iterator[Task]:
-    """At least those candidates of these members that are ahead of *claim*."""
+    """The candidates in *entries* that are ahead of *claim*, and perhaps others."""
     last = _end_in(bundle, claim)
     for entry in entries:
         is_behind = True
@@ -266,7 +272,7 @@ def _is_held_alone(state: State, task: Task) -> bool:
 
 
 def _own_lanes_ahead(lanes: TenantBundle, task: Task) -> list[TaskList]:
-    """At least those of a tenant's lanes that are ahead of *task*."""
+    """The lanes of one tenant that are ahead of *task*, and perhaps others."""
     is_sorted = lanes.queue is task.spec.queue_record or not lanes.queue.turns.weighted
     found: list[TaskList] = [*lanes.loose]
     for group in lanes.groups():
@@ -293,7 +299,7 @@ def _former_saving(state: State, task: Task, likely: Saving | None) -> Saving | 
 
 
 def _former_lanes_ahead(bundle: Bundle, claim: Claim) -> list[TaskList]:
-    """Before `ONE_ORDER_FROM`, the first open member stands for all of them."""
+    """The lanes to check before `ONE_ORDER_FROM`. Of the open members, only the first counts."""
     last = _end_in(bundle, claim)
     members: dict[LimitedSubQueue, None] = {}
     for entry in bundle.blocked:

@@ -4,7 +4,7 @@ Otherwise, tasks that need little would starve a task that needs several units o
 several limits at the same moment. This module compares tasks; `saver_search.py` finds the pairs.
 
 Nothing is allocated: the scheduler asks before each lease. So savers cannot deadlock: when no task
-runs, every limit has room, and one of them starts.
+runs, all units are free, and one of the savers starts.
 
 Saved units are idle, so they are saved only where a task could starve:
 
@@ -12,8 +12,8 @@ Saved units are idle, so they are saved only where a task could starve:
   fits into its limits. Unless it needs several units, such a worker must also have a free slot.
 - Each other limit that blocks the saver must have been taken last by a task behind it. A task that
   merely waits for its turn at one limit saves nothing at the others.
-- A start that a rate allows is lost if nobody uses it. So a rate is saved only when the saver has
-  room in all its limits, and only if the rate would not recover until the saver can start.
+- A start that a rate allows is lost if nobody uses it. So a rate is saved only when all the
+  saver's limits have enough free units, and the rate would not recover before the saver can start.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def saving_by(state: State, saver: Task, claim: Claim) -> Saving | None:
 
 
 def saving_by_suspect(state: State, suspects: SubQueue, claim: Claim) -> Saving | None:
-    """Like `saving_by`, for the first of these tasks whose worker was lost. It is ahead of all."""
+    """Like `saving_by` for the first suspect (its worker was lost), which is ahead of all tasks."""
     saver, limiter = first_of(suspects), claim.limiter
     units = units_of(state.flow.limiters_of(saver.spec), limiter)
     is_delayed = units > 1 and not limiter.has_room(claim.units + units)
@@ -82,13 +82,16 @@ def units_at_risk(state: State, saver: Task, claim: Claim) -> int:
     units = units_of(limiters, claim.limiter)
     if not claim.limiter.has_room(claim.units + units):
         return units if has_slot or units > 1 else 0
-    return (
-        units if has_slot and not claim.is_rider and _is_rate_needed(state, limiters, claim) else 0
-    )
+    if has_slot and not claim.is_rider and _is_rate_needed(state, limiters, claim):
+        return units
+    return 0
 
 
 def may_save_against(saver: Task, task: Task) -> bool:
-    """Children with limits must not keep an urgent parent from the units of its queue."""
+    """Whether *saver* is ahead of *task*, unless *task* is an urgent workflow without limits.
+
+    Children with limits must not keep an urgent parent from the units of its queue.
+    """
     return is_ahead(saver, task) and not (task.spec.is_urgent and not task.spec.limits)
 
 
@@ -149,7 +152,7 @@ def first_of(task_list: TaskList) -> Task:
 def _is_blocked(state: State, saver: Task) -> bool:
     if state.machine_version >= ONE_ORDER_FROM:
         return not usage.is_free(state, saver.spec)
-    # Earlier rules ask the indexes, in which a limiter with room may not be reopened yet.
+    # Earlier rules ask the indexes, in which a limiter with free units may not be reopened yet.
     flow = state.flow
     for waiter in lines.waiters_of(list_of(saver)):
         for limiter, units in waiter.limiters if waiter.closed_limiters else ():

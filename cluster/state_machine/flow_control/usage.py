@@ -1,7 +1,9 @@
 """Tracks how many units of each limit are in use. A task holds its units while it is leased.
 
-A freed unit opens its limiter at once for the waiters outside its lines. The next scheduler pass
-opens the lines (`lines.py`). Between passes, a limiter is open for exactly the waiters it admits.
+A *waiter* is a group of pending tasks that need the same limiters (`records/limiters.py`). A freed
+unit opens its limiter at once for the waiters that are in none of its lines. The next scheduler
+pass opens the lines (`lines.py`). Between passes, a limiter is open for exactly the waiters that it
+admits.
 """
 
 from __future__ import annotations
@@ -57,7 +59,8 @@ def take(state: State, task: Task, *, uses_turn: bool = True) -> None:
 def give(state: State, spec: SharedSpec) -> None:
     """Free the units that a task used, because its lease has ended."""
     for limiter, units in state.flow.limiters_of(spec):
-        is_awaited = limiter.give(units)  # This depends on empty partitions, so on the node.
+        # The result may differ between nodes, because snapshots omit empty partitions.
+        is_awaited = limiter.give(units)
         if state.ready.suspects and (is_awaited or state.machine_version >= REOPENING_FROM):
             # Suspects (tasks whose worker was lost) get the freed units first. Otherwise ordinary
             # tasks would starve them.
@@ -108,7 +111,7 @@ def begin_opening(state: State) -> list[lines.LimitLine]:
     """The lines that a scheduler pass must open. Call `end_opening` after the pass."""
     found: list[lines.LimitLine] = []
     for limiter in state.flow.opening:
-        # Unless it opens for all, only open those that have left their line since `reopen`.
+        # Usually, only the waiters that have left their line since `reopen` are opened here.
         is_for_all = _opens_for_all(state, limiter)
         _update(state, limiter, limiter.waiters if is_for_all else limiter.unsorted)
         if state.machine_version < ONE_ORDER_FROM and None not in limiter.sorted_lines:
@@ -147,7 +150,7 @@ def reopen_postponed(state: State) -> None:
 
 
 def _close(state: State, limiter: Limiter) -> None:
-    """Like `reopen`, but open nothing: whether a node gets here depends on `Limiter.largest`."""
+    """Like `reopen`, but only close. `Limiter.largest` differs by node, so not all call this."""
     too_large = [
         each for each in limiter.unsorted if not limiter.has_room(limiter.waiters[each][0])
     ]

@@ -1,8 +1,9 @@
 """Finds and stores the idempotency keys of submissions.
 
 Since state machine version 4, a key matches only in the queues that the submitter may see
-(*visible*). An older record names no queue. Its task tells the queue as long as it is stored. After
-that, the record matches as it did when it was made.
+(*visible*). A record from an older version has no queue, so the queue is taken from its task. If
+that task is no longer stored, the record matches only a submission with the same body, unless the
+submitter may see all queues.
 """
 
 from __future__ import annotations
@@ -56,7 +57,8 @@ def find_key(state: State, idempotency: Idempotency, visible: Patterns) -> Remem
         is_same = is_same_body(remembered.body, idempotency.body)
         if visible is not None:
             queue = remembered.queue or _queue_of(state, remembered.task_id)
-            if not (is_same if queue is None else matches(visible, queue)):
+            is_match = is_same if queue is None else matches(visible, queue)
+            if not is_match:
                 continue
         if is_same or found is None:
             found = remembered
@@ -64,11 +66,12 @@ def find_key(state: State, idempotency: Idempotency, visible: Patterns) -> Remem
 
 
 def remember_key(state: State, new: NewTask, task_id: str, idempotency: Idempotency) -> None:
-    """Store the idempotency key of the submission *new*, whose answer is the task *task_id*."""
+    """Store the idempotency key of the submission *new*, whose reply names the task *task_id*."""
     spec = new.spec
     queue: str | None = None
     if new.extras is not None and new.extras.debounce is not None:
-        queue = spec.queue  # Its task may be gone, and one of a hidden queue may have the id.
+        # The task may have been removed, and a task of a hidden queue may have its id now.
+        queue = spec.queue
     elif state.machine_version >= DUPLICATE_SCOPES_FROM:
         queue = _queue_of(state, task_id) or spec.queue
     slot = slot_of(idempotency.key)

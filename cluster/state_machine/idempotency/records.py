@@ -43,7 +43,8 @@ class Remembered(NamedTuple):
     @property
     def plain(self) -> tuple[Any, ...]:
         """The values to store. As in older releases, the time is that of the default expiry."""
-        values: tuple[Any, ...] = (*self[:3], self.created_ms + REMEMBERED_MS)
+        until_ms = self.created_ms + REMEMBERED_MS
+        values: tuple[Any, ...] = (self.slot, self.body, self.task_id, until_ms)
         return values if self.queue is None else (*values, self.queue)
 
 
@@ -86,7 +87,7 @@ class Keys:
         self.retention_ms = retention_ms
 
     def expiry_ms(self, created_ms: int) -> int:
-        """The wall time from which a key of this age is expired."""
+        """The wall time at which a key that was created at *created_ms* expires."""
         return created_ms if created_ms <= self.expired_ms else created_ms + self.retention_ms
 
     def next_ms(self) -> int | None:

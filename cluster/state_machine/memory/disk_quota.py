@@ -1,6 +1,7 @@
 """The disk quota of tasks: how much is left, and what is evicted when it is used up.
 
-`DiskUse.room` is divided into the same parts as the memory. `quota.py` applies both limits.
+Like the memory, `DiskUse.room` is divided into `PARTS` equal parts, and each threshold is a number
+of these parts. `quota.py` explains the thresholds, and applies both limits.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ def need_of(memory: int, stored: int) -> int:
 def left(state: State, parts: int) -> int:
     """By how much unfinished tasks may grow within this many parts. It may be negative.
 
-    Ended tasks make room, so they matter only while their eviction lags behind.
+    Ended tasks can be evicted, so they matter only while their eviction lags behind.
     """
     room = state.disk.room
     within = room // PARTS * parts - unended(state)
@@ -70,7 +71,7 @@ def refuse(state: State, memory: int, stored: int, parts: int, what: str) -> Ref
 
 
 def limit_text(state: State) -> str:
-    """Names the limit, and the member that it comes from. The error of a task may contain this."""
+    """A text that names the limit and the node that sets it. A task's error may contain it."""
     bytes_max, node = min([(size, node) for node, size in state.disk.quotas.items()])
     return (
         f"all tasks may take {state.disk.room:,} of the {bytes_max:,} that {node} allows "
@@ -81,7 +82,8 @@ def limit_text(state: State) -> str:
 def evicted_archive(state: State) -> tuple[bool, str] | None:
     """The key in `Archive.sizes` whose tasks the leader must evict before any in memory.
 
-    A queue's history counts as a whole, and its archived part is the older one.
+    Queues are ranked as in `disk_use.rank_of`, by their ended tasks in the archive and in memory
+    together. The archived tasks are older, so they are evicted first.
     """
     if not state.of(Archive).tasks or excess(state) <= 0:
         return None
@@ -94,28 +96,26 @@ def evicted_archive(state: State) -> tuple[bool, str] | None:
     if largest is not None and (largest.key[0], -largest.size) < (is_dead, rank):
         return None
     has_others = state.tables.ended.first is not None
-    return (
-        None
-        if is_dead and (has_others or state.of(Store).evictable.count > 0)
-        else (is_dead, queue)
-    )
+    if is_dead and (has_others or state.of(Store).evictable.count > 0):
+        return None  # Dead letters are evicted last.
+    return is_dead, queue
 
 
 def next_evicted(state: State, oldest: Task) -> Task | None:
-    """The first task of the largest history, or *oldest*, which would be evicted to free memory.
+    """The task to evict for disk space: the first of the largest `History`, or else *oldest*.
 
-    What is in no history is not counted by queue, so it competes as if it were one queue.
+    *oldest* is the task that would be evicted to free memory. Ended tasks that are in no history
+    are not counted by queue, so together they compete as if they were one queue.
     """
     disk = state.disk
     largest = disk.ranking.first
     if largest is None or (largest.key[0] and not is_dead_letter(oldest)):
         return oldest
-    ended = -state.of(Archive).tasks
-    ended += sum([n for status, n in state.tables.tally.by_status.items() if status.is_final])
-    values = state.of(Store).evictable
-    memory = (
-        state.bytes_ended - values.memory - state.of(Archive).task_memory
-    ) // ended  # Average.
+    archive, values = state.of(Archive), state.of(Store).evictable
+    ended = sum([n for status, n in state.tables.tally.by_status.items() if status.is_final])
+    ended -= archive.tasks
+    average_memory = (state.bytes_ended - values.memory - archive.task_memory) // ended
     stored = disk.bytes_ended - values.stored - disk.history_bytes
-    rest = need_of(memory * (ended - disk.history_tasks), stored)
-    return oldest if rest > need_of(memory * largest.count, largest.size) else largest.tasks.first
+    outside_histories = need_of(average_memory * (ended - disk.history_tasks), stored)
+    in_largest = need_of(average_memory * largest.count, largest.size)
+    return oldest if outside_histories > in_largest else largest.tasks.first

@@ -1,7 +1,8 @@
-"""Keeps room for notifications. They are never refused, so the tasks that cause them must wait.
+"""Keeps space for notifications, the tasks that the option `notify` submits when a task ends.
 
-Each running task with `notify` may end with a notification of the largest size. Another one starts
-only if all of these fit. Results, deletions and the notifications' own runs are never held back.
+Notifications are never refused, so the tasks that cause them must wait instead. Each running task
+with `notify` may end with a notification of the largest size. Another such task starts only if all
+these notifications would fit. Results, deletions and the runs of notifications are never held back.
 """
 
 from __future__ import annotations
@@ -20,20 +21,20 @@ from quorate.cluster.state_machine.state import State
 # With notifications, unfinished tasks may fill this many sixteenths of a quota. That is more than
 # submissions may, so a full cluster drains, and less than what would evict all dead letters.
 SIXTEENTHS: Final = 13
-# The room for one notification: its record, and its data with a result and an error.
+# The space for one notification: its record, and its data with a result and an error.
 MEMORY_BYTES: Final = 2 << 10
 DISK_BYTES: Final = 84 << 10
 SMALL_META_BYTES: Final = 512  # A `meta` up to this size is never left out.
 
 
 class Notifying:
-    """The notifications that are still to come, and the last one that came."""
+    """How many notifications the running tasks may cause, and which one was submitted last."""
 
     __slots__ = ("newest", "running")
 
     def __init__(self) -> None:
         self.running = 0  # How many tasks with `notify` are leased.
-        self.newest: str | None = None  # Its id.
+        self.newest: str | None = None  # The task id of the newest notification.
 
 
 def holds_back(state: State, task: Task) -> bool:
@@ -44,7 +45,7 @@ def holds_back(state: State, task: Task) -> bool:
     if _has_room(state, running + 1):
         return False
     # Tasks with `notify` may have filled the cluster themselves, and only their ends free it. So
-    # they still run one at a time, for as long as each notification is dealt with.
+    # they still run one at a time, each after the previous notification has ended.
     return running > 0 or unfinished_newest(state) is not None
 
 

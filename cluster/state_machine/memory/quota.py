@@ -33,7 +33,7 @@ _PARTS_UNENDED: Final = 6  # Unfinished tasks may use this many parts.
 # stored.
 _PARTS_DETAILED: Final = 4
 _PARTS_KEPT: Final = disk_quota.PARTS_KEPT
-# A refusal names the keys if they take more than one in this many bytes of the unfinished tasks.
+# A refusal mentions the keys if they take more than 1/_NAMED_PARTS of the unfinished tasks' memory.
 _NAMED_PARTS: Final = 4
 EVICTED: Final = "evicted"  # The reason in the event of a task that is evicted to free memory.
 
@@ -46,7 +46,7 @@ def claim(
     *keys* is the number of new keys. The records that tasks share (`TaskSpec` and `EntryStamp`) are
     not reserved. The function `share` accounts for them later. *later* more bytes must be free,
     but are not reserved either, and so must the memory of new specs with `meta`. The disk needs
-    room for *stored* more bytes.
+    space for *stored* more bytes.
     """
     need = sizes.KEY_BYTES * keys
     with_meta: dict[TaskSpec, None] = {}
@@ -150,7 +150,7 @@ def is_left_for_copy(state: State, size: int) -> bool:
 
 
 def refuse_progress(state: State, need: int, stored: int) -> Refused | None:
-    """A refusal unless the disk has room for a progress report."""
+    """A refusal unless the disk has space for a progress report."""
     return disk_quota.refuse(state, need, stored, _PARTS, "the progress needs")
 
 
@@ -189,7 +189,8 @@ def is_disk_short(state: State) -> bool:
 
 def is_archive_too_large(state: State) -> bool:
     """Whether the archive's summaries leave less than half a part for recently ended tasks."""
-    half, summaries = state.memory_bytes_max // _PARTS // 2, state.of(Archive).task_memory
+    half = state.memory_bytes_max // _PARTS // 2
+    summaries = state.of(Archive).task_memory
     unended = state.bytes_used - state.bytes_ended
     return summaries > half and unended + summaries > half * (2 * _PARTS_KEPT - 1)
 
