@@ -94,15 +94,16 @@ def action_shape(
     more: tuple[Field[Any], ...] = (),
     options: tuple[Field[Any], ...] = (),
     only_with: Mapping[str, str] | None = None,
+    rule: Schema | None = None,
 ) -> Shape:
     """Build the request schema for a bulk action on tasks with these *statuses*.
 
-    The body must contain either filters or `all`.
+    The body must contain either filters or `all`. *only_with* and *rule* are those of `Shape`.
     """
     fields = (status_field(*statuses), *MEMBERS, *more)
     some = {"anyOf": [{"required": [field.name]} for field in fields]}
     others = {"anyOf": [{"required": [field.name]} for field in fields if field.name != "queue"]}
-    rule: Schema = {
+    filters_or_all: Schema = {
         "oneOf": [
             {**some, "properties": {ALL.name: {"const": False}}},
             {"not": others, "required": [ALL.name], "properties": {ALL.name: {"const": True}}},
@@ -111,7 +112,7 @@ def action_shape(
     return Shape(
         name,
         *(*fields, *options, ALL, DRY_RUN, OPERATION_ID),
-        rule=rule,
+        rule={**filters_or_all, **(rule or {})},
         only_with=only_with or {},
         never_null=fields,
     )

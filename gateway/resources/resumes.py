@@ -24,6 +24,7 @@ from quorate.gateway.schema.problems import FieldError, Problem, invalid
 from quorate.gateway.schema.responses import Reply
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
+from quorate.protocol.validation.field_types import Schema
 from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.retry_safety import RetrySafety
@@ -50,13 +51,26 @@ SIGNALS = Field(
 )
 _QUERIED_KEEP_KEYS = Field(KEEP_KEYS.name, FORCE.check, KEEP_KEYS.description)
 _OPTIONS = (FROM_STEP, KEEP_KEYS, SIGNALS)
+# What `_choices_of` checks, as JSON Schema.
+_DISCARD_RULE: Schema = {
+    "dependentSchemas": {
+        SIGNALS.name: {
+            "if": {"properties": {SIGNALS.name: {"const": "discard"}}},
+            "then": {"required": ["from"], "properties": {KEEP_KEYS.name: {"const": False}}},
+        }
+    }
+}
 GROUP = Field(
     "group",
     field_types.text(characters_min=GROUP_CHARACTERS, characters_max=GROUP_CHARACTERS),
     "With `from`: only the workflows of this `group` of a dry run.",
 )
 _MANY = bulk_actions.action_shape(
-    "TaskResume", FAILED, options=(*_OPTIONS, GROUP, OVER), only_with={"group": "from"}
+    "TaskResume",
+    FAILED,
+    options=(*_OPTIONS, GROUP, OVER),
+    only_with={"group": "from"},
+    rule=_DISCARD_RULE,
 )
 
 
@@ -67,7 +81,7 @@ _MANY = bulk_actions.action_shape(
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
     is_audited=True,
-    body=fields_of(Shape("Resume", *_OPTIONS)),
+    body=fields_of(Shape("Resume", *_OPTIONS, rule=_DISCARD_RULE)),
     statuses=[202],
     problems=["task_unknown", "not_retryable"],
 )

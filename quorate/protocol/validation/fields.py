@@ -107,7 +107,7 @@ class Shape:
     @property
     def allows_empty(self) -> bool:
         """Whether an object without fields is valid."""
-        return not self._required and not self._rule
+        return not self._required and self._rule.keys() <= {"dependentSchemas"}
 
     @property
     def schema(self) -> Schema:
