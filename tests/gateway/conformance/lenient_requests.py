@@ -1,14 +1,21 @@
-"""A hook for Schemathesis: the node may accept what the document's description adds to its schemas.
+"""A hook for Schemathesis: the node may differ from its schemas where the manual says so.
 
-That is null for an optional field, an empty list for an empty object, and diagnostics of any shape.
+It may accept null for an optional field, an empty list for an empty object, and diagnostics of any
+shape. It may refuse a request for a rule that OpenAPI cannot express.
 """
 
 import jsonschema_rs
 import msgpack_answers  # noqa: F401 - It registers its hooks.
 import schemathesis
 from schemathesis.core.failures import AcceptedNegativeData
+from schemathesis.openapi.checks import RejectedPositiveData
 
 DIAGNOSTICS = {"error": "text", "exception": {}}
+# For an operation, a part of the error: which tasks exist, and a rule between query parameters.
+INEXPRESSIBLE = {
+    "POST /messages/{name}": "a dependency must exist",
+    "GET /tasks/{id}/resume-preview": "discard needs from, and no keep_keys",
+}
 
 
 def as_meant(value, schema, components):
@@ -35,7 +42,9 @@ def as_meant(value, schema, components):
 
 
 @schemathesis.hook
-def filter_failure(_context, failure, case, _response):
+def filter_failure(_context, failure, case, response):
+    if isinstance(failure, RejectedPositiveData) and failure.operation in INEXPRESSIBLE:
+        return INEXPRESSIBLE[failure.operation].encode() not in response.content
     if not isinstance(failure, AcceptedNegativeData):
         return True
     body = case.operation.definition.raw.get("requestBody")
