@@ -98,7 +98,7 @@ if _typing.TYPE_CHECKING:
     from quorate.worker.worker import WorkerSettings as WorkerSettings
 
     __version__: str
-else:  # Type checkers would take any name for granted if they saw `__getattr__`.
+else:  # Type checkers would accept every name if they saw `__getattr__`.
     __all__ = _exports.starred(_exports.HOMES)  # noqa: PLE0605 - It is a list.
 
     def __getattr__(name: str) -> object:

@@ -64,7 +64,7 @@ def starred(homes: Mapping[str, str]) -> list[str]:
 
 
 def load(package: str, homes: Mapping[str, str], name: str) -> Any:
-    """Import *name* from its home, for the `__getattr__` of *package*."""
+    """Import *name* from its module in *homes*, for the `__getattr__` of *package*."""
     if name not in homes:
         raise AttributeError(f"module {package!r} has no attribute {name!r}")
     return getattr(importlib.import_module(f"quorate.{homes[name]}"), name)

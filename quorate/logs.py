@@ -197,7 +197,7 @@ def wants_json() -> bool:
 def _configure_for_program(ours: logging.Handler, **options: Any) -> None:
     """`logging.basicConfig` for the user's modules.
 
-    Quorate's lines stay if the call only sets the level, or only a format while JSON is asked for.
+    Quorate's handler stays if the call sets only the level, or a format while `QUORATE_LOG=json`.
     """
     has_place = any(options.get(name) is not None for name in ("filename", "stream", "handlers"))
     has_format = "format" in options and not wants_json()
@@ -252,7 +252,7 @@ def _traceback(formatter: logging.Formatter, record: logging.LogRecord) -> str:
 
 
 def _for_json(value: object) -> object:
-    """Return *value* in a form that JSON has. What has none becomes text."""
+    """Return *value* as JSON data. A value that JSON cannot represent becomes text."""
     try:
         return json.loads(json.dumps(value, default=str, allow_nan=False))
     except Exception:  # noqa: BLE001 - The user's class may raise any error.

@@ -19,13 +19,13 @@ from yarl import URL
 
 T = TypeVar("T")
 
-HEAD_START_SECONDS = 0.5  # After this time without an answer, the next address is tried too.
+HEAD_START_SECONDS = 0.5  # After this time without a response, the next address is tried too.
 
 _failed: dict[str, list[str]] = {}  # By URL, the addresses that have failed. The newest is last.
 
 
 class Address(aiohttp.ThreadedResolver):
-    """One address of a URL's host, as a resolver that finds no other for that host."""
+    """One IP address of a URL's host, as an aiohttp resolver that returns only that address."""
 
     def __init__(self, url: str, found: ResolveResult, *, has_others: bool) -> None:
         super().__init__()
@@ -35,19 +35,20 @@ class Address(aiohttp.ThreadedResolver):
     async def resolve(
         self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
     ) -> list[ResolveResult]:
-        """Look up only the targets of redirects."""
+        """Return the fixed address. Another host, such as the target of a redirect, uses DNS."""
         if (host, port) == (self._found["hostname"], self._found["port"]):
             return [self._found]
         return await super().resolve(host, port, family)
 
     def avoid(self) -> None:
         """Let this process try the other addresses first from now on."""
-        own = self._found["host"]
-        _failed[self._url] = [*(each for each in _failed.get(self._url, ()) if each != own), own]
+        address = self._found["host"]
+        others = [other for other in _failed.get(self._url, ()) if other != address]
+        _failed[self._url] = [*others, address]
 
 
 async def addresses_of(url: str) -> Sequence[Address | None]:
-    """The addresses to try, in order. None leaves it to aiohttp, which also explains a failure."""
+    """The addresses to try, in order. None lets aiohttp resolve the host and report any error."""
     parts = URL(url)
     host = parts.raw_host or ""
     with suppress(ValueError):
@@ -90,7 +91,7 @@ async def first_to_open(
 async def _next_winner(
     attempts: list[asyncio.Task[T]], seconds: float | None
 ) -> asyncio.Task[T] | None:
-    """Wait up to *seconds* for the end of an attempt. Raises if none is left to wait for."""
+    """Wait up to *seconds* for an attempt to end. Return a successful one; raise if all failed."""
     running = [each for each in attempts if not each.done()]
     if not running:
         raise _most_telling([error for each in attempts if (error := each.exception())])
@@ -107,5 +108,5 @@ async def _discard(attempts: list[asyncio.Task[T]], close: Callable[[T], Awaitab
 
 
 def _most_telling(errors: list[BaseException]) -> BaseException:
-    """A server's refusal says more than an address at which nothing listens."""
+    """Prefer any other error, such as a server's refusal, to a plain failure to connect."""
     return min(errors, key=lambda error: type(error) is aiohttp.ClientConnectorError)

@@ -22,7 +22,7 @@ class AuditFilters(TypedDict, total=False):
 
 
 class Audit(Calls):
-    """Who did which manual or administrative thing, and when."""
+    """Operations on the audit trail, which records who took which administrative action."""
 
     async def audit_page(
         self, *, limit: int = 50, cursor: str | None = None, **filters: Unpack[AuditFilters]

@@ -139,7 +139,7 @@ class _Download:
             await asyncio.gather(arriving, probing, return_exceptions=True)
 
     async def _probe_until_failure(self) -> str:
-        """Return why a probe got no response. A response of any status shows life."""
+        """Probe until one fails, and return why. A response of any status counts as alive."""
         try:
             while True:
                 await asyncio.sleep(QUIET_SECONDS)

@@ -1,4 +1,7 @@
-"""Middleware that adds `origin`, and applies `configure(before_submit=…)`. Does no I/O."""
+"""Middleware that adds `origin`, and applies `configure(before_submit=…)`. Does no I/O.
+
+The option `origin` is the id of the task whose handler makes the submission.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ def before_submit(outgoing: Outgoing) -> None:
 
 
 def prepared(submission: Submission[R]) -> Submission[R]:
-    """Return *submission* with its `origin` in a handler, and as the functions have changed it.
+    """Return *submission* with its `origin`, if any, after the `before_submit` functions.
 
     The argument itself stays as it is. Code that stores a submission calls this at once, and later
     sends the result with `Client.call`, which has no middleware.
@@ -44,7 +47,7 @@ def prepared(submission: Submission[R]) -> Submission[R]:
 
 
 def _changed(submission: Submission[R]) -> Submission[R]:
-    """Apply the functions. What they add is implicit, but not what they change."""
+    """Apply the `before_submit` functions, and mark the options that they add as implicit."""
     chosen = entries_of(submission.options).keys() - implicit_names(submission)
     for function in sources.before_submit:
         submission = _copied(submission)

@@ -112,9 +112,8 @@ class BlockingHandle(Generic[R]):
 
         Plain functions run on the reader's thread, and async ones on the client's event loop.
         """
-        for page in self._portal.iterate(
-            self._original._output_pages(rewinds=on_rewind is not None)
-        ):
+        pages = self._original._output_pages(rewinds=on_rewind is not None)
+        for page in self._portal.iterate(pages):
             for notice in page.notices(on_restart, on_gap, on_rewind):
                 self._portal.finish(notice())
             yield from page.values
@@ -188,8 +187,7 @@ class BlockingClient(BlockingSchedules):
         )
         self._portal: _WarningPortal = _WarningPortal("quorate-client")
         self._finalizer = weakref.finalize(self, _close, self._original, self._portal)
-        # With `atexit` on, the finalizer would close the client before the program's own exit hooks
-        # run.
+        # Otherwise the finalizer would close the client before the program's own exit hooks run.
         self._finalizer.atexit = False
         _clients.add(self)
 
@@ -231,8 +229,8 @@ class BlockingClient(BlockingSchedules):
         with entered(callers.middleware, outgoing):
             caller = callers.of_loop(self._portal.loop_elsewhere())
             sent = caller.submit_directly(outgoing.tasks[0], outgoing.headers) if caller else None
-            if sent and (answer := sent.success):
-                return self._wrap(client._handle_of(answer, outgoing))
+            if sent and (reply := sent.success):
+                return self._wrap(client._handle_of(reply, outgoing))
             with sent or nullcontext():
                 return self._wrap(self._portal.run(client._send_one(outgoing, sent)))
 
@@ -361,7 +359,7 @@ class BlockingClient(BlockingSchedules):
     ) -> Iterator[Message]:
         """Return the messages from now on, as `Client.subscribe` does."""
         subscription = self._portal.run(self._original.subscribe(prefix, on_gap=on_gap))
-        # The iterator refers to this client, which would close when it is freed.
+        # The lambda keeps this client alive, because a client closes when it is freed.
         return iter(lambda: subscription._next_through(self._portal), None)
 
     call = blocking(Client.call)

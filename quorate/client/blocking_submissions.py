@@ -1,11 +1,11 @@
-"""Sends a blocking caller's submission from its own thread, which saves two switches of threads.
+"""Sends a blocking caller's submission from its own thread, which saves two thread switches.
 
-It decides nothing about failover. A `DirectConnection` is an HTTP connection beside the WebSocket
-to the same node, and ends with it. Unless a call succeeds at once, the WebSocket adopts it as one
-of its own (`Connection.call`), so the usual timeouts and retries apply.
+A `DirectConnection` is an HTTP connection to the same node as a WebSocket `Connection`, and closes
+with it. It does no failover. Unless a call succeeds at once, `Connection.call` takes the call over,
+so the usual timeouts and retries apply.
 
-`http.client` would take three times the processor time of all the rest. So this module reads only
-the responses that nodes write, and takes any other for a lost one.
+`http.client` would take three times the processor time of all the rest. So this module parses only
+the responses that nodes write, and treats any other response as lost.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ WAIT_SECONDS = 0.1  # How long the caller's thread waits for a response by itsel
 OPEN_SECONDS = 0.5  # For each step of opening the connection.
 # A connection that was idle for longer is not used, because a router may have forgotten it.
 IDLE_SECONDS = 30.0
-CHECK_SECONDS = 0.5  # After a longer pause, look whether the server has closed the connection.
+CHECK_SECONDS = 0.5  # After a longer pause, check whether the server has closed the connection.
 CALLS_BEFORE_OPENING = 8  # For fewer calls in a row, the handshake would cost more than it saves.
 CALLS_AFTER_FAILURE = 1_000  # How many calls use the WebSocket after this connection has failed.
 BODY_BYTES_MAX = 16 << 10  # It fits into the socket's buffer, so sending never waits.
@@ -55,8 +55,8 @@ def submit_beside(
     """Send a task to the node of *connection*, and wait briefly. None: nothing was sent."""
     if (direct := connection.direct) is None:
         # The sockets of gevent and similar libraries cannot pass from one thread to another.
-        is_usual = socket.socket.__module__ == "socket" and "@" not in connection.url
-        if not is_usual or not connection.knows_all_calls or connection.address is None:
+        is_supported = socket.socket.__module__ == "socket" and "@" not in connection.url
+        if not is_supported or not connection.knows_all_calls or connection.address is None:
             return None
         if connection.leadership is not None and not connection.leadership.has_room:
             return None
@@ -78,7 +78,7 @@ class DirectConnection:
             "Accept": "application/msgpack",
         }
         self._head = f"POST {parts.path}/tasks HTTP/1.1\r\n{_lines(headers)}"
-        # Whoever removes the item owns the socket, or may open one if it is None.
+        # At most one item. The thread that pops it owns the socket, or may open one if it is None.
         self._idle: list[socket.socket | None] = [None]
         self._packer = msgpack.Packer(default=simplified)  # It belongs to the socket's owner.
         self._is_closed = False
@@ -86,7 +86,7 @@ class DirectConnection:
         self._calls_to_skip = CALLS_BEFORE_OPENING
 
     def submit(self, task: Mapping[str, object], extras: Mapping[str, Any]) -> DirectCall | None:
-        """See `submit_beside`."""
+        """Send a task, and wait briefly for the response. Returns None if nothing was sent."""
         try:
             stream = self._idle.pop()
         except IndexError:
@@ -127,11 +127,13 @@ class DirectConnection:
                 stream.close()
 
     def _usable(self, stream: socket.socket | None) -> socket.socket | None:
-        now, before = monotonic_seconds(), self._used_at
+        """Return *stream* or a new socket, or None if this call should use the WebSocket."""
+        now = monotonic_seconds()
+        idle_seconds = now - self._used_at
         self._used_at = now
-        if now - before > IDLE_SECONDS:
+        if idle_seconds > IDLE_SECONDS:
             self._calls_to_skip = max(self._calls_to_skip, CALLS_BEFORE_OPENING)
-        must_check = now - before > CHECK_SECONDS
+        must_check = idle_seconds > CHECK_SECONDS
         if stream is not None and (self._calls_to_skip or (must_check and not _is_open(stream))):
             stream.close()
             stream = None
@@ -157,15 +159,14 @@ class DirectConnection:
         return stream
 
     def _request(self, task: Mapping[str, object], extras: Mapping[str, Any]) -> bytes | None:
-        """None if the WebSocket should send the call, or explain why it cannot be sent."""
+        """Encode the HTTP request. None leaves the call, and any error in it, to the WebSocket."""
         for text in extras.values():
             if type(text) is not str or len(text) > HEADER_CHARACTERS_MAX or not text.isprintable():
                 return None
         try:
             body = self._packer.pack(task)
-            head = f"{self._head}{_lines(extras)}Content-Length: {len(body)}\r\n\r\n".encode(
-                "ascii"
-            )
+            headers = f"{self._head}{_lines(extras)}Content-Length: {len(body)}\r\n\r\n"
+            head = headers.encode("ascii")
         except (TypeError, ValueError, OverflowError):
             return None
         if len(body) > BODY_BYTES_MAX:
@@ -194,7 +195,7 @@ class DirectCall:
 
     @property
     def success(self) -> Answer | None:
-        """The answer, if the task is stored. Otherwise pass this object to `Caller.call`."""
+        """The reply, if the task is stored. Otherwise pass this object to `Caller.call`."""
         return self.answer if self.answer is not None and self.answer.status < 300 else None
 
     def exchange(self, request: bytes) -> None:
@@ -212,7 +213,7 @@ class DirectCall:
             self._give_back(self._owned.pop())
 
     def follow(self, response: asyncio.Future[Answer]) -> None:
-        """Complete *response* on the running loop. If it ends otherwise, stop waiting."""
+        """Read the reply on the event loop, and set *response*. Stop once that future is done."""
         if self._settle(response):
             return
         try:

@@ -1,4 +1,4 @@
-"""A client's callers: one for each event loop, because a connection belongs to its loop.
+"""Keeps one `Caller` (`failover.py`) for each event loop, because a connection belongs to its loop.
 
 The loops share only which node to ask first, so no call takes a lock.
 """
@@ -41,7 +41,9 @@ class Callers:
         self.middleware: list[Middleware[Outgoing]] = [before_submit, traced]
         if (traceparent := settings.options.get("traceparent")) is not None:
             self.middleware.insert(1, partial(with_traceparent, traceparent))
-        self._cluster = known_cluster(settings.urls)  # It must outlive the callers.
+        self._cluster = known_cluster(
+            settings.urls
+        )  # Keeps the cluster's id known without callers.
         self._by_loop: _ByLoop = {}
         weakref.finalize(self, _retire, self._by_loop).atexit = False
         _all.add(self)

@@ -15,6 +15,7 @@ from quorate.client.failover import ANSWER_SECONDS, Caller
 from quorate.client.large_values import download
 from quorate.client.older_nodes import KEYS_ONLY_BY_ID, UPGRADE_PENDING
 from quorate.client.signals import Signal, as_sent
+from quorate.client.submissions import without_none
 from quorate.conversion.values import plain
 from quorate.protocol import types
 from quorate.protocol.types.values import StatusAlias
@@ -215,7 +216,7 @@ def as_parameters(filters: Mapping[str, Any]) -> dict[str, object]:
 
 
 def as_members(filters: Mapping[str, Any]) -> dict[str, object]:
-    """Return *filters* as members of a request body."""
+    """Return *filters* as fields of a request body."""
     members = {name: of_caller(each) if name in _DATES else each for name, each in filters.items()}
     if "over" in members:
         members["over"] = in_seconds(members["over"])
@@ -229,9 +230,9 @@ def as_members(filters: Mapping[str, Any]) -> dict[str, object]:
 def resume_options(
     from_step: str | None, *, keep_keys: bool, signals: SignalChoice | None
 ) -> ResumeFilters:
-    """The options that are set. Older nodes do not know them all."""
+    """Return only the options that are set, because older nodes do not know them all."""
     options = {"from_step": from_step, "keep_keys": keep_keys or None, "signals": signals}
-    return cast("ResumeFilters", {name: e for name, e in options.items() if e is not None})
+    return cast("ResumeFilters", without_none(options))
 
 
 def _as_text(name: str, argument: object) -> str:
@@ -322,11 +323,9 @@ class Pages(Calls):
                 or have failed.
             **filters: the `FailureFilters` that a task must match.
         """
-        body = {
-            "limit": limit,
-            **as_parameters(filters),
-            **({"children": True} if children else {}),
-        }
+        body = {"limit": limit, **as_parameters(filters)}
+        if children:
+            body["children"] = True
         answer = await self.call("failures", body, answer_seconds=SEARCH_SECONDS)
         if answer["others"] and limit >= PAGE_LIMIT:
             log.warning(
@@ -466,9 +465,9 @@ class Pages(Calls):
             OutcomeUnknown: the response was lost. The client does not repeat a retry.
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
-        body: dict[str, Any] = (
-            {"id": task_id} if from_step is None else {"id": task_id, "from": from_step}
-        )
+        body: dict[str, Any] = {"id": task_id}
+        if from_step is not None:
+            body["from"] = from_step
         if anew:
             body["anew"] = [anew] if isinstance(anew, str) else list(anew)
         if alone:

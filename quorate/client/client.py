@@ -383,7 +383,7 @@ class Client(
 
 
 def _is_own(outgoing: Outgoing, place: int, task_id: str) -> bool:
-    """Whether this call has made the id, so that a known task is from its own earlier attempt."""
+    """Whether the client generated *task_id*. A duplicate is then its own earlier attempt."""
     is_chosen = outgoing.submissions[place].options.get("id") is not None
     return not is_chosen and task_id == outgoing.tasks[place].get("id")
 

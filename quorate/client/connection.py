@@ -75,7 +75,6 @@ class Unreachable(NotCommitted):
     def __init__(self, url: str, reason: str, *, needs_token: bool = False) -> None:
         super().__init__(f"{without_password(url)}: {reason}")
         self.reason = reason
-        # The server needs a valid token.
         self.needs_token = needs_token
 
 
@@ -88,11 +87,11 @@ class AnswerLost(OutcomeUnknown):
 
 
 class Answer(NamedTuple):
-    """The response to a call. Status and value are the same as over HTTP."""
+    """The reply to a call. Status and value are the same as over HTTP."""
 
     status: int
     value: Any
-    index: int  # type: ignore[assignment]  # Log index of the state shown; use it as `min_index`.
+    index: int  # type: ignore[assignment]  # The log index of the state; for `min_index`.
 
 
 class _Timed(Struct):
@@ -159,17 +158,17 @@ class Connection:
         self._unknown_extras = unknown_extras(socket.protocol)
         # With `watches_leader`, the node's last report. None once the node stops or is gone.
         self.leadership: frames.Leadership | None = None
-        self.on_change: Callable[[], None] = lambda: None  # Called when that is set.
+        self.on_change: Callable[[], None] = lambda: None  # Called whenever `leadership` is set.
         self.address = socket.address
-        self._chosen: Address | None = None  # Among the addresses of the host name.
-        self.direct: DirectConnection | None = None  # It ends with this connection.
+        self._chosen: Address | None = None  # The host name's address that is in use.
+        self.direct: DirectConnection | None = None  # It is closed with this connection.
         self._session = session
         self._socket = socket
         self.on_pushed = on_pushed
         self._loop = asyncio.get_running_loop()
         self._numbers = itertools.count(1)
-        self._calls: dict[int, asyncio.Future[Answer]] = {}
-        self._timed: dict[int, _Timed] = {}  # One timer serves them all.
+        self._calls: dict[int, asyncio.Future[Answer]] = {}  # Open calls, by their number.
+        self._timed: dict[int, _Timed] = {}  # The calls with a timeout. They share `_timer`.
         self._called = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
@@ -253,7 +252,7 @@ class Connection:
         The timeout does not include the time that large messages take on a slow link.
 
         If the caller is cancelled or the call times out, the node is told to cancel the call too.
-        If the call was already *sent* beside this connection, only wait for it in the same way.
+        If the call was already *sent* on the `direct` connection, only wait for its response.
 
         Raises:
             Unreachable: the connection is closed; the call was not sent.
@@ -355,7 +354,7 @@ class Connection:
             await self._socket.ping()
 
     def time_out(self, is_chosen: Callable[[str, object], bool], reason: str) -> None:
-        """Let the calls that are chosen by their name and body raise `AnswerLost` now."""
+        """Fail the calls with a timeout for which `is_chosen(name, body)` is true, at once."""
         for number, call in self._timed.items():
             response = self._calls.get(number)
             if response is not None and not response.done() and is_chosen(call.name, call.body):
@@ -558,7 +557,7 @@ async def _handshake(
 
 
 def _unreachable(url: str, error: Exception, cluster: KnownCluster) -> Unreachable:
-    """Explain a failed handshake. If another cluster refuses the token, the token is not wrong."""
+    """Explain a failed handshake. A node of another cluster is not reported as a token error."""
     headers = error.headers if isinstance(error, aiohttp.ClientResponseError) else None
     if cluster.id and headers and (CLUSTER_ID in headers or url in cluster.strangers):
         try:
@@ -572,7 +571,7 @@ def _unreachable(url: str, error: Exception, cluster: KnownCluster) -> Unreachab
 
 
 def _objection(url: str, socket: ClientSocket, cluster: KnownCluster) -> str | None:
-    """Why a socket that has just opened cannot be used."""
+    """Return why a newly opened socket cannot be used, or None if it can."""
     if socket.protocol not in PROTOCOLS:
         return f"the server does not support the protocol {PROTOCOL}"
     try:

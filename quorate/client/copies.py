@@ -1,8 +1,9 @@
 """Submits ended tasks once more, as new tasks.
 
-The id of a copy follows from the id of its original and from the *round*. A copy of a copy counts
-as a copy of the original. So an interrupted call can be repeated, even if its first copies have
-ended and match its filters. `gateway/dashboard/copies.js` makes the same ids.
+The id of a copy is derived from the id of its original and from the *round*, a number that the
+caller raises to copy a task again. A copy of a copy counts as a copy of the original. So an
+interrupted call can be repeated, even if its first copies have ended and match its filters.
+`gateway/dashboard/copies.js` makes the same ids.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from quorate.protocol import types
 ROUND_MAX = 9_999
 # The entry of `meta` in which a copy has the time at which a schedule submitted its original.
 SCHEDULED_FOR_META = "quorate_scheduled_for"
-_PRIME = (1 << 80) - 65
+_PRIME = (1 << 80) - 65  # Reduces an original's id to 80 bits, which are 20 hex digits.
 _MARK = "-8c0b-a7e5-"  # The version and the variant of a UUIDv8, and 26 bits of our own.
 _AT_ONCE = 100
 _ENDED = ("completed", "failed", "cancelled", "expired")
@@ -113,7 +114,7 @@ class Copies(Pages):
         return "existing"
 
     async def _submit_copy(self, id_: str, task: Mapping[str, Any]) -> _Outcome:
-        # The table needs a part of the state machine, which other calls do without.
+        # This import loads a part of the state machine, which other calls do not need.
         from quorate.protocol.validation.task_options import COPIED  # noqa: PLC0415
 
         data = await self.data(task["id"]) if task.get("data_bytes") else task["data"]
@@ -125,8 +126,8 @@ class Copies(Pages):
 
 
 def copy_id(task_id: str, round_: int) -> str:
-    """The id that a copy of this task has in a round."""
-    if task_id[13:24] == _MARK:
+    """Return the id of the task's copy: a UUID of 20 derived digits, `_MARK` and the round."""
+    if task_id[13:24] == _MARK:  # The task is itself a copy, so only the round changes.
         return f"{task_id[:32]}{round_:04d}"
     digits = f"{int(task_id.replace('-', ''), 16) % _PRIME:020x}"
     return f"{digits[:8]}-{digits[8:12]}{_MARK}{digits[12:]}{round_:04d}"

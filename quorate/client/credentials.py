@@ -26,8 +26,8 @@ CLIENT_KEY = "QUORATE_CLIENT_KEY"
 
 _CONTEXTS_MAX = 16
 
-_last_good: dict[tuple[str | None, ...], ssl.SSLContext] = {}  # By the names of their files.
-_last_tokens: dict[str, str] = {}  # Likewise.
+_last_good: dict[tuple[str | None, ...], ssl.SSLContext] = {}  # The last usable one, by its paths.
+_last_tokens: dict[str, str] = {}  # The last usable token of each file.
 _log = logging.getLogger(__name__)
 
 
@@ -77,7 +77,7 @@ class Credentials:
             _path(client_key, CLIENT_KEY),
             None if token_file is None else str(Path(token_file).absolute()),
         )
-        _ = credentials.tls, credentials.current_token()
+        _ = credentials.tls, credentials.current_token()  # Raises now if a file is unusable.
         return credentials
 
     def headers(self, url: str) -> dict[str, str]:
@@ -153,7 +153,7 @@ def _token_in(path: str) -> str:
 
 
 def _path(given: str | Path | None, variable: str) -> str | None:
-    return str(given) if given is not None else os.environ.get(variable) or None
+    return str(given) if given is not None else (os.environ.get(variable) or None)
 
 
 def _changed_at(path: str) -> int:
@@ -167,6 +167,7 @@ def _changed_at(path: str) -> int:
 def _context(
     ca_file: str | None, client_cert: str | None, client_key: str | None, _changed: tuple[int, ...]
 ) -> ssl.SSLContext:
+    """Load the files. Their modification times, *_changed*, only serve as a key of the cache."""
     try:
         context = ssl.create_default_context(cafile=ca_file)
     except OSError as error:

@@ -21,11 +21,11 @@ class Run(Protocol):
 
     @property
     def _is_origin(self) -> bool:
-        """Whether the tasks that the run submits derive from `task_id`."""
+        """Whether the tasks that the run submits get `task_id` as their `origin`."""
 
     @property
     def _origin_tenant(self) -> str | None:
-        """The tenant from which they then derive."""
+        """The `origin_tenant` of those tasks, if they have one."""
 
     def _begin_map(self, name: str) -> None:
         """Raise or warn if a replay would repeat a map of the task type *name*."""
@@ -36,12 +36,12 @@ class Run(Protocol):
 
 # The worker sets this to the `Context` of each run, in the run's own context variables.
 current_run: ContextVar[Run | None] = ContextVar("quorate.current_run", default=None)
-# On the thread of a pool, the `origin_fields` of the code that has given the work to the pool.
+# In a job of a thread pool: the `origin_fields` of the code that submitted the job.
 pooled_origin: ContextVar[Mapping[str, str] | None] = ContextVar("quorate.origin", default=None)
 
 
 def origin_fields() -> Mapping[str, str]:
-    """The fields that say from which task and tenant a submission of the caller derives."""
+    """The `origin` and `origin_tenant` for a submission that the calling code makes, if any."""
     if (pooled := pooled_origin.get()) is not None:
         return pooled
     run = current_run.get()

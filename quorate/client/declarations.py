@@ -44,15 +44,14 @@ class Declaration:
     __slots__ = ("name", "settings")
 
     def __init__(self, name: str, settings: Mapping[str, Any]) -> None:
-        given = {field: value for field, value in settings.items() if value is not None}
         self.name: str = self._checked(name, "name", _check_name, name)
         # The fields of the request that sets them, without those that have their defaults.
-        self.settings: dict[str, Any] = {
-            field: checked
-            for field, value in given.items()
-            if (checked := self._checked(name, field, _CHECKS[field], value))
-            != _DEFAULTS.get(field)
-        }
+        self.settings: dict[str, Any] = {}
+        for field, value in settings.items():
+            if value is not None:
+                checked = self._checked(name, field, _CHECKS[field], value)
+                if checked != _DEFAULTS.get(field):
+                    self.settings[field] = checked
 
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, Declaration) or type(other) is not type(self):
@@ -67,7 +66,7 @@ class Declaration:
         return f"{type(self).__name__}({', '.join((repr(self.name), *settings))})"
 
     def matches(self, shown: Mapping[str, Any]) -> bool:
-        """Whether a limit or the settings of a queue, as the cluster shows them, are these."""
+        """Whether the settings that the cluster reports for a limit or a queue equal these."""
         given = {field: shown[field] for field in _CHECKS if shown.get(field) is not None}
         return self.settings == {
             field: value for field, value in given.items() if value != _DEFAULTS.get(field)
@@ -188,14 +187,15 @@ def parse_rate(written: str) -> dict[str, float]:
     Raises:
         ValueError: *written* is not a rate.
     """
-    found = _RATE.fullmatch(written.strip())
-    if found is None or found[3] not in _SECONDS or not (found[2] or found[3]):
+    match = _RATE.fullmatch(written.strip())
+    count, amount, unit = match.groups("") if match else ("", "", "")
+    if unit not in _SECONDS or not (amount or unit):
         raise ValueError(
             "must be a count and a period (second, minute, hour, day, or a number of seconds), "
             f"such as 10/minute, 100/5 minutes or 10/60, not {written!r:.64}"
         )
-    seconds = float(found[2] or 1) * _SECONDS[found[3]]
-    return {"count": int(found[1]), "seconds": int(seconds) if seconds.is_integer() else seconds}
+    seconds = float(amount or 1) * _SECONDS[unit]
+    return {"count": int(count), "seconds": int(seconds) if seconds.is_integer() else seconds}
 
 
 def _check_rate(rate: object) -> dict[str, Any]:
@@ -223,7 +223,7 @@ _check_weight = field_types.integer(1, WEIGHT_MAX)
 _check_weights = field_types.object_of(
     field_types.text(characters_max=128), _check_weight, entries_max=TENANTS_WEIGHTED_MAX
 )
-# The routes' own rules import the server. A test compares these with them.
+# A copy of the routes' validation rules, which would import the server. A test compares the two.
 _CHECKS: Mapping[str, Callable[[Any], Any]] = {
     "concurrency": _check_count,
     "rate": _check_rate,

@@ -123,7 +123,7 @@ def configure(
     configured = ClientSettings(
         before.urls if urls is None else parse_urls(urls), before.options | options
     )
-    _ = configured.credentials
+    _ = configured.credentials  # Raises now if the token or a file is invalid.
     if before_submit is not None:
         sources.before_submit = _plain_functions(before_submit)
     sources.configured = configured
@@ -159,7 +159,8 @@ def cluster_of_worker(
 def adopt_cluster(urls: Iterable[str], options: ClientOptions) -> None:
     """In a process that exists only for a worker, use the worker's cluster until the exit.
 
-    Imports come before the worker runs. Exit functions, an outbox and blocked handlers outlive it.
+    Modules may submit when they are imported, before the worker runs. Exit functions, an outbox
+    and blocked handlers may submit after it has stopped.
     """
     sources.workers.append(ClientSettings(tuple(urls), options))
 

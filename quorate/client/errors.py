@@ -164,7 +164,7 @@ def refusal(status: int, problem: Mapping[str, Any]) -> RequestRefused:
 
 
 def may_blame_value(error: Exception) -> bool:
-    """Whether a value that cannot be sent causes such an error, here or in the node."""
+    """Whether *error* may be due to a value that the client cannot encode, or the node decode."""
     if isinstance(error, RequestRefused):
         return error.code == "undecodable"
     return type(error) in (TypeError, ValueError, OverflowError, UnicodeEncodeError, Undecodable)
@@ -219,10 +219,9 @@ class TaskFailed(NoResult):
         super().__init__(task)
         # Old nodes and workers do not report exceptions.
         exceptions = task.get("exceptions") or [{}]
-        # The last attempt may have no exception, for example because its worker was lost.
-        last = (
-            exceptions[-1] if exceptions[-1].get("lease_token") == task.get("lease_token") else {}
-        )
+        last = exceptions[-1]
+        if last.get("lease_token") != task.get("lease_token"):
+            last = {}  # The last attempt had no exception, for example because its worker was lost.
         self.exception_type: str | None = last.get("type")
         self.traceback: str | None = last.get("traceback")
         self.attributes: Mapping[str, Any] = last.get("attributes", {})
@@ -240,11 +239,11 @@ class TaskExpired(NoResult):
     """The task waited for longer than its `ttl`."""
 
 
-NO_RESULTS: Mapping[str, type[NoResult]] = {
+NO_RESULTS: Mapping[str, type[NoResult]] = {  # By the task's final status.
     "failed": TaskFailed,
     "cancelled": TaskCancelled,
     "expired": TaskExpired,
-}  # Exceptions by the task's final status.
+}
 
 
 def is_too_new(error: RequestRefused, name: str) -> bool:

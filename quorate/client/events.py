@@ -9,7 +9,7 @@ import asyncio
 import itertools
 import json
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import aiohttp
 
@@ -22,8 +22,6 @@ from quorate.client.urls import without_password
 from quorate.cluster.errors import NoQuorum
 from quorate.protocol import types
 from quorate.protocol.wire.headers import CLUSTER_ID
-
-Object = dict[str, Any]
 
 # Nodes send keep-alive messages every 15 seconds. If one is 5 seconds late, the stream moves to
 # another node, which loses nothing.
@@ -116,8 +114,7 @@ class EventSource:
                     reason = why_not(error, seconds=ANSWER_SECONDS)
                 if failures == 0:
                     # The node did send something, so restart the retry period. Count from now,
-                    # because the node may have been silent for a long time before this attempt
-                    # ended.
+                    # because the node may have been silent for long before this attempt ended.
                     until = loop.time() + self._patience_seconds
                 elif failures >= len(self._nodes) and loop.time() >= until:
                     node = without_password(url)
@@ -141,8 +138,7 @@ class EventSource:
             if answer.status >= 500 or answer.status == 429:
                 answer.raise_for_status()
             if answer.status >= 400:
-                # In the error message, replace the header's name with `after`, the name of the
-                # argument that the caller passed.
+                # The message names the header, but the caller knows it as the argument `after`.
                 content = (await answer.read()).replace(LAST_SEEN.encode(), b"after")
                 raise refusal_in(answer.status, content)
             blocks = Blocks()

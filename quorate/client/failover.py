@@ -34,25 +34,25 @@ from quorate.conversion.refusals import explained
 from quorate.protocol.wire.frames import FRAME_BYTES_MAX
 from quorate.protocol.wire.preferences import preferring_wait
 
-UNREACHED = 0
+UNREACHED = 0  # The status of an attempt that did not reach its node.
 UNAUTHORIZED = 401
-LOST = 504
+LOST = 504  # The status of an attempt whose response did not arrive.
 
 Object = dict[str, Any]
 
 PATIENCE_SECONDS = 30.0  # Longer than an election, a restart and a slow disk together.
 ATTEMPT_SECONDS_MIN = 1.0  # A busy node needs this long to report whether it executed a call.
 LATE_SECONDS = 1.0  # How much later than requested a node may answer.
-# How long to wait for an answer. This is longer than the 5 s after which a node gives up on a call
+# How long to wait for a reply. This is longer than the 5 s after which a node gives up on a call
 # and reports whether it was executed.
 ANSWER_SECONDS = 10.0
 # Maximum number of concurrent long polls on one connection. Together with `CALLING_MAX`, it stays
 # below the 1,000 calls that a node accepts there.
 WAITING_MAX = 500
-LANES = 12  # Maximum number of connections to a node. All but the first have only long polls.
+LANES = 12  # Maximum number of connections (*lanes*) to a node. Only long polls use more than one.
 CALLING_MAX = 400  # Maximum number of other concurrent calls. Further calls wait in the client.
 TRANSFERS_MAX = 4  # Maximum number of concurrent uploads and downloads.
-CROWDED_WAIT_SECONDS = 1.0
+CROWDED_WAIT_SECONDS = 1.0  # The duration of a long poll while its lane is full.
 # Maximum duration of a long poll. If too many long polls are in progress, a new one may wait this
 # much longer than other calls before it is sent.
 WAIT_SECONDS_MAX = 60.0
@@ -65,7 +65,7 @@ _LEFT_TO_CALLER = ("queue_full", "steps_full")
 # Error codes that concern the whole cluster. If one call gets such an error, others would too.
 _OF_THE_CLUSTER = frozenset({_OVERLOADED, "cluster_full", "in_maintenance"})
 _UNKNOWN_FIELD = (UNKNOWN_FIELD, "is not a field that is known here")  # The second is of 0.1.0.
-_HINTS = frozenset({"origin", "origin_tenant", "implicit"})
+_HINTS = frozenset({"origin", "origin_tenant", "implicit"})  # The client adds these by itself.
 _NOTHING: Mapping[str, object] = {}
 _RETRIED = frozenset({UNREACHED, _FULL, 503, LOST})
 
@@ -84,7 +84,7 @@ class _Call(Struct):
     url: str = ""  # Of the latest attempt.
     lane: int = 0  # Which of the connections to a node it uses.
     failures: int = 0
-    may_have_happened: bool = False
+    may_have_happened: bool = False  # Whether an attempt to write has lost its response.
 
 
 class _Places:
@@ -186,7 +186,7 @@ class Caller:
         """Call the operation on one node after another, until one answers.
 
         *wait* is for long polls: how many seconds the node may wait before it answers.
-        If there is no answer *answer_seconds* after that time, the next node is asked.
+        If there is no reply *answer_seconds* after that time, the next node is asked.
         With *may_upload*, large data and results in *body* are sent in chunks first.
         *sent* is the result of `submit_directly`.
 
@@ -203,7 +203,7 @@ class Caller:
         lane = self._free_lane() if wait else 0
         places = self._waiting[lane] if wait else self._calling
         if sent is not None:
-            places = _Places(0)  # It is on its way, so it must not wait for a place.
+            places = _Places(0)  # The call was already sent, so it must not wait for a permit.
         elif not places.take():
             await self._acquire(places, began, patience + (WAIT_SECONDS_MAX if wait else 0))
             began, now = max(began, self._answered_at), clock.time()
@@ -238,7 +238,7 @@ class Caller:
     def _free_lane(self) -> int:
         """The lane for a long poll. If all are full, the further polls take turns on the first."""
         for lane, places in enumerate(self._waiting):
-            if places.free > 1:  # A poll that takes a lane's last place is cut short.
+            if places.free > 1:  # A poll that takes a lane's last permit is cut short.
                 return lane
         return 0
 
@@ -298,7 +298,8 @@ class Caller:
         if read_only.checks and sent is None:
             read_only.check_call(call.name, call.body)
         connections = self._connections
-        call.url, routed, home = url, None, None
+        call.url = url
+        home = routed = None  # The connection to *url*, and the one that `LeaderRoute` has chosen.
         try:
             if sent is not None:
                 connection = routed = self._route.continue_on(sent.beside)
@@ -342,6 +343,7 @@ class Caller:
         return answer
 
     def _leave_address(self, connection: Connection | None, lane: int, answer: Answer) -> None:
+        """Move on to another address of the host name, if the failure concerns only this node."""
         is_of_node = answer.status != _FULL and answer.value.get("code") not in _OF_THE_CLUSTER
         if is_of_node and connection is not None:
             self._connections.leave_address(connection, lane)
@@ -350,7 +352,7 @@ class Caller:
         """The timeout and the extras of an attempt.
 
         If `call.is_limited` is set and the retry deadline is near, the node is asked with
-        `Prefer: wait` to answer by that deadline. Its answer then says whether it executed the
+        `Prefer: wait` to answer by that deadline. Its reply then says whether it executed the
         call. Old nodes do not support this.
         """
         seconds, left = call.answer_seconds, call.until - self._loop.time()

@@ -18,7 +18,7 @@ WAIT_SECONDS = 5.0
 OLD_NODE_SECONDS = 0.5  # How often a node that cannot report changes is asked.
 _UNKNOWN_CALL = "not_found"  # Old nodes answer new calls with this code.
 
-# Calls an operation for one task, with these parameters, and lets it wait for these seconds.
+# Makes a long poll for one task. Its arguments: the call's name, parameters, and seconds to wait.
 Poll = Callable[[str, Object, float], Awaitable[Any]]
 OnRestart = Callable[[], object]
 OnGap = Callable[[int], object]
@@ -26,7 +26,7 @@ OnRewind = Callable[[int], object]
 
 
 class Page(NamedTuple):
-    """The next values of a task's output, and what has happened before them."""
+    """The next values of a task's output, and any restart, gap or rewind that precedes them."""
 
     values: list[Any]
     restarted: Restarted | None = None
@@ -36,10 +36,10 @@ class Page(NamedTuple):
     def notices(
         self, on_restart: OnRestart | None, on_gap: OnGap | None, on_rewind: OnRewind | None
     ) -> list[OnRestart]:
-        """The reader's functions to call before it gets the values.
+        """Return the reader's callbacks that must be called before it gets the values.
 
         Raises:
-            Restarted, OutputGone: the reader has given no function for what has happened.
+            Restarted, OutputGone: the reader has no callback for the restart or the gap.
         """
         notices: list[OnRestart] = []
         if self.restarted is not None and on_restart is not None:
@@ -59,12 +59,13 @@ class Page(NamedTuple):
 async def output_pages(poll: Poll, task_id: str, *, rewinds: bool) -> AsyncGenerator[Page, None]:
     """Yield the task's output until the task has ended.
 
-    Unless the reader *rewinds*, it starts from the beginning when a step runs again.
+    When a step runs again, *rewinds* replaces only the newest values. Otherwise all are replaced.
 
     Raises:
         NoResult: the task has ended without a result.
     """
-    cursor, received = None, _Received()
+    cursor = None
+    received = _Received()
     replace = "newest" if rewinds else "all"
     while True:
         gone = None
@@ -94,7 +95,7 @@ async def output_pages(poll: Poll, task_id: str, *, rewinds: bool) -> AsyncGener
 
 
 class _Received:
-    """Which values a reader has got."""
+    """The reader's position in the output, `end`, and the gaps of values that it has missed."""
 
     def __init__(self) -> None:
         self.end = 0
@@ -106,7 +107,7 @@ class _Received:
         self.end += missed + count
 
     def go_back(self, count: int) -> int:
-        """Return how many of the last *count* values the reader has not missed."""
+        """Move back by *count* values. Returns how many of them the reader had received."""
         self.end -= count
         while self._gaps and self._gaps[-1].stop > self.end:
             gap = self._gaps.pop()
@@ -136,8 +137,8 @@ async def changes(poll: Poll) -> AsyncGenerator[types.Task, None]:
 
 
 async def _next_state(poll: Poll, cursor: object) -> tuple[types.Task, object]:
-    """The task, after a change or a timeout, and a value that differs if it has changed."""
-    if not isinstance(cursor, tuple):
+    """Wait for a change or a timeout. Return the task, and a cursor that changes with the task."""
+    if not isinstance(cursor, tuple):  # A tuple stands in for the cursor that old nodes lack.
         try:
             answer = await poll("watch_task", {"cursor": cursor}, WAIT_SECONDS)
         except RequestRefused as error:

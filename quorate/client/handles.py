@@ -12,15 +12,7 @@ from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, cast, overloa
 
 from quorate.client.calls import SignalChoice, resume_options
 from quorate.client.errors import NO_RESULTS
-from quorate.client.following import (
-    FINAL,
-    OnGap,
-    OnRestart,
-    OnRewind,
-    Page,
-    changes,
-    output_pages,
-)
+from quorate.client.following import FINAL, OnGap, OnRestart, OnRewind, Page, changes, output_pages
 from quorate.client.signals import Signal
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.conversion.annotations import Annotation, Misfit
@@ -51,7 +43,7 @@ LATE_SECONDS = 1.0  # Extra time for a response to arrive after the server's wai
 Waits = Callable[[str], AbstractContextManager[None]]
 waits: ContextVar[Waits] = ContextVar("waits", default=lambda _task_id: nullcontext())
 
-# What Celery, Dramatiq, Taskiq, arq, RQ and futures call the members of a handle.
+# What Celery, Dramatiq, Taskiq, arq, RQ and futures call the attributes of a handle.
 _NAMES_ELSEWHERE = {
     "result()": (
         "get", "get_result", "join", "latest_result", "return_value", "wait", "wait_result",
@@ -68,7 +60,7 @@ _NAMES_ELSEWHERE = {
 
 
 def refuse_attribute(handle: object, name: str) -> NoReturn:
-    """Raise the `AttributeError` of a handle, with our name for what other task queues have."""
+    """Raise `AttributeError`. If another task queue uses *name*, suggest Quorate's equivalent."""
     advice = "".join(f": use `{ours}`" for ours, names in _NAMES_ELSEWHERE.items() if name in names)
     raise AttributeError(f"{type(handle).__name__!r} object has no attribute {name!r}{advice}")
 
@@ -98,7 +90,7 @@ class Handle(Generic[R]):
         reports: ReportTypes = UNDECLARED,
     ) -> None:
         self.id = task_id
-        self.is_duplicate = is_duplicate  # The submission has added no task.
+        self.is_duplicate = is_duplicate
         self._known_index = known_index  # A log index at which the task exists, if known.
         self._client = client
         self._returns = returns
@@ -249,7 +241,8 @@ class Handle(Generic[R]):
         return self._stay_with(task)
 
     def _stay_with(self, task: types.Task) -> types.Task:
-        if task.get("debounce"):  # An id from an outbox would move on to the key's next task.
+        """Adopt a debounced task's id. An alias from an outbox would move on to the next task."""
+        if task.get("debounce"):
             self.id = task["id"]
         return task
 
@@ -297,7 +290,7 @@ class Handle(Generic[R]):
                     yield value
 
     async def _output_pages(self, *, rewinds: bool) -> AsyncGenerator[Page, None]:
-        if self._known_index is None:  # The id may be from an outbox, and a page names no task.
+        if self._known_index is None:  # The id may be an alias, and pages of output have no id.
             self._stay_with(await self._client.task(self.id))
         with waits.get()(self.id):
             async with aclosing(output_pages(self._poll, self.id, rewinds=rewinds)) as pages:

@@ -21,8 +21,8 @@ from quorate.conversion.refusals import UNSENDABLE
 from quorate.conversion.values import simplified
 
 BATCH_TASKS_MAX = 1_000
-BATCH_BYTES = 512 << 10  # A batch ends with the item that reaches this.
-BATCH_SECONDS = 0.1  # Likewise, so that the items of a slow generator start soon.
+BATCH_BYTES = 512 << 10  # A batch ends with the item that reaches this size.
+BATCH_SECONDS = 0.1  # A batch also ends after this time, so a slow generator's items start soon.
 # An async iterable that has not ended its batch after this time has *paused*.
 PAUSE_SECONDS = 2 * BATCH_SECONDS
 _INDEX = "This is the item at index {:,}."
@@ -31,7 +31,7 @@ AnyIterable = Iterable[Any] | AsyncIterable[Any]
 
 
 class Items:
-    """Each iterable is for one parameter of *task*. As with `map`, the shortest one decides."""
+    """Zips *iterables*, one for each parameter of *task*, into batches of submissions."""
 
     def __init__(self, task: Submittable[..., Any] | str, iterables: Sequence[Any]) -> None:
         self.name = getattr(task, "name", task)
@@ -48,13 +48,15 @@ class Items:
         if check := getattr(task, "_check_iterables", None):
             check(len(iterables))
         self._task, self._iterables = task, iterables
-        self._calls: Any = None
-        self._batch: list[Submission[Any]] = []  # The one that was taken last.
-        self._next: list[Submission[Any]] = []
-        self._count, self._bytes, self._until = 0, 0, 0.0
-        self.taken = 0
+        self._calls: Any = None  # The zipped iterables, from the first `take` on.
+        self._batch: list[Submission[Any]] = []  # The batch that was taken last.
+        self._next: list[Submission[Any]] = []  # The batch that is being filled.
+        self._bytes = 0  # The size of its data.
+        self._count = 0  # It is full with this many tasks,
+        self._until = 0.0  # or at this time.
+        self.taken = 0  # How many items were returned in batches.
         self.has_ended = False
-        self._error: Exception | None = None
+        self._error: Exception | None = None  # What an iterable has raised, until `check_end`.
 
     def total(self) -> int | None:
         """The number of items, if it is known in advance."""
@@ -78,13 +80,13 @@ class Items:
         return self._hand_over()
 
     def check_end(self) -> None:
-        """Raise what an iterable has raised. As with Python's `map`, the earlier items go first."""
+        """Raise an iterable's error, which `take` defers so that the earlier items go first."""
         error, self._error = self._error, None
         if error is not None:
             raise error
 
     def note_index(self, error: BaseException) -> None:
-        """If a value of the last batch has caused *error*, let it say which."""
+        """If an item of the last batch has caused *error*, add a note with the item's index."""
         if isinstance(error, Exception):
             for index, each in enumerate(self._batch, self.taken - len(self._batch)):
                 try:
@@ -109,6 +111,7 @@ class Items:
         return self._batch
 
     def _fills(self, arguments: Sequence[Any]) -> bool:
+        """Add a submission to the next batch. Returns whether the batch is now full."""
         try:
             submission = submission_of(self._task, arguments, {})
         except UNSENDABLE as error:
@@ -127,8 +130,8 @@ class Items:
 class AsyncItems(Items):
     """Like `Items`, and the iterables may be asynchronous. Close it after use.
 
-    An asyncio task reads these, so that the caller can go on during a pause. It is always the same
-    task, because a generator may keep a task group or a context variable between its items.
+    A separate asyncio task reads the iterables, so that the caller can go on during a pause. It is
+    always the same task, because a generator may keep a task group or a context variable open.
     """
 
     def __init__(self, task: Submittable[..., Any] | str, iterables: Sequence[Any]) -> None:
@@ -195,8 +198,8 @@ def _is_endless(iterable: object) -> bool:
 
 async def _async_iterator(iterable: AnyIterable) -> AsyncIterator[Any]:
     if isinstance(iterable, AsyncIterable):
-        async for each in iterable:
-            yield each
+        async for item in iterable:
+            yield item
     else:
-        for each in iterable:
-            yield each
+        for item in iterable:
+            yield item

@@ -1,7 +1,7 @@
-"""Keeps a process with the cluster that it first met, even if an address belongs to another one.
+"""Pins a process to the first cluster that it reaches, even if an address belongs to another one.
 
 Otherwise a wrong address would go unnoticed until a failover, and then split the tasks between two
-clusters. This module does no I/O: whatever connects to a node asks it whether to go on.
+clusters. This module does no I/O: code that connects to a node calls `meet` to check it.
 """
 
 from __future__ import annotations
@@ -26,23 +26,24 @@ class KnownCluster:
     def __init__(self, left: set[str] | None = None) -> None:
         self.id = ""  # Empty until a node has sent one.
         self.strangers: dict[str, str] = {}  # The addresses of other clusters, with their ids.
-        # They are called on any thread when the process leaves a cluster, which may still run.
+        # An ordered set of callbacks. They run on any thread when the process switches to a new
+        # cluster, because the old cluster may still be running.
         self.leave_listeners: dict[Callable[[], None], None] = {}
         self._members: set[str] = set()  # The addresses that have sent `id`.
-        self._left = set() if left is None else left  # The own parts of these clusters' ids.
+        self._left = set() if left is None else left  # Replaced clusters, by `own_part` of the id.
 
     def meet(self, url: str, cluster_id: str) -> None:
         """Check the id that the node at *url* has sent. Old nodes and new clusters send none.
 
         A new id is adopted if it replaces the old one, or comes from an address that had the old
-        one, as after a restore. There is no way back.
+        one, as after a restore. A replaced cluster is never used again.
 
         Raises:
             OtherCluster: the node must not be used.
         """
         cluster_id = cluster_id or self.strangers.get(url, "")
         if not cluster_id:
-            if self._left:  # It may be loading the old data, or be about to receive it.
+            if self._left:  # The node may be loading or about to receive a replaced cluster's data.
                 raise OtherCluster("it has not joined a cluster yet")
             return
         is_left = own_part(cluster_id) in self._left
@@ -53,11 +54,11 @@ class KnownCluster:
             self._members.add(url)
             self.strangers.pop(url, None)
             return
-        reason = f"it belongs to the cluster {cluster_id}, " + (
-            "which was replaced; only a restart lets this process use it"
-            if is_left
-            else f"not to {self.id}"
-        )
+        reason = f"it belongs to the cluster {cluster_id}, "
+        if is_left:
+            reason += "which was replaced; only a restart lets this process use it"
+        else:
+            reason += f"not to {self.id}"
         if self.strangers.get(url) != cluster_id:
             self.strangers[url] = cluster_id
             _log.warning("not using %s: %s", without_password(url), reason)
@@ -85,11 +86,11 @@ class KnownCluster:
     def remark(self) -> str:
         """For the end of an error message: the addresses that were left out, if there are any."""
         left_out = ", ".join(map(without_password, self.strangers.copy()))
-        return left_out and f"; not used, because of another cluster: {left_out}"
+        return f"; not used, because of another cluster: {left_out}" if left_out else ""
 
 
 _in_use: WeakValueDictionary[frozenset[str], KnownCluster] = WeakValueDictionary()
-_left: dict[frozenset[str], set[str]] = {}  # This outlives the clients.
+_left: dict[frozenset[str], set[str]] = {}  # The replaced clusters. This outlives the clients.
 
 
 def known_cluster(urls: Iterable[str]) -> KnownCluster:

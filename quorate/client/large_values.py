@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 Body = Mapping[str, Any]
 
-CALLS = frozenset({"submit", "submit_batch", "complete", "add_steps"})  # They can name uploads.
+CALLS = frozenset({"submit", "submit_batch", "complete", "add_steps"})  # These accept uploads.
 _UNSUPPORTED = frozenset({"not_found", "upgrade_pending"})
 
 
@@ -33,7 +33,7 @@ class Uploads:
         self._ids: list[str] = []
 
     async def replaced(self, name: str, body: Body) -> Body:
-        """Upload the large values in the *body* of a call, and return a body that names them.
+        """Upload the large values in the *body* of a call, and return a body that refers to them.
 
         Raises:
             ValueError: a value is too large even for that.
@@ -43,12 +43,12 @@ class Uploads:
             return {**body, "tasks": [await self._of(each) for each in body["tasks"]]}
         if name == "add_steps":
             return {**body, "steps": [await self._of_step(each, body) for each in body["steps"]]}
-        return await (
-            self._of(body, "result", body["id"]) if name == "complete" else self._of(body)
-        )
+        if name == "complete":
+            return await self._of(body, "result", body["id"])
+        return await self._of(body)
 
     async def send(self, packed: bytes, *, result_of: str | None) -> str:
-        """Upload a valid value, and return what names it."""
+        """Upload a valid, packed value. Returns the reference for a request's field `upload`."""
         upload = {"id": new_id(), "result_of": result_of}
         self._ids.append(str(upload["id"]))
         try:
@@ -76,6 +76,7 @@ class Uploads:
         return await self._of(step, "result", call["id"])
 
     async def _of(self, body: Body, member: str = "data", result_of: str | None = None) -> Body:
+        """Return *body*, with an upload in place of its *member* if that value is large."""
         packed = msgpack.packb(body.get(member), default=simplified)
         if len(packed) <= PAYLOAD_BYTES_MAX:
             return body

@@ -1,7 +1,9 @@
 """Sends a client's frequent writes straight to the leader (`leader_search.py`).
 
-Reads, long polls and topics stay with the client's home node. So do writes that could not be
-repeated if the leader failed: a follower completes them with the next leader.
+The *home* node is the one that failover has chosen. Reads, long polls and topics stay there. So do
+writes that could not be repeated if the leader failed: a follower completes them with the next
+leader. If the home node itself leads, a *witness*, a connection to another node, reports when it is
+replaced.
 """
 
 from __future__ import annotations
@@ -12,13 +14,7 @@ from contextvars import Context
 from functools import partial
 
 from quorate.client.connection import Connection
-from quorate.client.leader_search import (
-    UNAWARE_SECONDS,
-    LeaderSearch,
-    is_unaware,
-    leads,
-    watches,
-)
+from quorate.client.leader_search import UNAWARE_SECONDS, LeaderSearch, is_unaware, leads, watches
 from quorate.client.pool import Connections
 from quorate.client.repeatable_calls import is_repeatable
 
@@ -26,7 +22,7 @@ WRITES = frozenset({"submit", "submit_batch", "signal", "put_key", "delete_key"}
 WRITES_MIN = 3  # A program that writes less often would not gain from a search.
 # How long a call waits for the search that it starts. Its program may stop the event loop next.
 SEARCH_SECONDS = 0.1
-# A replaced leader that has not noticed it after this time hangs, or is cut off.
+# A leader that has not noticed its replacement after this time hangs, or is cut off.
 REPLACED_SECONDS = 0.2
 ORDER_SECONDS = 1.0  # How long writes wait for those on the previous connection.
 
@@ -39,11 +35,13 @@ class LeaderRoute:
         self._pool = pool
         self._search = LeaderSearch(urls, partial(pool.connect, watches_leader=True))
         self._searching: asyncio.Task[None] | None = None
-        self._leader: Connection | None = None
-        self._witnesses: dict[Connection, Connection] = {}  # By home node.
-        self._writes = self._in_flight = 0
-        self._held: list[asyncio.Future[None]] | None = None  # Not None during a change of route.
-        self._timer: asyncio.TimerHandle | None = None
+        self._leader: Connection | None = None  # None while writes go to the home node.
+        self._witnesses: dict[Connection, Connection] = {}  # For each home node that leads.
+        self._writes = 0  # How many writes the home node has answered.
+        self._in_flight = 0  # How many writes are between `begin` and `end`.
+        # New writes wait here during a change of route. Otherwise it is None.
+        self._held: list[asyncio.Future[None]] | None = None
+        self._timer: asyncio.TimerHandle | None = None  # Ends that wait after `ORDER_SECONDS`.
 
     async def begin(self, home: Connection, name: str, body: Mapping[str, object]) -> Connection:
         """Return the connection for a write. Call `end` after the attempt."""
@@ -73,7 +71,7 @@ class LeaderRoute:
             self._release()
 
     async def succeeded_at(self, home: Connection) -> None:
-        """Search for the leader if that is due."""
+        """Count a write that *home* has answered, and search for the leader if that is due."""
         self._writes += 1
         if self._leader or self._searching or home in self._witnesses or self._writes < WRITES_MIN:
             return
@@ -84,7 +82,7 @@ class LeaderRoute:
             await asyncio.wait((self._searching,), timeout=SEARCH_SECONDS)
 
     def avoid(self, connection: Connection | None) -> None:
-        """If *connection* is that to the leader, close it once its calls are answered."""
+        """If *connection* goes to the leader, stop using it, and close it once it is idle."""
         if connection is not None and connection is self._leader:
             self._change_to(None)
             self._pool.phase_out(connection)
@@ -104,7 +102,8 @@ class LeaderRoute:
             await asyncio.wait((self._searching,))
 
     async def _find(self, home: Connection) -> None:
-        if home.leadership is None or not (found := await self._search.run(home)):
+        found = None if home.leadership is None else await self._search.run(home)
+        if found is None:
             return
         if not watches(found, home):
             self._change_to(found)
@@ -142,7 +141,7 @@ class LeaderRoute:
             self._pool.give_up(home)
 
     def _change_to(self, leader: Connection | None) -> None:
-        """Writes must not overtake earlier ones, which may have the same `key`."""
+        """Change the route. New writes wait for those in flight, which may have the same `key`."""
         self._leader = leader
         if self._in_flight and self._held is None:
             self._held = []

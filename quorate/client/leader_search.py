@@ -1,8 +1,8 @@
 """Finds the leader among a client's addresses. A write saves a round trip there.
 
-A client or worker keeps its connection to the node that failover chose, its *home*, which reports
-each new leader. So it leaves a leader that hangs or is cut off as soon as another one is elected.
-If the home node itself leads, a connection to another node, the *witness*, does the same.
+A client or worker keeps its connection to the node that failover chose, its *home*. The home node
+reports each new leader, so the client leaves a leader that hangs or is cut off as soon as another
+one is elected. If the home node itself leads, a connection to another node, the *witness*, reports.
 
 Only the given addresses are tried, and the connection on which the leader has answered is kept. An
 address may therefore belong to a proxy or a load balancer. Nodes up to 0.2.0 report no leader.
@@ -23,7 +23,7 @@ UNAWARE_SECONDS = 1.0
 
 
 class LeaderSearch:
-    """Searches, and says when to search again."""
+    """Searches for the leader, with exponential backoff within one Raft term."""
 
     def __init__(
         self, urls: Sequence[str], connect: Callable[[str], Awaitable[Connection]]
@@ -41,7 +41,7 @@ class LeaderSearch:
         return self._next_at if known.term == self._term else 0.0
 
     async def run(self, home: Connection) -> Connection | None:
-        """Return a new connection to the leader or a witness, if one is reachable and has room."""
+        """Return a new connection to the leader or a witness, if one is reachable and not full."""
         assert home.leadership is not None, "the search must be due"
         if home.leadership.term != self._term:
             self._term, self._pause_seconds = home.leadership.term, PAUSE_SECONDS_MIN
@@ -73,7 +73,7 @@ class LeaderSearch:
 
 
 def leads(connection: Connection, home: Connection) -> bool:
-    """Whether the node of *connection* offers itself as leader, and *home* knows no newer one."""
+    """Whether the node of *connection* leads and is not full, and *home* knows no newer leader."""
     own, known = connection.leadership, home.leadership
     if own is None or known is None or own.leader != own.node_id or not own.has_room:
         return False
@@ -82,7 +82,7 @@ def leads(connection: Connection, home: Connection) -> bool:
 
 
 def watches(witness: Connection, home: Connection) -> bool:
-    """Whether *home* follows no other node, and *witness* would report if it should."""
+    """Whether *home* follows no other node, and *witness* is another usable node of its cluster."""
     own, known = witness.leadership, home.leadership
     if own is None or known is None or known.leader not in (None, known.node_id):
         return False

@@ -1,8 +1,8 @@
 """The address that clients use if they are given none: port 5000, or where `quorate up` has moved.
 
-If a foreign program has the port, `quorate up` leaves its address in a file of this user, which
-counts only while that process holds its lock. The file must never lead a client away from a cluster
-on port 5000. So the client asks that port too, stays in any doubt, and says so if it leaves.
+If another program has the port, `quorate up` writes its address to a file of this user. The file is
+valid only while that process holds a lock on it. It must never lead a client away from a cluster on
+port 5000. So the client probes that port too, keeps it if in doubt, and logs a warning otherwise.
 """
 
 from __future__ import annotations
@@ -45,7 +45,8 @@ def offered(url: str) -> Iterator[bool]:
         if not is_found and _offered_url() is None and _is_port_foreign():
             # Another `quorate up` may hold the lock, or the user may have no home.
             with contextlib.suppress(OSError, RuntimeError):
-                (path := _file()).parent.mkdir(parents=True, exist_ok=True)
+                path = _file()
+                path.parent.mkdir(parents=True, exist_ok=True)
                 file = stack.enter_context(path.open("ab", buffering=0))
                 files.lock(file.fileno())
                 file.truncate(0)
@@ -58,7 +59,8 @@ def offered(url: str) -> Iterator[bool]:
 def _offered_url() -> str | None:
     with contextlib.suppress(OSError, RuntimeError):
         for path in files.state_home().glob("up-*"):
-            if (url := _read_if_locked(path)) and (path == _file() or _is_held_here(path)):
+            url = _read_if_locked(path)
+            if url and (path == _file() or _is_held_here(path)):
                 return url
     return None
 
@@ -96,7 +98,7 @@ def _file() -> Path:
 
 
 def _is_port_foreign() -> bool:
-    """Whether port 5000 answers as no node does. Silence and errors may be a cluster in trouble."""
+    """Whether port 5000 clearly has another program. Silence or errors may be a failing cluster."""
     from http.client import HTTPConnection, HTTPException  # noqa: PLC0415 - Few programs need it.
 
     try:

@@ -1,7 +1,8 @@
-"""A distributed lock: a key of the store that has a `ttl`, and names its holder.
+"""A distributed lock: a key of the store that has a `ttl`, and whose value names its holder.
 
-Every write has `if_version`, and uses only a version whose value is this holder's name. The holder
-counts the `ttl` from before it sent the put, so it gives up the lock before the cluster does.
+Every write is conditional (`if_version`), so a holder changes only a key that is missing or has its
+own name. The holder counts the `ttl` from before it sent the put, so it considers the lock lost
+before the cluster lets the key expire.
 """
 
 from __future__ import annotations
@@ -34,12 +35,12 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 log = logging.getLogger(__name__)
 
-BUCKET = "locks"  # Programs that put their own locks there exclude ours, and ours exclude theirs.
-LOCK_WAIT = "wait_for_lock"  # No call, but a crash test is told of it as of one.
+BUCKET = "locks"  # Locks that a program puts there by hand and these locks exclude each other.
+LOCK_WAIT = "wait_for_lock"  # Never sent: this name only announces a wait to crash tests.
 TTL_SECONDS = 30
 TTL_SECONDS_MIN, TTL_SECONDS_MAX = 1, 86_400
 RENEWALS_PER_TTL = 3
-TRUSTED_SHARE = 0.99  # Of the ttl, because the cluster's clock may run faster than the holder's.
+TRUSTED_SHARE = 0.99  # The part of the ttl to rely on, because the cluster's clock may run faster.
 RETRY_SECONDS = 0.2  # The pause after a renewal that has failed.
 RELEASE_SECONDS_MIN = 2.0  # A release may take this long, or else the rest of the ttl.
 
@@ -52,14 +53,14 @@ _NOT_RELEASED = "the lock %r was not released, and expires within %g s: %s"
 
 # The locks of this process, by the value of their key.
 _by_holder: weakref.WeakValueDictionary[str, Lock] = weakref.WeakValueDictionary()
-# The holders whose blocks this code has entered, or in whose blocks it was started.
+# The holder names of the `with` blocks that the running code has entered, or was started in.
 _entered: contextvars.ContextVar[frozenset[str]] = contextvars.ContextVar(
     "quorate.entered_locks", default=frozenset()
 )
 
 
 def is_held_here(holder: object) -> bool:
-    """Whether the value of a key names a block that is running in this process."""
+    """Whether *holder*, the value of a key, names a lock of this process that is still in use."""
     lock = _by_holder.get(holder) if isinstance(holder, str) else None
     return lock is not None and not (lock._has_ended or lock.is_lost)
 
@@ -106,22 +107,41 @@ class Locks(Calls):
 class Lock:
     """One hold of a distributed lock. Renewals run on the event loop, so do not block it."""
 
+    # A lock is used once, and moves only forward through these states:
+    #
+    #   new      Not entered yet.
+    #   waiting  `_begin` has named the holder, and `_acquire` tries to put the key.
+    #   held     `_token` is set. The block runs, and `_renewing` renews the key.
+    #   lost     `_loss` is set. The block may go on, but leaving it raises `LockLost`.
+    #   ended    `_has_ended` is set: the block was left, or the wait failed. No new put starts.
+    #
+    # "Lost" and "ended" are separate fields, because a loss stays recorded after the end, and the
+    # release may be the first to discover it.
+
     def __init__(self, bucket: Bucket, name: str, ttl: float, timeout: float) -> None:
         self.name = name
         self._bucket, self._ttl, self._timeout = bucket, ttl, timeout
-        self._used = threading.Lock()  # A flag that only one of several threads can set.
+
+        # `_begin` sets these once.
+        self._used = threading.Lock()  # Never released: a flag that only one thread can set.
         self._owner: object = None  # The thread or asyncio task that runs the block.
-        self._outer = frozenset[str]()  # The holders of the blocks around it.
-        self._pid = 0
-        self._holder = ""  # The key's value.
-        self._version = 0  # The key's last known version, or 0 if it is not ours.
-        self._token = 0
-        self._held_until = -math.inf  # By `uptime_seconds`, which counts while the host sleeps.
-        self._loss: str | None = None  # Why the lock is lost.
-        self._renewal_error: Exception | None = None
+        self._pid = 0  # The owner's process. A forked child neither holds nor releases the lock.
+        self._holder = ""  # The value to put into the key. No other lock has the same one.
+        self._outer = frozenset[str]()  # The holder names of the enclosing `with` blocks.
+
+        # These follow the puts.
+        self._last_put: asyncio.Task[Written] | None = None  # None: there is nothing to release.
+        self._version = 0  # The key's last known version if its value is `_holder`, otherwise 0.
+        # When the lock expires, by `uptime_seconds`, which also counts while the host sleeps. It is
+        # never extended after a loss.
+        self._held_until = -math.inf
+        self._renewal_error: Exception | None = None  # Why the latest renewal failed, if it did.
+
+        # These mark the states. None of them changes again once it is set.
+        self._token = 0  # The key's version when the lock was acquired.
+        self._renewing: asyncio.Task[None] | None = None  # Set together with `_token`.
+        self._loss: str | None = None  # Why the lock was lost. Only a lock with a token is lost.
         self._has_ended = False
-        self._last_put: asyncio.Task[Written] | None = None
-        self._renewing: asyncio.Task[None] | None = None
 
     def __repr__(self) -> str:
         return f"<Lock {self.name}>"
@@ -136,14 +156,7 @@ class Lock:
     @property
     def is_lost(self) -> bool:
         """Whether somebody else may have got the lock. It sends no request, and stays true."""
-        if self._token and not self._has_ended and self._loss is None:
-            if os.getpid() != self._pid:
-                self._loss = "it belongs to the process from which this one was forked"
-            elif uptime_seconds() >= self._held_until:
-                self._loss = (
-                    f"it was not renewed within its ttl of {self._ttl:g} s, because the cluster"
-                    " was unavailable, or the client was stalled or closed"
-                )
+        self._record_loss_if_expired()
         return self._loss is not None
 
     async def __aenter__(self) -> Self:
@@ -167,7 +180,7 @@ class Lock:
         if kind is None:
             self._raise_if_lost()
 
-    # `BlockingLock` calls these three on the thread of the block.
+    # `BlockingLock` calls `_begin`, `_end` and `_raise_if_lost` on the thread of the block.
 
     def _begin(self, owner: object) -> None:
         if (run := current_run.get()) is not None:
@@ -183,8 +196,8 @@ class Lock:
         _entered.set(self._outer | {self._holder})
 
     def _end(self) -> bool:
-        """Stop the clock. Returns False in a forked process, which must not release the lock."""
-        self.is_lost  # noqa: B018 - It records a loss.
+        """Mark the lock as ended. Returns False in a forked process, which must not release it."""
+        self._record_loss_if_expired()
         self._has_ended = True
         return os.getpid() == self._pid
 
@@ -194,7 +207,20 @@ class Lock:
                 f"the lock {self.name!r} with the token {self._token} was lost: {self._loss}"
             ) from self._renewal_error
 
+    def _record_loss_if_expired(self) -> None:
+        """Mark a held lock as lost if its ttl is over, or if this process is a forked child."""
+        if not self._token or self._has_ended or self._loss is not None:
+            return
+        if os.getpid() != self._pid:
+            self._loss = "it belongs to the process from which this one was forked"
+        elif uptime_seconds() >= self._held_until:
+            self._loss = (
+                f"it was not renewed within its ttl of {self._ttl:g} s, because the cluster"
+                " was unavailable, or the client was stalled or closed"
+            )
+
     async def _acquire(self) -> None:
+        """Put the key until it is ours with more than half of its ttl left, then start renewing."""
         until = uptime_seconds() + self._timeout
         while True:
             is_renewal = bool(self._version)
@@ -211,7 +237,8 @@ class Lock:
 
     async def _wait_until_free(self, refused: Written, until: float) -> None:
         version, holder = refused.version, refused.value
-        # A pool's thread may serve another request between two halves of a generator.
+        # Having the same owner does not prove that this code is inside the holder's block: while a
+        # suspended generator holds the lock, its pool thread may serve another request.
         if is_held_here(holder) and holder in self._outer:
             if _by_holder[holder]._owner is self._owner:
                 raise RuntimeError(
@@ -232,7 +259,7 @@ class Lock:
         )
 
     async def _renew(self) -> None:
-        """If this is cancelled from outside, the key must stay, because the block may still run."""
+        """Renew until the lock is lost. A cancel leaves the key, as the block may still run."""
         while True:
             put_at = self._held_until - self._ttl * TRUSTED_SHARE
             await asyncio.sleep(put_at + self._ttl / RENEWALS_PER_TTL - uptime_seconds())
@@ -247,7 +274,7 @@ class Lock:
 
     async def _put(self) -> Written:
         """Take or renew the key. A cancel does not stop the put, whose outcome a release needs."""
-        if self._has_ended:  # The block's thread has got ahead of this loop.
+        if self._has_ended:  # A `BlockingLock` ends on another thread, before this task is stopped.
             raise asyncio.CancelledError
         put = self._last_put = _start(self._send_put())
         await asyncio.wait([put])
@@ -281,8 +308,10 @@ class Lock:
             async with asyncio.timeout(max(seconds_left, RELEASE_SECONDS_MIN)):
                 await asyncio.wait([put])
                 is_unknown = put.cancelled() or isinstance(put.exception(), OutcomeUnknown)
-                if (self._version or is_unknown) and not await self._delete() and self._token:
-                    self._loss = self._loss or _REPLACED
+                if self._version or is_unknown:
+                    was_deleted = await self._delete()
+                    if self._token and not was_deleted:
+                        self._loss = self._loss or _REPLACED
         except Exception as error:  # noqa: BLE001 - The block's work is done, so it must not fail.
             log.warning(_NOT_RELEASED, self.name, self._ttl, str(error) or "timed out")
         finally:
@@ -303,7 +332,7 @@ class BlockingLock:
     def __init__(self, original: Lock, portal: Portal, client: object) -> None:
         self._original = original
         self._portal = portal
-        self._client = client  # It would close the portal when it is freed.
+        self._client = client  # Keeps the client alive, because freeing it closes the portal.
         self.name = original.name
 
     def __repr__(self) -> str:

@@ -1,4 +1,4 @@
-"""The tasks of one `map` whose results the caller has not got yet.
+"""The sliding window of a `map`: the submitted tasks whose results the caller has not got yet.
 
 Run its coroutines on the client's event loop, one at a time. It never touches the iterables.
 """
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from quorate.client.client import Client
 
 IN_FLIGHT = 1_000
-POLLS_MAX = 400  # For the oldest tasks. The client's other callers need some long polls too.
+POLLS_MAX = 400  # Only the oldest tasks are polled. The client's other callers need long polls too.
 BATCH_MAX = 250  # The workers run one batch while the results of another are read.
 CANCEL_SECONDS = 10.0
 TOGETHER_MIN = 20  # The results of a batch of this size are first read in one request.
@@ -34,14 +34,14 @@ log = logging.getLogger(__name__)
 
 
 class Ended(NamedTuple):
-    """What to give the caller for one item."""
+    """The outcome of one item: a value to yield, or an exception to raise."""
 
     value: Any
     is_raised: bool = False
 
 
 class Window:
-    """Takes the options of `Handler.map`."""
+    """Submits batches and collects their outcomes. Its options are those of `Handler.map`."""
 
     def __init__(
         self,
@@ -57,9 +57,10 @@ class Window:
         self.client = client
         self._is_ordered, self._size = ordered, in_flight
         self._seconds = None if timeout is None else seconds_to_wait("timeout", timeout)
-        self._until: float | None = None
+        self._until: float | None = None  # The deadline, once the first batch is sent.
         self._returned = tuple(NO_RESULTS.values()) if return_exceptions else ()
-        self.open: dict[Handle[Any], asyncio.Task[None]] = {}  # In the order of the items.
+        # The handles in the order of the items, each with the asyncio task that waits for it.
+        self.open: dict[Handle[Any], asyncio.Task[None]] = {}
         self._ended: dict[Handle[Any], Ended] = {}  # Those of `open`, in the order of their ends.
         self._sending: asyncio.Task[None] | None = None
         self._polls = asyncio.Semaphore(POLLS_MAX)
@@ -84,13 +85,13 @@ class Window:
         return 0 if self._has_failed or free < self._size // 8 else min(free, BATCH_MAX)
 
     async def send(self, outgoing: Outgoing) -> None:
-        """Submit a batch. If the caller leaves, that goes on, so that `cancel` knows its tasks."""
+        """Submit a batch. This survives a cancellation, so that `cancel` knows the tasks."""
         async with self._time_limit():
             self._sending = asyncio.create_task(self._send(outgoing))
             await asyncio.shield(self._sending)
 
     async def take(self, *, may_wait: bool) -> list[Ended]:
-        """Remove and return the outcomes whose turn has come."""
+        """Remove and return the outcomes that are ready. An ordered map stops at the first gap."""
         while not (due := self._due()) and may_wait and self.open:
             self._changed.clear()
             with waits.get()(next(iter(self.open)).id):
@@ -140,9 +141,9 @@ class Window:
         raise TimeoutError(f"the map has not ended after {self._seconds} seconds")
 
     def _due(self) -> list[Handle[Any]]:
-        return list(
-            takewhile(self._ended.__contains__, self.open) if self._is_ordered else self._ended
-        )
+        if self._is_ordered:
+            return list(takewhile(self._ended.__contains__, self.open))
+        return list(self._ended)
 
     async def _send(self, outgoing: Outgoing) -> None:
         handles = await self.client._send_many(outgoing)
@@ -159,7 +160,7 @@ class Window:
         self._changed.set()
 
     async def _quick_results(self, handles: list[Handle[Any]]) -> dict[str, Any]:
-        """The results of short tasks. A long poll for each would cost as much as its run."""
+        """Read short tasks' results in one call. A long poll each would cost as much as a run."""
         try:
             await handles[-1]._look(TOGETHER_SECONDS)
             found = await self.client.call("read_results", {"ids": [each.id for each in handles]})

@@ -26,15 +26,15 @@ R_co = TypeVar("R_co", covariant=True)
 
 
 class _Map:
-    """What both kinds of iterators know. It must not refer to them, or none would be dropped."""
+    """The state of a map. It must not refer to its iterator, which would then never be freed."""
 
     def __init__(self, items: Items, window: Window) -> None:
         if (run := current_run.get()) is not None:
             run._begin_map(str(items.name))
         self.items, self.window = items, window
-        self.given = 0
+        self.given = 0  # How many results the caller has got.
         self.is_over = False  # Whether the caller knows that no more will come.
-        self._stopped_by: str | None = None  # The class of an exception.
+        self._stopped_by: str | None = None  # The class name of the exception that ended the map.
 
     @property
     def room(self) -> int:
@@ -55,7 +55,7 @@ class _Map:
             self.is_over, self._stopped_by = True, type(error).__name__
 
     def check_not_stopped(self) -> None:
-        """Otherwise a loop that is run again would seem to have got all results."""
+        """Raise if an error ended the map. A second loop over it would otherwise seem complete."""
         if self._stopped_by:
             raise RuntimeError(
                 f"the map of {self.items.name} was stopped by {self._stopped_by} after"
@@ -69,8 +69,9 @@ class _Map:
         return ended.value
 
     def dropped(self, close: Callable[[], None] = lambda: None) -> None:
+        """The iterator's finalizer: warn if the caller has neither finished nor closed the map."""
         items = self.items
-        # `zip` does not ask for the end of its second iterable.
+        # In a `zip`, the map may yield all its results without being asked for its end.
         is_whole = self.given == (items.taken if items.has_ended else items.total())
         is_silent = self.is_over or is_whole
         close()
@@ -88,7 +89,7 @@ class _Sized:
     _map: _Map
 
     def __len__(self) -> int:
-        """`tqdm` and `list` take the error for an unknown length."""
+        """`tqdm` and `list` treat a `TypeError` as an unknown length."""
         if (total := self._map.items.total()) is None:
             raise TypeError("the length of this map is unknown")
         return total
@@ -200,7 +201,7 @@ async def _async_results(own: _Map, items: AsyncItems) -> AsyncGenerator[Any, No
 
 @contextmanager
 def counting(items: Items, handles: list[Any]) -> Iterator[None]:
-    """Let an error of `submit_each` say how far it has come."""
+    """Add a note to an error of `submit_each` that says how many items were submitted."""
     try:
         yield
         items.check_end()
@@ -208,6 +209,7 @@ def counting(items: Items, handles: list[Any]) -> Iterator[None]:
         items.note_index(error)
         error.add_note(f"The first {len(handles):,} items were submitted before this.")
         is_certain = isinstance(error, (*UNSENDABLE, RequestRefused, NotCommitted))
-        if (unanswered := items.taken - len(handles)) and not is_certain:
+        unanswered = items.taken - len(handles)
+        if unanswered and not is_certain:
             error.add_note(f"The next {unanswered:,} were under way, and may be submitted too.")
         raise

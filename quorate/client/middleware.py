@@ -30,6 +30,8 @@ class Outgoing:
 
 
 class _Entered(ExitStack):
+    """An `ExitStack` that never suppresses an exception."""
+
     def __exit__(self, *raised: Any) -> None:
         super().__exit__(*raised)
 

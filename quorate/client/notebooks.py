@@ -1,6 +1,7 @@
 """Stops the maps of a notebook's cell that has failed or was interrupted.
 
-Elsewhere, such a map is soon dropped. But IPython keeps the last traceback with all its variables.
+Elsewhere, such a map is soon freed, which stops it. But IPython keeps the last traceback, and with
+it the variables that refer to the map.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ _used_in_cell: weakref.WeakSet[_Stoppable] = weakref.WeakSet()
 
 
 def stop_if_cell_fails(results: _Stoppable) -> None:
-    """Outside the cells of IPython, this does nothing."""
+    """Stop *results* if the running IPython cell fails. Outside a cell, this does nothing."""
     if (get_shell := getattr(sys.modules.get("IPython"), "get_ipython", None)) is None:
         return
     if threading.current_thread() is threading.main_thread() and (shell := get_shell()):

@@ -1,7 +1,7 @@
 """What the nodes of earlier releases do not know. Their subprotocol tells which release they are.
 
 Nodes refuse unknown fields. So a call loses the fields that it can do without, and a call that
-needs a newer node gets the answer that such a node gives before the cluster upgrade. Does no I/O.
+needs a newer node gets the reply that such a node gives before the cluster upgrade. Does no I/O.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from quorate.protocol.wire.frames import (
 Body = Mapping[str, Any]
 _Members = Mapping[str, frozenset[str]]  # Fields, by the name of their call.
 
+# Each table lists what a protocol version added. Older nodes can do without the "optional" fields.
 _OPTIONAL_FROM_1_1: _Members = {
     "submit": frozenset({"argument"}),
     "register": frozenset({"options", "code_version", "child_processes"}),
@@ -46,7 +47,7 @@ _OPTIONAL_FROM_1_3: _Members = {
 }
 _CALLS_FROM_1_4 = frozenset({"preview", "retry_preview", "send"})
 _RETRY_FROM_1_4 = frozenset({"alone", "anew", "keep_keys"})
-_REPLAY_OF_1_3 = 2  # The newest version of replays.
+_REPLAY_OF_1_3 = 2  # The highest value of the field `replay` that protocol 1.3 knows.
 
 UPGRADE_PENDING: Body = {
     "code": "upgrade_pending",

@@ -1,7 +1,7 @@
 """The open connections of this process, so that a program need not close its clients.
 
 `asyncio.run` cancels a connection's task, which then closes it. This module is for the *orphans*:
-connections whose loop was closed or left without that. It never touches a running loop.
+connections whose loop was closed or stopped without cancelling them. It touches no running loop.
 """
 
 from __future__ import annotations

@@ -108,7 +108,7 @@ class Connections:
     async def _leave_if_frozen(
         self, connection: Connection, lane: int, find_other: silence.FindOther
     ) -> None:
-        """Calls that cannot be repeated keep waiting, because the node may still answer them."""
+        """Fail over if the node freezes. Unrepeatable calls keep waiting, as it may still reply."""
         other = await silence.until_frozen(connection, find_other)
         if self._nodes.first == connection.url:
             self._nodes.prefer(other)
@@ -153,7 +153,7 @@ class Connections:
                 self.close_soon(other)
 
     def close_soon(self, connection: Connection) -> None:
-        """Close a connection in the background. Its calls lose their answers."""
+        """Close a connection in the background. Its open calls get no replies."""
         closing = connection.start_closing()
         self._closing.add(closing)
         closing.add_done_callback(self._closing.discard)

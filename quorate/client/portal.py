@@ -81,7 +81,7 @@ class Portal:
             future.cancel()
 
     def finish(self, returned: object) -> None:
-        """Take what a caller's function has *returned*. If the function is async, run it."""
+        """If a caller's callback has *returned* an awaitable, run that on the loop."""
         if inspect.isawaitable(returned):
             self.run(_awaited(returned))
 
@@ -92,7 +92,7 @@ class Portal:
         return begin_on(self._loop, work)
 
     def clean_up(self, work: Coroutine[Any, Any, None]) -> None:
-        """Like `run`, also from the garbage collector on any thread, and after `close`."""
+        """Like `run`, but safe in a finalizer on any thread. After `close`, it does nothing."""
         if self._is_closed:
             work.close()
         elif self._is_on_loop():

@@ -175,9 +175,8 @@ class Queues(Calls):
         Raises:
             RequestRefused: too many operations are in progress (`operations_full`).
         """
-        return str(
-            (await self.call("erase_tenant", {"tenant": tenant, "id": new_id()}))["operation"]
-        )
+        reply = await self.call("erase_tenant", {"tenant": tenant, "id": new_id()})
+        return str(reply["operation"])
 
     async def erasure(self, operation_id: str) -> types.Erasure:
         """Return an erasure's progress. Its `stage` is "finished" once every node has erased.

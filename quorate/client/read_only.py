@@ -1,6 +1,6 @@
-"""Keeps all clients of this process from changing a cluster, while it tries a program's code.
+"""Blocks writes by all clients of this process, for dry runs of a program's code.
 
-It holds for the whole process, because a handler's own threads have no context variables.
+It applies to the whole process, because a handler's own threads have no context variables.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def read_only(reason: str) -> AbstractContextManager[None]:
 
 @contextmanager
 def checking(check: Check) -> Iterator[None]:
-    """Show *check* each call before it is sent."""
+    """Within the block, pass each call to *check* before the call is sent."""
     checks.append(check)
     try:
         yield

@@ -30,6 +30,7 @@ _ALWAYS = READS | {
     "add_steps", "suspend", "restart", "wake", "run_now",
     "announce_stop",
 }  # fmt: skip
+# These are safe if the request has an id or an idempotency key.
 _IF_NAMED = (
     "cancel_tasks", "delete_tasks", "register", "retry_tasks", "run_schedule", "signal", "submit",
     "clear_bucket", "delete_key", "put_key", "wake_tasks", "erase_tenant", "send", "run_tasks_now",

@@ -98,7 +98,7 @@ def _why_too_large(status: int, token: str) -> str | None:
 def _why_refused(error: aiohttp.ClientResponseError) -> str:
     if error.headers and (found := _REASON.search(error.headers.get("WWW-Authenticate", ""))):
         cause = "".join(filter(str.isprintable, unquote(found[2] or "")))
-        return f"it refused the token, which {found[1]}{cause and ': '}{cause}"
+        return f"it refused the token, which {found[1]}{': ' if cause else ''}{cause}"
     sent = error.request_info.headers.get("Authorization", "")
     if reason := _why_too_large(error.status, sent.removeprefix("Bearer ")):
         return reason

@@ -87,7 +87,7 @@ def as_sent(signal: Signal[Any] | str, data: Any) -> tuple[str, Any]:
         return signal, data
     try:
         written = placed_plain(signal._annotation.write(data))
-        # The handler's check is stricter than `write`, and a misfit would fail its workflow.
+        # The handler's check is stricter than `write`, and invalid data would fail its workflow.
         results.of_hint(hint_of(signal)).read(written)
     except Misfit as error:
         raise TypeError(f"the data of the signal {signal.name!r} {error}") from error

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, TypedDict, Unpack
 
 from quorate.client.calls import SEARCH_SECONDS, Calls
+from quorate.client.submissions import without_none
 from quorate.protocol import types
 
 
@@ -84,9 +85,7 @@ class Statistics(Calls):
         return await self._count("waiting_tasks", queue=queue, limit=limit)
 
     async def _count(self, route: str, /, **query: object) -> Any:
-        given = {name: value for name, value in query.items() if value is not None}
-        return await self.call(route, given, answer_seconds=SEARCH_SECONDS)
+        return await self.call(route, without_none(query), answer_seconds=SEARCH_SECONDS)
 
     async def _statistics(self, route: str, /, **query: object) -> Any:
-        given = {name: value for name, value in query.items() if value is not None}
-        return await self.call(route, given)
+        return await self.call(route, without_none(query))

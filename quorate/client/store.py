@@ -1,4 +1,4 @@
-"""The clients' access to the store."""
+"""The client's methods for the store: the cluster's keys and values, grouped in buckets."""
 
 from __future__ import annotations
 
@@ -146,9 +146,8 @@ class Bucket:
             key: the key's name.
             if_version: delete the key only if it has this version.
         """
-        return bool(
-            (await self._write("delete_key", key=_checked(key), if_version=if_version))["deleted"]
-        )
+        reply = await self._write("delete_key", key=_checked(key), if_version=if_version)
+        return bool(reply["deleted"])
 
     async def clear(self) -> None:
         """Delete all keys, up to 1,000 at a time."""
@@ -190,9 +189,8 @@ class Bucket:
 
     async def count(self) -> int:
         """Return the number of keys."""
-        return int(
-            (await self._client.call("read_keys", {"bucket": self.name, "keys": {}}))["count"]
-        )
+        reply = await self._client.call("read_keys", {"bucket": self.name, "keys": {}})
+        return int(reply["count"])
 
     async def watch(self, key: str, /, *keys: str) -> AsyncGenerator[Entry, None]:
         """Yield each key as it is now, and again when it has changed, without an end.
@@ -264,7 +262,7 @@ class BlockingBucket:
     def __init__(self, original: Bucket, portal: Portal, client: object) -> None:
         self._original = original
         self._portal = portal
-        self._client = client  # It would close the portal when it is freed.
+        self._client = client  # Keeps the client alive, because freeing it closes the portal.
         self.name = original.name
 
     def __repr__(self) -> str:

@@ -27,13 +27,7 @@ from quorate.conversion.refusals import explained
 from quorate.conversion.reports import UNDECLARED
 from quorate.conversion.values import from_text, to_text
 from quorate.protocol.wire.ids import new_id, new_moment_us
-from quorate.protocol.wire.timestamps import (
-    Duration,
-    PointInTime,
-    format_us,
-    in_seconds,
-    of_caller,
-)
+from quorate.protocol.wire.timestamps import Duration, PointInTime, format_us, in_seconds, of_caller
 from quorate.runtime.mistakes import suggestion, warn
 
 if TYPE_CHECKING:
@@ -171,7 +165,7 @@ def requested(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return *options* as fields of a request, with seconds and with names of declarations."""
     if None in options.values():
         options = without_none(options)
-    for name in _NAMES:  # A database's id is a natural name.
+    for name in _NAMES:  # These may be integers, such as a database's ids, but are sent as text.
         if name in options and type(value := options[name]) not in (str, bool):
             options = {**options, name: str(int(value)) if isinstance(value, Integral) else value}
     if _SENT_AS_GIVEN.issuperset(options) and type(options.get("queue")) is not Queue:
@@ -261,7 +255,7 @@ class Submission(Generic[R_co]):
                 options = without_none(options)
         self.type = type_
         self.data = data
-        self.options: Any = options  # As `SubmitOptions`, readers would have to expect None.
+        self.options: Any = options  # Not `SubmitOptions`, whose values may be None.
         # The options that the caller did not choose, as they were added. None: this is unknown.
         self._implicit: Mapping[str, Any] | None = _NO_OPTIONS
         self.argument: str | None = None  # The handler's parameter that gets the data.
@@ -305,7 +299,7 @@ class Submission(Generic[R_co]):
             raise ValueError(f"a submission must be an object with a `type`, not {shown(body)}")
         argument, names = body.pop("argument", None), body.pop("implicit", None)
         submission: Submission[Any] = Submission(body.pop("type"), body.pop("data", None))
-        submission.options = body  # Its writer was warned of unknown ones.
+        submission.options = body  # No warning of unknown options: the writer has got one.
         submission.argument = argument
         submission._implicit = None
         if type(names) is list:
@@ -334,7 +328,7 @@ class Submission(Generic[R_co]):
         """Date a debounced submission, so that a late delivery does not replace newer data."""
         if "debounce_at" not in body:
             body["debounce_at"] = format_us(new_moment_us())
-            if "id" in self.options:  # Another call with this id is a repetition, but is later.
+            if "id" in self.options:  # A repeated call with this id would have a later time.
                 body.setdefault("idempotency_key", f"debounce:{body['id']}")
 
 
@@ -354,7 +348,7 @@ class Submittable(Protocol[P, R_co]):
 
 
 def check_data(submissions: Iterable[Submission[Any]], error: Exception) -> None:
-    """If a value has caused *error*, raise it again with the task, the argument and the place."""
+    """If a value has caused *error*, raise an error that names its task, argument and path."""
     if not may_blame_value(error):
         return
     converts_keys = not isinstance(error, RequestRefused)

@@ -53,9 +53,10 @@ class Subscription:
             self._noticing = asyncio.ensure_future(noticing)
 
     async def _finish_noticing(self, noticing: asyncio.Future[object]) -> None:
-        """A reader's timeout must not stop `on_gap`, which might then never come to its end."""
+        """Wait for `on_gap`. A reader's timeout must not cancel it, or it might never finish."""
         await asyncio.wait([noticing])
-        self._noticing, self._has_gap = None, noticing.cancelled()
+        self._noticing = None
+        self._has_gap = noticing.cancelled()
         noticing.result()
 
     def _next_through(self, portal: Portal) -> Message:

@@ -43,16 +43,16 @@ class Clock:
         )
 
     def next_retry_ms(self, retried: Iterable[Task]) -> int | None:
-        """The wall time at which the first wait of these tasks, or for a batch, ends by itself."""
+        """The earliest wall time at which one of the tasks may run again, or a batch is due."""
         waits = [each for task in retried for each in self._waits_of(task)]
         return min(filter(None, [*waits, batches.next_ms(self._machine.state)]), default=None)
 
     async def skip_towards(
         self, until_ms: int, on_skip: Callable[[int], None] = lambda _ms: None
     ) -> bool:
-        """Skip to the next deadline, but not beyond *until_ms*. Returns False if that has come.
+        """Skip to the next deadline, but not beyond *until_ms*. Returns False once that is reached.
 
-        *on_skip* gets the skipped time, before any timer runs.
+        *on_skip* gets the skipped milliseconds, before any timer runs.
         """
         now_ms = await self.tick()
         if now_ms >= until_ms:

@@ -90,7 +90,8 @@ class MemoryCluster:
 
     def __enter__(self) -> Self:
         with ExitStack() as stack:
-            node, at_end = AsyncExitStack(), stack.enter_context(ExitStack())
+            node = AsyncExitStack()
+            at_end = stack.enter_context(ExitStack())  # Its callbacks run after all the others.
             at_end.callback(forget_marks)
             stack.callback(self._node_portal.close, _nothing())
             stack.callback(lambda: self._node_portal.run(node.aclose()))
@@ -338,7 +339,7 @@ async def _node(
 
 
 async def _report_failure(replica: Replica) -> None:
-    """Requests would only say that the node is stopping."""
+    """Log why the node has failed, because requests would only say that it is stopping."""
     error = await replica.wait_failed()
     logging.getLogger("quorate.cluster").error("the test's node has stopped", exc_info=error)
 
@@ -348,9 +349,10 @@ async def _close(gateway: web.AppRunner) -> None:
     server = gateway.server
     closing = asyncio.create_task(gateway.cleanup())
     _, running = await asyncio.wait([closing], timeout=LEAVE_SECONDS)
-    for connection in server.connections if running and server is not None else ():
-        if connection.transport is not None:
-            connection.transport.abort()
+    if running and server is not None:
+        for connection in server.connections:
+            if connection.transport is not None:
+                connection.transport.abort()
     await closing
 
 

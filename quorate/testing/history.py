@@ -1,4 +1,4 @@
-"""What has happened to the tasks of a test's cluster, including those that it no longer keeps.
+"""The history of the tasks of a test's cluster, including those that it no longer keeps.
 
 It changes nothing that is replicated. Use `History` on the node's event loop.
 """
@@ -121,15 +121,15 @@ class History:
         if step is not None and step.attempts is not None and not step.position:
             self._retried[task.id] = task
         else:
-            del self.runs[task.id]  # It has come further.
+            del self.runs[task.id]  # The workflow has made progress, so count its runs anew.
 
     def missed(self) -> None:
         """Do nothing: a single node misses no events."""
 
     def clear(self) -> None:
         """Drop all tasks, so that their memory can be freed."""
-        for each in (self._tasks, self._retried, self._unreported, self.raised):
-            each.clear()
+        for collection in (self._tasks, self._retried, self._unreported, self.raised):
+            collection.clear()
         self._machine.state.bodies = self._of_node
 
     def retried(self) -> list[Task]:

@@ -21,7 +21,7 @@ from quorate.testing.history import History
 RUNS_MAX = 1_000
 LONG_RUN_SECONDS = 5.0  # `advance` does not wait for a run that has already taken this long.
 LONG_STEP_SECONDS = 30.0  # The same for a workflow or a child, whose end starts further timers.
-_LOOK_SECONDS = 0.1  # How often to look while nothing is written to the log.
+_LOOK_SECONDS = 0.1  # How often to check while nothing is written to the log.
 
 log = logging.getLogger(__name__)
 
@@ -47,6 +47,7 @@ class Idleness:
             RuntimeError: a task has run `RUNS_MAX` times.
             TimeoutError: there is still work at the loop time *until*.
         """
+        # Idleness counts only if it is still there after a tick, or nothing was applied since.
         is_confirmed = self._machine.applied_index == self._idle_index
         while True:
             self._check_runs()
@@ -74,7 +75,7 @@ class Idleness:
                 )
 
     def _work(self, *, skips_long_runs: bool) -> str | None:
-        """Describe some work that is not done yet."""
+        """Describe some work that is not done yet, or return None if the workers are idle."""
         state = self._machine.state
         if state.of(Schedules).unplanned:
             return "a schedule's next times are not known"

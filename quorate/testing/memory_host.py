@@ -18,12 +18,13 @@ class MemoryHost(RealHost):
     def __init__(self) -> None:
         super().__init__()
         self._last_wall_ms = super().wall_ms()
-        self._advanced_ms = self._skipped_ms = 0
+        self._skipped_ms = 0  # The sum of all skips.
+        self._advanced_ms = 0  # The sum of all forward moves of the wall clock, skips included.
 
     def skip(self, duration_ms: int) -> None:
         """Move the wall clock forward."""
         self._skipped_ms += duration_ms
-        self.wall_ms()
+        self.wall_ms()  # This adds the skip to the uptime.
 
     def wall_ms(self) -> int:
         before_ms, self._last_wall_ms = self._last_wall_ms, super().wall_ms() + self._skipped_ms

@@ -1,4 +1,4 @@
-"""Changes the node of a `MemoryCluster` as time or a user would. It adds no rule of its own.
+"""Lets a crash test skip time, cancel workflows and expire keys on the node of a `MemoryCluster`.
 
 Any thread but the node's own may call these methods, which block until the cluster has changed.
 """
@@ -32,14 +32,15 @@ class Node:
         self._portal.run(self._skip(self._replica.machine.state.lease_ms))
 
     def outlasts(self, bucket: str, key: str, write_ids: Iterable[str], seconds: float) -> bool:
-        """Whether a key from one of these puts outlasts a wait. If so, let that time pass."""
+        """Whether a key from one of these puts lives longer than *seconds*. If so, skip those."""
 
         async def outlasts() -> bool:
             now_ms = await self._clock.tick()
             item = self._replica.machine.state.of(Store).find(bucket, key)
             if item is None or item.version != self._version(bucket, key, write_ids):
                 return False
-            if is_longer := now_ms + seconds * 1000 < (item.expires_ms or 0):
+            is_longer = now_ms + seconds * 1000 < (item.expires_ms or 0)
+            if is_longer:
                 await self._skip(round(seconds * 1000))
             return is_longer
 
@@ -69,7 +70,8 @@ class Node:
         """The newest version that these puts have written, or 0."""
         names = [receipts._name_of(PutKey(bucket, key, b"", "", each)) for each in write_ids]
         periods = self._replica.machine.state.of(Store).receipts.values()
-        return max((e[name].version for e in periods for name in names if name in e), default=0)
+        versions = (period[name].version for period in periods for name in names if name in period)
+        return max(versions, default=0)
 
     async def _skip(self, duration_ms: int) -> None:
         until_ms = await self._clock.tick() + duration_ms
@@ -77,7 +79,7 @@ class Node:
             pass
 
     def _renew_locks(self, duration_ms: int) -> None:
-        """Their holders live, and would have done so. Like the clock, this bypasses the log."""
+        """Extend the locks whose holders are alive, as they would. This bypasses the log."""
         store = self._replica.machine.state.of(Store)
         for item in list(store.expiring):
             value = item.payload if isinstance(item.payload, bytes) else None

@@ -57,7 +57,8 @@ def assert_replays(
     modules = [each for each in served if isinstance(each, ModuleType | str)]
     named = [each for each in served if not isinstance(each, ModuleType | str)]
     program = Program(by_type([*named, *handlers_in(modules).values()]), resources or {})
-    findings, run = judge_data(program, saved.task), None
+    findings = judge_data(program, saved.task)
+    run = None
     if saved.is_workflow and can_start(findings):
         with _without_logs():
             of_steps, run = _on_thread(judge_steps(program, saved))
@@ -92,14 +93,14 @@ def _checked(accepted: Collection[str]) -> Collection[str]:
 
 
 def _on_thread(work: Coroutine[Any, Any, T]) -> T:
-    """The test's own thread may have a running event loop."""
+    """Run *work* read-only on another thread, because the test's may have a running event loop."""
     with read_only("a replay changes nothing"), ThreadPoolExecutor(1) as thread:
         return thread.submit(asyncio.run, work).result()
 
 
 @contextmanager
 def _without_logs() -> Iterator[None]:
-    """A dry run would log a saved failure as if it had just happened."""
+    """Turn logging off, because a dry run would log a saved failure as if it were new."""
     before = logging.root.manager.disable
     logging.disable()
     try:

@@ -1,4 +1,4 @@
-"""Submits the rows of an outbox, and decides what the cluster's answers mean for them.
+"""Submits the rows of an outbox, and decides what the cluster's replies mean for them.
 
 It locks no row. Several couriers may submit the same row, because a repetition is a duplicate. So a
 courier that hangs or dies holds up nobody. `relays.py` decides when a courier works.
@@ -28,11 +28,11 @@ PATIENCE_SECONDS = 2.0  # Short, because the rows are safe and are tried again.
 OLDER_ROWS_MAX = 1_000  # How many rows are submitted in search of a dependency with a chosen id.
 _DELAYS_MAX = 100_000  # For how many rows a courier remembers the kind of their last error.
 
-# These refusals say that the row itself is wrong. All others may pass: 401 and 403 concern the
-# token of this process, which may be in the middle of a rotation, or lack a role that others have.
+# These refusals say that the row itself is wrong. Others may be temporary: 401 and 403 concern this
+# process's token, which may be in the middle of a rotation, or lack a role that others have.
 _FINAL_STATUSES = frozenset({400, 409, 413, 422})
-_UPGRADE_PENDING = "upgrade_pending"  # A 409 that passes.
-# These hold for all tasks of one type and queue.
+_UPGRADE_PENDING = "upgrade_pending"  # This 409 is temporary.
+# These refusals apply to all tasks of one type and queue, and the next ones to all tasks.
 _OF_QUEUE = frozenset({"queue_full", "forbidden", "type_refused"})
 _OF_CLUSTER = frozenset({"unauthorized", "cluster_full", "idempotency_full"})
 
@@ -54,7 +54,7 @@ class Courier:
         self._stored_delays: dict[str, str] = {}  # The kind of error that each row has.
 
     def deliver(self, ids: Sequence[str]) -> RequestRefused | None:
-        """Submit those of the rows that wait. Returns why some have to wait longer, if they do.
+        """Submit the waiting rows among *ids*. Returns a temporary refusal, if there was one.
 
         Raises:
             QuorateError: the cluster takes no tasks now.
@@ -68,8 +68,8 @@ class Courier:
             sending = self._send(sorted(rows))  # Dependencies are older than their dependants.
             delay = delay or sending.delay
             for task, error in sorted(sending.early, key=lambda early: early[0].row.id):
-                own = self._send_dependant(task, error)
-                delay = delay or own
+                dependant_delay = self._send_dependant(task, error)
+                delay = delay or dependant_delay
         return delay
 
     def deliver_with_dependencies(self, row_id: str) -> RequestRefused | None:
@@ -181,10 +181,10 @@ class _Sending:
     def __init__(self, client: Client) -> None:
         self.delivered: list[str] = []
         self.refused: dict[str, str] = {}  # The reason for each row.
-        self.early: list[tuple[_Task, RequestRefused]] = []  # A dependency of each is unknown.
+        self.early: list[tuple[_Task, RequestRefused]] = []  # A dependency may not exist yet.
         self.delay: RequestRefused | None = None  # Why some rows have to wait.
         self.failure: QuorateError | None = None  # Why all further rows have to wait.
-        self.delays: dict[str, QuorateError] = {}  # One of these two for each such row.
+        self.delays: dict[str, QuorateError] = {}  # The error for each row that has to wait.
         self._client = client
         self._closed_queues: dict[tuple[str, str], RequestRefused] = {}
 
@@ -245,6 +245,7 @@ class _Sending:
         return None
 
     def _judge(self, task: _Task, error: Exception) -> None:
+        """Record the outcome of a single task that the cluster did not take."""
         row_id = task.row.id
         if not isinstance(error, RequestRefused):
             self.refused[row_id] = f"the row cannot be sent: {error}"
@@ -268,7 +269,8 @@ def _is_early(error: RequestRefused | None) -> bool:
 def _body_of(row: Row) -> dict[str, Any]:
     """The request, with the data as it was stored.
 
-    The outbox has added an id and a key, for which `body` would encrypt equal values alike.
+    `Submission.body` must not get the data: because the outbox has added an id and a key, it would
+    encrypt the data deterministically.
     """
     submission = Submission.from_json(row.submission)
     data, submission.data = submission.data, None

@@ -22,7 +22,7 @@ from quorate.runtime import forks
 if TYPE_CHECKING:
     from quorate.client.client import Client
 
-POLL_SECONDS = 0.005  # How often a relay looks whether open transactions have ended.
+POLL_SECONDS = 0.005  # How often a relay checks whether open transactions have ended.
 ROUND_SECONDS = 0.025  # The pause after a submission. The commits within it are submitted together.
 # A round has fixed costs in the database and in the cluster, so a busy process makes fewer rounds.
 BUSY_ROWS = 8
@@ -48,16 +48,16 @@ class Relay:
     def __init__(self, store: Store, client: Client) -> None:
         self.store = store
         self._courier = Courier(store, client)
-        self._changed = threading.Condition()
+        self._changed = threading.Condition()  # Guards `_expected` and the fields after it.
         self._stopped = threading.Event()
         self._sweeps = _Sweeps(store, self._courier, self._stopped)
         # For each row that this process has added: whether its transaction is still open.
         self._expected: dict[str, Callable[[], bool]] = {}
         self._rounds_begun = self._rounds_ended = 0
         self._workers = 0  # How many workers want sweeps.
-        self._has_leftovers = False
-        self._problem: str | None = None  # The kind of failure that was logged last.
-        self._follower: threading.Thread | None = None
+        self._has_leftovers = False  # Whether a sweep of all rows, even the newest, is due.
+        self._problem: str | None = None  # The last kind of failure, until a sweep succeeds.
+        self._follower: threading.Thread | None = None  # The thread that makes rounds.
         self._sweeper: threading.Thread | None = None
 
     def expect(self, row_id: str, is_open: Callable[[], bool] = lambda: False) -> None:
@@ -131,8 +131,8 @@ class Relay:
             self._changed.notify_all()
             threads = (self._follower, self._sweeper)
         # If the cluster is down, the threads are waiting for it, and have nothing to finish.
-        for thread in threads if self._problem is None else ():
-            if thread is not None:
+        if self._problem is None:
+            for thread in filter(None, threads):
                 thread.join(STOP_SECONDS)
 
     def _start(self, work: Callable[[], None]) -> threading.Thread | None:
@@ -247,7 +247,7 @@ class _Sweeps:
     """Looks for rows that nobody has delivered."""
 
     def __init__(self, store: Store, courier: Courier, stopped: threading.Event) -> None:
-        self.has_connected = threading.Event()  # Or has failed to.
+        self.has_connected = threading.Event()  # Set after the first query, even if it failed.
         self._newest = ""  # The greatest id of the last sweep. Ids grow with time.
         self._store = store
         self._courier = courier
@@ -258,14 +258,15 @@ class _Sweeps:
 
         Unless it *takes_all*, it leaves new rows to the processes that have just added them.
         """
-        delay, after, newest = None, "", self._newest
+        delay, after = None, ""
+        newest = self._newest
         while True:
             try:
                 ids = self._store.waiting(after=after, limit=SWEEP_IDS_MAX)
             finally:
                 self.has_connected.set()
             after = self._newest = max(ids, default=after)
-            delay = self._deliver([i for i in ids if takes_all or i <= newest]) or delay
+            delay = self._deliver([id_ for id_ in ids if takes_all or id_ <= newest]) or delay
             if len(ids) < SWEEP_IDS_MAX or self._stopped.is_set():
                 self._courier.delete_delivered()
                 return delay

@@ -72,7 +72,7 @@ def groups_to_write(ids: Sequence[str], *, is_mysql: bool) -> list[Sequence[str]
 def new_row(submission: Submission[Any], client: Client) -> tuple[str, Row]:
     """Return the task's id and its row, with all that *client* would add to a submission now.
 
-    The submission is checked here, because later nobody can be told about a mistake.
+    The submission is checked here, because no caller is left to see an error when it is sent.
 
     Raises:
         TypeError: *submission* is not a `Submission`, or its data cannot be sent.

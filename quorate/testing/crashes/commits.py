@@ -1,6 +1,6 @@
-"""Tells a crash test of each commit of Django, and of SQLAlchemy's sessions.
+"""Reports each commit of Django and of SQLAlchemy's sessions to a crash test.
 
-It imports neither library, and leaves nothing in them when the trial's stack is closed.
+It imports neither library, and removes its patches and listeners when the trial ends.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def _watch_django(trial: Trial, stack: ExitStack, module: Any) -> None:
-    """Django has no hook before a commit, and its `on_commit` callbacks come too late."""
+    """Patch `commit`: Django has no hook before it, and `on_commit` callbacks come too late."""
     original = module.BaseDatabaseWrapper.commit
 
     def commit(connection: Any) -> None:
@@ -64,11 +64,11 @@ def _watch_sqlalchemy(trial: Trial, stack: ExitStack, orm: Any) -> None:
 
 
 def _roll_back(reference: weakref.ref[Any]) -> None:
-    """A kill ends the transaction of a session that outlives its run, as a scoped one does."""
+    """Roll back, as a kill would, a session that outlives its run, such as a scoped session."""
     if (session := reference()) is not None:
         try:
             session.rollback()
-        except sys.modules["sqlalchemy.exc"].InvalidRequestError:  # It has died within its commit.
+        except sys.modules["sqlalchemy.exc"].InvalidRequestError:  # It crashed during the commit.
             session.close()
 
 

@@ -1,8 +1,9 @@
 """Runs a test with the marker `quorate_crashes` once for each point, and reports it as one test.
 
-The trials come first, and are not reported. Then pytest runs the test as usual, so its plugins see
-nothing special. That run repeats the first fault that has broken the test, if there is one. So does
-each further run that a plugin makes, and each has the same verdict.
+A *point* is a moment at which a fault can be injected (`points.py`), and a *trial* is one run of
+the test with at most one fault (`trial.py`). The trials come first, and are not reported. Then
+pytest runs the test as usual, so its plugins see nothing special. That reported run repeats the
+first fault that broke the test, if any. So does each rerun by a plugin, with the same verdict.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ _NOT_REPEATABLE = (
 
 
 class _Plan(NamedTuple):
-    """The fault of pytest's own run, and the text with which that run must fail."""
+    """The fault to inject in the reported run, and the text with which that run must fail."""
 
     scope: Scope
     failure: str | None = None
@@ -58,12 +59,12 @@ class _Unreported:
         self._subtests.append(report)
 
     def pytest_exception_interact(self, **_arguments: object) -> None:
-        """It would start the debugger, and cancel the timer of pytest-timeout."""
+        """Do nothing: the real hook would start the debugger, and cancel pytest-timeout's timer."""
 
 
 _PLAN = pytest.StashKey[_Plan]()
 _OWN_RUN = pytest.StashKey[ExitStack]()
-_HAS_FAILED = pytest.StashKey[bool]()  # Whether a subtest of that run has.
+_HAS_FAILED = pytest.StashKey[bool]()  # Whether a subtest of the reported run has failed.
 
 
 @pytest.hookimpl(wrapper=True, trylast=True)  # The filters for warnings apply to the trials too.
@@ -92,7 +93,7 @@ def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
-    """Let pytest's own run of a crash test fail if a trial has."""
+    """Fail the reported run of a crash test if a trial has failed."""
     __tracebackhide__ = True
     plan, trial = item.stash.get(_PLAN, None), Trial.current
     if plan is None or trial is None:
@@ -117,7 +118,7 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, pytest.TestReport]:
-    """Name the fault in a failure that no exception brings here: of a subtest, or of unittest."""
+    """Name the fault in failures of subtests and unittest, which raise no exception to pytest."""
     report: pytest.TestReport = yield
     plan, trial = item.stash.get(_PLAN, None), Trial.current
     if plan and trial and report.failed and report.when == "call":
@@ -128,7 +129,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, pytest.
 
 
 def _fail(text: str, error: BaseException | None = None) -> NoReturn:
-    """*text* replaces the message of *error*, and keeps its traceback."""
+    """Fail the test with *text*, and with the traceback of *error* if there is one."""
     __tracebackhide__ = True
     if error is None:
         pytest.fail(text, pytrace=False)
@@ -156,11 +157,13 @@ def _try_all(item: pytest.Item, scope: Scope, points_max: int) -> _Plan:
     report = Report.planned(first.visits, points_max)
     report.dead_letter, report.untried = first.dead_letter, first.untried
     for point in report.points:
-        error_text = _try(item, trial := Trial(scope, point))
+        trial = Trial(scope, point)
+        error_text = _try(item, trial)
         report.untried |= trial.untried
         if error_text is None and trial.dead and trial.dead_letter and not first.dead_letter:
             error_text = f"a task has become a dead letter: {trial.dead_letter!r}"
         if error_text is not None:
+            # Before the first failure is blamed on a fault, the test must pass again without one.
             is_to_blame = trial.fault and (report.broken or _try(item, Trial(scope)) is None)
             if trial.fault is None or not is_to_blame:
                 return _Plan(scope, f"{_NOT_REPEATABLE}\n\n{error_text}")

@@ -30,7 +30,7 @@ class Untried(Enum):
 
 
 class Moment(Enum):
-    """What happens in a line, with the end of its place's name, and its words in a report."""
+    """A moment within a line of code: the suffix of its place's name, and its words in a report."""
 
     STATEMENT = "", "before"
     END = ":end", "at the end of the block that begins at"
@@ -86,7 +86,7 @@ class Point(NamedTuple):
 
 
 class Fault(NamedTuple):
-    """What has happened at a point, with the line that has run last and the one that was next."""
+    """An injected fault: its description, the line that ran last, and the line that was next."""
 
     what: str
     after: Line | None
@@ -125,7 +125,7 @@ class Report:
     broken: list[Broken] = field(default_factory=list)
     unreached: list[Point] = field(default_factory=list)
     untried: set[tuple[Untried, Line]] = field(default_factory=set)
-    dead_letter: Exception | None = None  # The error of one without a fault, if the test hides it.
+    dead_letter: Exception | None = None  # A task's unreported error in the run without a fault.
 
     @classmethod
     def planned(cls, visits: Mapping[str, int], points_max: int) -> Report:
@@ -174,27 +174,31 @@ class Report:
         parts = [
             f"{len(self.broken)} of {_crashes(self.tried)} {verdict}\n{first.fault}",
             first.error,
-            *([f"It also fails at {_listed([each.point for each in others])}"] if others else []),
-            "To debug only this crash: "
-            + shlex.join(["pytest", test, f"--quorate-crash={first.point}"]),
         ]
-        return "\n\n".join(parts)
+        if others:
+            parts.append(f"It also fails at {_listed([other.point for other in others])}")
+        command = shlex.join(["pytest", test, f"--quorate-crash={first.point}"])
+        return "\n\n".join([*parts, "To debug only this crash: " + command])
 
     @property
     def tried(self) -> int:
-        """How many faults have happened."""
+        """How many faults were injected."""
         return len(self.points) - len(self.unreached)
 
 
 def _by_worth(points: Iterable[Point]) -> list[Point]:
-    """Each place gets a point before any gets two, and the files take turns.
+    """Sort *points* so that those most likely to find a bug come first.
 
-    The ends of steps and tasks find most, and then the commits.
+    First visits come before later ones. Among each, the ends of steps and tasks come first, then
+    commits, then other lines. The files take turns.
     """
     groups: dict[tuple[bool, int, str], list[Point]] = defaultdict(list)
     for point in sorted(points, key=lambda point: (point.line or ("", 0), point)):
-        kind = 0 if point.line is None else 1 if point.place.endswith(":committed") else 2
-        groups[point.number > 1, kind, point.line[0] if point.line else ""].append(point)
+        kind, file = 0, ""
+        if point.line is not None:
+            kind = 1 if point.place.endswith(":committed") else 2
+            file = point.line[0]
+        groups[point.number > 1, kind, file].append(point)
     ranks: dict[Point, tuple[bool, int, int, str]] = {}
     for (is_later, kind, file), group in groups.items():
         # In the order of the reversed bits, each next point halves one of the gaps in the file.
@@ -213,7 +217,7 @@ def _named(points: Sequence[Point]) -> str:
 
 
 def _places(points: Sequence[Point]) -> str:
-    """Such as `step:charge, shop.py:3,4,9`."""
+    """List the places of *points*, such as `step:charge, shop.py:3,4,9`."""
     names = sorted({point.place for point in points if point.line is None})
     lines = sorted({point.line for point in points if point.line is not None})
     for file, group in groupby(lines, lambda line: line[0]):

@@ -1,4 +1,4 @@
-"""Watches the runs of a crash test's handlers, and carries out a fault where the `Trial` wants one.
+"""Watches the runs of a crash test's handlers, and injects a fault where the `Trial` wants one.
 
 A crashed run is cut off in three places: its steps end, its clients refuse all calls, and its
 context reports nothing. When it has unwound, the worker gives the task back.
@@ -60,7 +60,7 @@ def watch(trial: Trial, node: Node, context: Context) -> Iterator[None]:
     """The middleware of a crash test. It must be outside the program's, which may commit."""
     run = Run(trial, node, context)
     trial.runs[context.task_id] = run
-    _run.set(None)  # The worker logs with the variables that were unset, and may call the project.
+    _run.set(None)  # After the block the worker logs, which may call the project's code.
     try:
         with setting(_run, run), run.calling(None):
             yield
@@ -83,7 +83,7 @@ def on_line(trial: Trial, path: str, number: int, moment: Moment) -> None:
 
 
 def on_commit(trial: Trial, moment: Moment) -> None:
-    """A commit belongs to the project's nearest line. A fake's commit is no point."""
+    """Attribute a commit to the project's nearest line. Commits by the test's fakes are ignored."""
     if (run := current(trial)) is None:
         return
     sources, line = run.trial.sources, _last_line.get()
@@ -119,18 +119,18 @@ class Run:
         self.trial = trial
         self.is_dead = False
         self.watched: set[str] = set()  # The steps whose functions are wrapped.
-        self.after_crash: list[Callable[[], object]] = []  # What others would do after a kill.
+        self.after_crash: list[Callable[[], object]] = []  # Simulates what follows a real kill.
         self._node = node
         self._context = context
         self._root = asyncio.current_task() if asyncio._get_running_loop() else None
         # For each bucket and key, the ids of the run's puts that have a ttl.
         self._puts: dict[tuple[str, str], list[str]] = defaultdict(list)
-        self._looks: dict[tuple[str, str], list[float]] = defaultdict(list)  # When it has asked.
+        self._looks: dict[tuple[str, str], list[float]] = defaultdict(list)  # When it polled them.
         self._unsaved: Fault | None = None  # The crash that is due, because a checkpoint was lost.
         context.on_checkpoint = partial(self._on_checkpoint, context.on_checkpoint)
 
     def on_line(self, line: Line, moment: Moment) -> None:
-        """Crash here, or end a part of the run that has outlived its crash."""
+        """Crash if this is the trial's point. After a crash, stop code that is still running."""
         if moment is Moment.EXIT:
             if self.is_dead and re.search("(?<!b)lock|mutex", line.quoted().lower()):
                 self.trial.untried.add((Untried.LOCK, line))
@@ -167,7 +167,7 @@ class Run:
             self.trial.untried.add((Untried.CLEANUP, line))
 
     def on_call(self, name: str, body: Mapping[str, Any]) -> None:
-        """Refuse the call of a dead run. Spare a live one the wait for a dead one's lock."""
+        """Refuse the call of a dead run. For a live run, skip the wait for a dead run's lock."""
         if self.is_dead:
             raise WorkerDied
         if name == "put_key" and body.get("ttl") is not None:
@@ -205,7 +205,7 @@ class Run:
         for step in list(waiter.step.unended()):
             if step.compensates:
                 self.trial.compensating.add(task_id)
-            if step.name.startswith("timeout:"):  # Its signal has the point.
+            if step.name.startswith("timeout:"):  # The signal's own step is the point.
                 continue
             is_new = self.trial.cancels and self.trial.is_new(task_id, step.name)
             if is_new and self.trial.is_at(f"cancel:{base_of(step.name)}"):
@@ -215,7 +215,7 @@ class Run:
 
     @contextlib.contextmanager
     def calling(self, step: Single | None) -> Iterator[None]:
-        """Wraps the function of *step*, or else the handler. If that returns, call `on_end`."""
+        """Enclose a call of *step*'s function, or of the handler. If it returns, call `on_end`."""
         self._refuse_if_dead()
         try:
             with setting(_called, running_step.get()):
@@ -267,11 +267,12 @@ class Run:
         self._node.cancel(self._context.task_id)
 
     def _die(self, fault: Fault) -> NoReturn:
-        self.is_dead, self.trial.dead, self.trial.fault = True, self, fault
+        self.is_dead = True
+        self.trial.dead, self.trial.fault = self, fault
         context = self._context
         context.on_progress = context.on_checkpoint = context.on_emit = ignore
         context._source = ENDED
-        # This would cancel an async function of a step, and so interrupt its rollback.
+        # Inside a step, this would cancel its async function, and so interrupt its rollback.
         if running_step.get() is None:
             self._stop_steps()
         if self._root is not None:  # It may wait for ever for another asyncio task of the run.
@@ -290,7 +291,7 @@ class Run:
 
 
 class WatchedReplay(Replay):
-    """Shows a `Run` its waits and its functions."""
+    """A replay that reports a workflow's waits and step functions to its `Run`."""
 
     def start(self, wait: Wait) -> None:
         """Start the steps of a wait, unless the workflow is cancelled here."""

@@ -1,6 +1,7 @@
-"""Decides which files are the project's code, and so have points, and finds their functions.
+"""Decides which files are the project's code, and finds their functions.
 
-It changes no function: `statements.py` does.
+Only those files have *points*, at which a crash test can inject a fault (`points.py`). This module
+changes no function: `statements.py` does.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ class Sources:
         self, test_file: Path, root: Path, modules: Modules = (), exclude: Modules = ()
     ) -> None:
         self.test_file = str(test_file)
-        self.fakes: set[str] = set()  # The files of tests and of `exclude` that it has seen.
+        self.fakes: set[str] = set()  # The test files and excluded files that were found.
         self._root = Path(os.path.realpath(root))
         self._named = ((modules, True), (exclude, False))
         self._chosen: dict[str, bool] = {}  # Whether a named module or package has points.
@@ -43,13 +44,13 @@ class Sources:
         self._functions: dict[tuple[str, str], set[weakref.ref[FunctionType]]] = defaultdict(set)
 
     def find_all_functions(self) -> None:
-        """Search the whole process, unless that was done before. Thaws the collector's objects."""
+        """Search the whole process for functions, once. This undoes `gc.freeze`."""
         if not self._functions:
             gc.unfreeze()
             self.find_new_functions()
 
     def find_new_functions(self) -> None:
-        """Search the objects since `gc.freeze`. Only the collector knows those in any registry."""
+        """Add the functions made since `gc.freeze`. Only `gc` finds those in every registry."""
         for function in [found for found in gc.get_objects() if type(found) is FunctionType]:
             home = function.__code__.co_filename, _module_of(function)
             self._functions[home].add(weakref.ref(function))
@@ -68,7 +69,7 @@ class Sources:
             for function in _written_by_user(handler)
         }
         modules_of = {path: name for path, name in files.items() if path != self.test_file}
-        # Beside handlers in a working tree, an installed one belongs to a library.
+        # If some handlers are in a working tree, the installed ones belong to libraries.
         local = [name for path, name in modules_of.items() if not _is_library(path)]
         packages = {name.partition(".")[0] for name in local or modules_of.values()}
         if not (files.keys() <= self._handler_files and packages <= self._handler_packages):
@@ -117,9 +118,10 @@ class Sources:
 
 
 def _written_by_user(handler: Callable[..., Any]) -> Iterator[FunctionType]:
-    """The functions that are under the decorators of *handler*, or that our own function calls."""
-    seen: dict[int, int] = {}
-    found: list[tuple[Any, int]] = [(handler, 2)]  # With how many more objects may lie in between.
+    """Yield the user's functions behind *handler*, through decorators and Quorate's wrappers."""
+    seen: dict[int, int] = {}  # The greatest depth with which each object was visited.
+    # The objects to visit, each with a depth: how many more objects may lie before a function.
+    found: list[tuple[Any, int]] = [(handler, 2)]
     while found:
         value, depth = found.pop()
         kind = type(value)  # `isinstance` would evaluate lazy objects.
@@ -139,7 +141,7 @@ def _written_by_user(handler: Callable[..., Any]) -> Iterator[FunctionType]:
 
 
 def _is_users(function: FunctionType) -> bool:
-    """The user's project may be installed like a library. But then its module has a task."""
+    """Whether *function* is the user's. In an installed package, its module must have a task."""
     if _is_ours(_module_of(function)):
         return False
     kinds = set(map(type, list(function.__globals__.values())))

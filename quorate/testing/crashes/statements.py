@@ -1,4 +1,4 @@
-"""Makes the functions of the project call an observer before each statement and each round.
+"""Makes the functions of the project call an observer before each statement and iteration.
 
 It compiles their source again with these calls, and swaps the functions' code until `restore`.
 A trace function would not do: coverage and debuggers need it, Python 3.11 cannot give it to threads
@@ -65,7 +65,7 @@ class Observer(NamedTuple):
 
 
 class Statements:
-    """The functions that have got new code. Methods in the file *of_test* count as fakes."""
+    """Instruments and restores functions. Methods in the file *of_test* are fakes, and stay."""
 
     def __init__(self, observer: Observer, of_test: str) -> None:
         self._observer = observer
@@ -119,7 +119,8 @@ def _compiled(path: str, source: str, *, has_fakes: bool) -> dict[tuple[str, int
     for code in codes:
         codes += [each for each in code.co_consts if isinstance(each, CodeType)]
     # Several lambdas may share a line, and none has statements.
-    return {(e.co_qualname, e.co_firstlineno): e for e in codes if not e.co_name.startswith("<")}
+    named = [code for code in codes if not code.co_name.startswith("<")]
+    return {(code.co_qualname, code.co_firstlineno): code for code in named}
 
 
 def _add_calls(node: ast.AST, path: str, *, has_fakes: bool, moment: Moment | None) -> None:
@@ -209,6 +210,7 @@ def _observe_rounds(
 
 
 def _call(method: str, path: str, at: ast.stmt | ast.expr, *more: str) -> ast.Expr:
+    """Build a call of the `Observer`'s *method*, at the source position of *at*."""
     observer = _placed(ast.Name(OBSERVER, ast.Load()), at)
     function = _placed(ast.Attribute(observer, method, ast.Load()), at)
     values: tuple[str | int, ...] = (path, at.lineno, *more)

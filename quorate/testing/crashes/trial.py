@@ -1,6 +1,7 @@
-"""One run of a crash test. It counts the visits to each place, and has at most one fault.
+"""A trial: one run of a crash test, with at most one fault. It counts the visits to each place.
 
-It knows nothing of pytest. While a trial is entered, it watches the workers of `MemoryCluster`.
+`points.py` explains places and points. This module knows nothing of pytest. While a trial is
+entered, it watches the workers of `MemoryCluster`.
 """
 
 from __future__ import annotations
@@ -47,12 +48,12 @@ class Trial:
     def __init__(self, scope: Scope, point: Point | None = None) -> None:
         self.sources, self.cancels, self.lost_answers, self.skip_cleanup = scope
         self.visits: Counter[str] = Counter()
-        self.fault: Fault | None = None  # What has happened at the point.
-        self.runs: dict[str, runs.Run] = {}  # The newest of each task.
-        self.dead: runs.Run | None = None
+        self.fault: Fault | None = None  # Set once the fault has been injected.
+        self.runs: dict[str, runs.Run] = {}  # The newest run of each task.
+        self.dead: runs.Run | None = None  # The run that has crashed.
         self.untried: set[tuple[Untried, Line]] = set()  # Where a real kill may differ.
-        self.dead_letter: Exception | None = None  # The error of one that the test has not seen.
-        self.losing: object = None  # The step or the child whose answers are lost.
+        self.dead_letter: Exception | None = None  # A task's error that the test has not seen.
+        self.losing: object = None  # The step or the child whose results are dropped.
         self.compensating: set[str] = set()  # The ids of the workflows that undo their steps.
         self.point = point
         self._lock = threading.RLock()
@@ -104,7 +105,7 @@ class Trial:
         return is_new
 
     def has_caused(self, error: BaseException | None) -> bool:
-        """Whether a workflow is right to fail with *error*, because a step's answers were lost."""
+        """Whether a workflow is right to fail with *error*, because a step's result was dropped."""
         if isinstance(error, BaseExceptionGroup):
             return all(map(self.has_caused, error.exceptions))
         if isinstance(error, StepFailed | TaskFailed | GiveUp):
@@ -120,6 +121,7 @@ class Trial:
                 self._unwatched.pop(name)(self, self._stack, sys.modules[name])
 
     def _pause_in(self, owner: type, name: str, then: Callable[[], None] | None = None) -> None:
+        """Patch a method so that code inside it has no points, and *then* runs after it."""
         original = getattr(owner, name)
 
         def method(*args: Any, **kwargs: Any) -> Any:
