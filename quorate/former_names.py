@@ -99,7 +99,7 @@ def path_of(name: str, path: list[str]) -> list[str]:
     import pkgutil  # noqa: PLC0415 - Only programs for 0.1.0 need it.
 
     install()
-    return [place for place in pkgutil.extend_path(path, name) if not _is_ours(Path(place))]
+    return [folder for folder in pkgutil.extend_path(path, name) if not _is_ours(Path(folder))]
 
 
 class _FormerModules:
@@ -160,9 +160,9 @@ def _today(former: str) -> str:
 
 def _renamed(name: str, table: dict[str, str]) -> str:
     if name.startswith("quorate."):
-        for one, other in table.items():
-            if f"{name}.".startswith(f"{one}."):
-                return other + name.removeprefix(one)
+        for old, new in table.items():
+            if f"{name}.".startswith(f"{old}."):
+                return new + name.removeprefix(old)
     return name
 
 

@@ -25,7 +25,7 @@ from quorate.runtime.terminal import escaped
 from quorate.tracing.active import current_ids
 
 # Matches addresses and numbers, which are ignored when deciding whether two errors are the same.
-_PLACES = re.compile(r"\S*:\d+\S*|\d+")
+_VARYING_PARTS = re.compile(r"\S*:\d+\S*|\d+")
 _WORD = re.compile(r'[^\s"=]+')  # A value that needs no quotes in a line of text.
 
 LEVELS = ("debug", "info", "warning", "error")
@@ -151,9 +151,9 @@ def is_on_terminal() -> bool:
 def may_block(logger: logging.Logger | None) -> bool:
     """Whether the logger's records reach a handler that is not Quorate's and is no stream."""
     while logger is not None:
-        for each in logger.handlers:
-            is_ours = type(each).__module__.startswith("quorate.")
-            if not is_ours and not isinstance(each, logging.StreamHandler | logging.NullHandler):
+        for handler in logger.handlers:
+            is_ours = type(handler).__module__.startswith("quorate.")
+            if not is_ours and not isinstance(handler, logging.StreamHandler | logging.NullHandler):
                 return True
         logger = logger.parent if logger.propagate else None
     return False
@@ -176,7 +176,7 @@ class Rarely:
 
     def warn(self, message: str, error: Exception | str) -> None:
         """Log *message* and *error*, unless the same reason was logged within the interval."""
-        reason = f"{message} {_PLACES.sub('', str(error))}"
+        reason = f"{message} {_VARYING_PARTS.sub('', str(error))}"
         now = time.monotonic()
         if now - self._warned_at.get(reason, -math.inf) < self._interval_seconds:
             return
@@ -199,9 +199,9 @@ def _configure_for_program(ours: logging.Handler, **options: Any) -> None:
 
     Quorate's handler stays if the call sets only the level, or a format while `QUORATE_LOG=json`.
     """
-    has_place = any(options.get(name) is not None for name in ("filename", "stream", "handlers"))
+    has_target = any(options.get(name) is not None for name in ("filename", "stream", "handlers"))
     has_format = "format" in options and not wants_json()
-    if ours in logging.root.handlers and not (has_place or has_format):
+    if ours in logging.root.handlers and not (has_target or has_format):
         if options.get("level") is not None:
             logging.root.setLevel(options["level"])
         return
@@ -209,18 +209,18 @@ def _configure_for_program(ours: logging.Handler, **options: Any) -> None:
     logging.root.removeHandler(ours)
     # Handlers that were only added, such as that of a log service, do not prevent the first call.
     added = list(logging.root.handlers) if is_first and not options.get("force") else []
-    for each in added:
-        logging.root.removeHandler(each)
+    for handler in added:
+        logging.root.removeHandler(handler)
     _basic_config(**options)
-    for each in added:
-        logging.root.addHandler(each)
+    for handler in added:
+        logging.root.addHandler(handler)
 
 
 def _is_not_printed(ours: logging.Handler, record: logging.LogRecord) -> bool:
     """Whether no other handler of the root logger prints *record* on the console."""
     return not any(
-        each is not ours and record.levelno >= each.level and _is_console(each)
-        for each in logging.root.handlers
+        handler is not ours and record.levelno >= handler.level and _is_console(handler)
+        for handler in logging.root.handlers
     )
 
 
@@ -232,10 +232,10 @@ def _is_console(handler: logging.Handler) -> bool:
 
 def _ids_of(record: logging.LogRecord) -> dict[str, object]:
     """The fields that say which task and trace the record belongs to."""
-    found = {name: getattr(record, name, None) for name in TASK_FIELDS}
+    fields = {name: getattr(record, name, None) for name in TASK_FIELDS}
     if ids := current_ids():
-        found["trace_id"], found["span_id"] = ids
-    return {name: value for name, value in found.items() if value is not None}
+        fields["trace_id"], fields["span_id"] = ids
+    return {name: value for name, value in fields.items() if value is not None}
 
 
 def _extra_of(record: logging.LogRecord) -> dict[str, object]:

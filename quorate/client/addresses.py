@@ -27,22 +27,22 @@ _failed: dict[str, list[str]] = {}  # By URL, the addresses that have failed. Th
 class Address(aiohttp.ThreadedResolver):
     """One IP address of a URL's host, as an aiohttp resolver that returns only that address."""
 
-    def __init__(self, url: str, found: ResolveResult, *, has_others: bool) -> None:
+    def __init__(self, url: str, resolved: ResolveResult, *, has_others: bool) -> None:
         super().__init__()
-        self._url, self._found = url, found
+        self._url, self._resolved = url, resolved
         self.has_others = has_others
 
     async def resolve(
         self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
     ) -> list[ResolveResult]:
         """Return the fixed address. Another host, such as the target of a redirect, uses DNS."""
-        if (host, port) == (self._found["hostname"], self._found["port"]):
-            return [self._found]
+        if (host, port) == (self._resolved["hostname"], self._resolved["port"]):
+            return [self._resolved]
         return await super().resolve(host, port, family)
 
     def avoid(self) -> None:
         """Let this process try the other addresses first from now on."""
-        address = self._found["host"]
+        address = self._resolved["host"]
         others = [other for other in _failed.get(self._url, ()) if other != address]
         _failed[self._url] = [*others, address]
 
@@ -58,10 +58,12 @@ async def addresses_of(url: str) -> Sequence[Address | None]:
         results = await aiohttp.ThreadedResolver().resolve(host, parts.port or 0, socket.AF_UNSPEC)
     except OSError:
         return [None]
-    found = {each["host"]: each for each in results}
-    failed = _failed[url] = [each for each in _failed.get(url, ()) if each in found]
-    order = [*(each for each in found if each not in failed), *failed]
-    return [Address(url, found[each], has_others=len(found) > 1) for each in order] or [None]
+    by_address = {result["host"]: result for result in results}
+    failed = _failed[url] = [address for address in _failed.get(url, ()) if address in by_address]
+    order = [*(address for address in by_address if address not in failed), *failed]
+    return [
+        Address(url, by_address[address], has_others=len(by_address) > 1) for address in order
+    ] or [None]
 
 
 async def first_to_open(
@@ -72,16 +74,16 @@ async def first_to_open(
     """Return the first connection that opens, as in RFC 8305. If all fail, raise one error."""
     if len(addresses) == 1:
         return await open_(addresses[0])
-    left, winner = list(addresses), None
+    untried, winner = list(addresses), None
     attempts: list[asyncio.Task[T]] = []
     try:
         while winner is None:
-            if left:
-                attempts.append(asyncio.create_task(open_(left.pop(0))))
-            winner = await _next_winner(attempts, HEAD_START_SECONDS if left else None)
+            if untried:
+                attempts.append(asyncio.create_task(open_(untried.pop(0))))
+            winner = await _next_winner(attempts, HEAD_START_SECONDS if untried else None)
         for address in filter(None, addresses[: attempts.index(winner)]):
             address.avoid()
-        await _discard([each for each in attempts if each is not winner], close)
+        await _discard([attempt for attempt in attempts if attempt is not winner], close)
     except BaseException:
         await _discard(attempts, close)
         raise
@@ -92,11 +94,13 @@ async def _next_winner(
     attempts: list[asyncio.Task[T]], seconds: float | None
 ) -> asyncio.Task[T] | None:
     """Wait up to *seconds* for an attempt to end. Return a successful one; raise if all failed."""
-    running = [each for each in attempts if not each.done()]
+    running = [attempt for attempt in attempts if not attempt.done()]
     if not running:
-        raise _most_telling([error for each in attempts if (error := each.exception())])
+        raise _most_informative([error for attempt in attempts if (error := attempt.exception())])
     await asyncio.wait(running, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
-    return next((each for each in attempts if each.done() and not each.exception()), None)
+    return next(
+        (attempt for attempt in attempts if attempt.done() and not attempt.exception()), None
+    )
 
 
 async def _discard(attempts: list[asyncio.Task[T]], close: Callable[[T], Awaitable[None]]) -> None:
@@ -107,6 +111,6 @@ async def _discard(attempts: list[asyncio.Task[T]], close: Callable[[T], Awaitab
             await close(result)
 
 
-def _most_telling(errors: list[BaseException]) -> BaseException:
+def _most_informative(errors: list[BaseException]) -> BaseException:
     """Prefer any other error, such as a server's refusal, to a plain failure to connect."""
     return min(errors, key=lambda error: type(error) is aiohttp.ClientConnectorError)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator
 from typing import TypedDict, Unpack
 
-from quorate.client.calls import Calls, as_members, page_body
+from quorate.client.calls import Calls, as_fields, page_body
 from quorate.protocol import types
 from quorate.protocol.wire.timestamps import PointInTime
 
@@ -34,7 +34,7 @@ class Audit(Calls):
             cursor: the `next` of the page before, or None for the first page.
             **filters: the `AuditFilters` that a record must match.
         """
-        return await self.call("audit", page_body(limit, cursor, as_members(filters)))
+        return await self.call("audit", page_body(limit, cursor, as_fields(filters)))
 
     async def audit(
         self, **filters: Unpack[AuditFilters]
@@ -44,7 +44,7 @@ class Audit(Calls):
         Args:
             **filters: the `AuditFilters` that a record must match.
         """
-        async for record in self._all("audit", "records", as_members(filters)):
+        async for record in self._all("audit", "records", as_fields(filters)):
             yield record
 
     async def set_audit_retention(self, *, days: int) -> None:

@@ -106,22 +106,22 @@ class _Download:
 
     async def save(self, output: Target, cluster: KnownCluster) -> int:
         """Save what the node sends, and return its size."""
-        async with await self._unless_frozen(self._get(PATH)) as answer:
-            cluster.meet(self._url, answer.headers.get(CLUSTER_ID, ""))
-            if answer.status >= 400:
-                content = await self._unless_frozen(answer.read())
-                refused = refusal_in(answer.status, content)
-                if answer.status >= 500 or answer.status == _OVERLOADED:
+        async with await self._unless_frozen(self._get(PATH)) as response:
+            cluster.meet(self._url, response.headers.get(CLUSTER_ID, ""))
+            if response.status >= 400:
+                content = await self._unless_frozen(response.read())
+                refused = refusal_in(response.status, content)
+                if response.status >= 500 or response.status == _OVERLOADED:
                     raise _NotSent(refused.detail)
                 raise refused
-            return await save(self._parts(answer), output)
+            return await save(self._parts(response), output)
 
     async def _get(self, path: str) -> aiohttp.ClientResponse:
         headers, tls = self._credentials.headers(self._url), self._credentials.tls
         return await self._session.get(f"{self._url}{path}", headers=headers, ssl=tls)
 
-    async def _parts(self, answer: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
-        while part := await self._unless_frozen(answer.content.read(_PART_BYTES)):
+    async def _parts(self, response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
+        while part := await self._unless_frozen(response.content.read(_PART_BYTES)):
             yield part
 
     async def _unless_frozen(self, arrival: Awaitable[T]) -> T:
@@ -143,8 +143,8 @@ class _Download:
         try:
             while True:
                 await asyncio.sleep(QUIET_SECONDS)
-                async with asyncio.timeout(PROBE_SECONDS), await self._get("/livez") as answer:
-                    await answer.read()
+                async with asyncio.timeout(PROBE_SECONDS), await self._get("/livez") as response:
+                    await response.read()
         except aiohttp.ConnectionTimeoutError as error:
             return why_not(error, seconds=CONNECT_SECONDS)
         except (aiohttp.ClientError, TimeoutError) as error:

@@ -39,16 +39,16 @@ def prepared(submission: Submission[R]) -> Submission[R]:
         submission = _copied(submission)
         submission.options.setdefault("origin", origin["origin"])
     if sources.before_submit:
-        submission = _changed(submission)
+        submission = _apply_functions(submission)
     if "origin_tenant" in origin and submission.options.get("origin") == origin["origin"]:
         submission = _copied(submission)
         submission.options.update(origin)
     return submission
 
 
-def _changed(submission: Submission[R]) -> Submission[R]:
+def _apply_functions(submission: Submission[R]) -> Submission[R]:
     """Apply the `before_submit` functions, and mark the options that they add as implicit."""
-    chosen = entries_of(submission.options).keys() - implicit_names(submission)
+    explicit = entries_of(submission.options).keys() - implicit_names(submission)
     for function in sources.before_submit:
         submission = _copied(submission)
         result = function(submission)
@@ -60,7 +60,7 @@ def _changed(submission: Submission[R]) -> Submission[R]:
             )
         submission.options = without_none(submission.options)
     entries = entries_of(submission.options)
-    submission._implicit = {name: each for name, each in entries.items() if name not in chosen}
+    submission._implicit = {name: value for name, value in entries.items() if name not in explicit}
     return submission
 
 

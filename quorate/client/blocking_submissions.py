@@ -23,7 +23,7 @@ from urllib.parse import urlsplit
 import msgpack
 import msgspec
 
-from quorate.client.connection import Answer, AnswerLost, Connection
+from quorate.client.connection import Connection, Reply, ReplyLost
 from quorate.client.credentials import Credentials
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.system.clocks import monotonic_seconds
@@ -40,13 +40,13 @@ BODY_BYTES_MAX = 16 << 10  # It fits into the socket's buffer, so sending never 
 HEADER_CHARACTERS_MAX = 512
 _RESPONSE_BYTES_MAX = 1 << 20
 _READ_BYTES = 16 << 10
-_NOT_YET = (TimeoutError, BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+_WOULD_BLOCK = (TimeoutError, BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 _STATUS = re.compile(rb"http/1\.1 (\d{3}) ")
 _LENGTH = re.compile(rb"\r\ncontent-length: (\d+)")
 _INDEX = re.compile(rb"\r\nquorate-applied-index: (\d+)")
 
 
-def submit_beside(
+def submit_direct(
     connection: Connection,
     credentials: Credentials,
     task: Mapping[str, object],
@@ -67,9 +67,9 @@ def submit_beside(
 class DirectConnection:
     """Serves one call at a time, from any thread. Concurrent calls share the WebSocket instead."""
 
-    def __init__(self, beside: Connection, credentials: Credentials) -> None:
-        self.beside = beside
-        url = beside.url
+    def __init__(self, websocket: Connection, credentials: Credentials) -> None:
+        self.websocket = websocket
+        url = websocket.url
         self._credentials = credentials
         self._parts = parts = urlsplit(url)
         headers = credentials.headers(url) | {
@@ -77,7 +77,7 @@ class DirectConnection:
             "Content-Type": "application/msgpack",
             "Accept": "application/msgpack",
         }
-        self._head = f"POST {parts.path}/tasks HTTP/1.1\r\n{_lines(headers)}"
+        self._head = f"POST {parts.path}/tasks HTTP/1.1\r\n{_header_lines(headers)}"
         # At most one item. The thread that pops it owns the socket, or may open one if it is None.
         self._idle: list[socket.socket | None] = [None]
         self._packer = msgpack.Packer(default=simplified)  # It belongs to the socket's owner.
@@ -93,7 +93,7 @@ class DirectConnection:
             return None
         call = None
         try:
-            stream = self._usable(stream)
+            stream = self._usable_socket(stream)
             if stream is not None and (request := self._request(task, extras)) is not None:
                 call = DirectCall(self, stream)
                 call.exchange(request)
@@ -102,7 +102,7 @@ class DirectConnection:
             raise
         if call is None:
             self.take_back(stream)
-        elif call.answer is not None:
+        elif call.reply is not None:
             call.release()
         return call
 
@@ -126,7 +126,7 @@ class DirectConnection:
             if (stream := self._idle.pop()) is not None:
                 stream.close()
 
-    def _usable(self, stream: socket.socket | None) -> socket.socket | None:
+    def _usable_socket(self, stream: socket.socket | None) -> socket.socket | None:
         """Return *stream* or a new socket, or None if this call should use the WebSocket."""
         now = monotonic_seconds()
         idle_seconds = now - self._used_at
@@ -147,8 +147,8 @@ class DirectConnection:
             return None
 
     def _open(self) -> socket.socket:
-        assert self.beside.address is not None
-        with socket.create_connection(self.beside.address, OPEN_SECONDS) as plain:
+        assert self.websocket.address is not None
+        with socket.create_connection(self.websocket.address, OPEN_SECONDS) as plain:
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if self._parts.scheme != "https":
                 stream = plain.dup()
@@ -165,7 +165,7 @@ class DirectConnection:
                 return None
         try:
             body = self._packer.pack(task)
-            headers = f"{self._head}{_lines(extras)}Content-Length: {len(body)}\r\n\r\n"
+            headers = f"{self._head}{_header_lines(extras)}Content-Length: {len(body)}\r\n\r\n"
             head = headers.encode("ascii")
         except (TypeError, ValueError, OverflowError):
             return None
@@ -179,8 +179,8 @@ class DirectCall:
     """A call that may have reached the node. The end of its `with` block releases it."""
 
     def __init__(self, connection: DirectConnection, stream: socket.socket) -> None:
-        self.answer: Answer | None = None
-        self.beside = connection.beside
+        self.reply: Reply | None = None
+        self.websocket = connection.websocket
         self._connection = connection
         self._owned = [stream]  # Whoever removes the socket must release it.
         self._received = b""
@@ -194,9 +194,9 @@ class DirectCall:
         self.release()
 
     @property
-    def success(self) -> Answer | None:
+    def success(self) -> Reply | None:
         """The reply, if the task is stored. Otherwise pass this object to `Caller.call`."""
-        return self.answer if self.answer is not None and self.answer.status < 300 else None
+        return self.reply if self.reply is not None and self.reply.status < 300 else None
 
     def exchange(self, request: bytes) -> None:
         """Send *request*, and wait up to `WAIT_SECONDS` for each part of the response."""
@@ -212,7 +212,7 @@ class DirectCall:
         with suppress(IndexError):
             self._give_back(self._owned.pop())
 
-    def follow(self, response: asyncio.Future[Answer]) -> None:
+    def follow(self, response: asyncio.Future[Reply]) -> None:
         """Read the reply on the event loop, and set *response*. Stop once that future is done."""
         if self._settle(response):
             return
@@ -237,35 +237,35 @@ class DirectCall:
         response.add_done_callback(on_done)
         on_readable()
 
-    def _settle(self, response: asyncio.Future[Answer]) -> bool:
+    def _settle(self, response: asyncio.Future[Reply]) -> bool:
         if not response.done():
-            if self.answer is not None:
-                response.set_result(self.answer)
+            if self.reply is not None:
+                response.set_result(self.reply)
             elif self._failure:
-                response.set_exception(AnswerLost(self.beside.url, self._failure))
+                response.set_exception(ReplyLost(self.websocket.url, self._failure))
         return response.done()
 
     def _give_back(self, stream: socket.socket) -> None:
-        if self.answer is None or self._is_last:
+        if self.reply is None or self._is_last:
             self._connection.discard(stream)
         else:
             self._connection.take_back(stream)
 
     def _read(self, stream: socket.socket) -> None:
         try:
-            while self.answer is None and not self._failure:
+            while self.reply is None and not self._failure:
                 data = stream.recv(_READ_BYTES)
                 if not data:
                     raise ConnectionError("closed by the server")
                 self._received += data
                 self._parse()
-        except _NOT_YET:
+        except _WOULD_BLOCK:
             return
         except (OSError, ValueError, msgspec.DecodeError) as error:
             self._failure = f"{type(error).__name__}: {error}"
 
     def _parse(self) -> None:
-        """Set `answer` if the response is complete. Raises `ValueError` if it is not a node's."""
+        """Set `reply` if the response is complete. Raises `ValueError` if it is not a node's."""
         if len(self._received) > _RESPONSE_BYTES_MAX:
             raise ValueError(f"the response has more than {_RESPONSE_BYTES_MAX:,} bytes")
         head, is_complete, body = self._received.partition(b"\r\n\r\n")
@@ -281,14 +281,14 @@ class DirectCall:
             if is_problem and not (type(value) is dict and value.get("type") == _type_of(value)):
                 raise ValueError(f"the problem is not a node's: {body[:80]!r}")
             self._is_last = b"\r\nconnection: close" in head
-            self.answer = Answer(int(status[1]), value, int(index[1]) if index else 0)
+            self.reply = Reply(int(status[1]), value, int(index[1]) if index else 0)
 
 
 def _type_of(problem: Mapping[str, object]) -> str:
     return f"/docs#{problem.get('code')}"
 
 
-def _lines(headers: Mapping[str, str]) -> str:
+def _header_lines(headers: Mapping[str, str]) -> str:
     return "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
 
 
@@ -297,7 +297,7 @@ def _is_open(stream: socket.socket) -> bool:
     stream.setblocking(False)
     try:
         stream.recv(1)
-    except _NOT_YET:
+    except _WOULD_BLOCK:
         stream.settimeout(WAIT_SECONDS)
         return True
     except OSError:

@@ -14,9 +14,9 @@ from quorate.client.calls import (
     PreviewFilters,
     ResumeFilters,
     RetryFilters,
-    as_members,
+    as_fields,
 )
-from quorate.client.failover import ANSWER_SECONDS
+from quorate.client.failover import REPLY_SECONDS
 from quorate.protocol import types
 from quorate.protocol.wire.ids import new_id
 
@@ -63,7 +63,7 @@ class BulkActions(Calls):
         name, body = "resume_tasks", {"dry_run": True, "id": new_id()}
         if task_id is not None:
             name, body = "resume_preview", {"id": task_id}
-        return await self.call(name, as_members(filters) | body, answer_seconds=SEARCH_SECONDS)
+        return await self.call(name, as_fields(filters) | body, answer_seconds=SEARCH_SECONDS)
 
     async def retry_tasks(self, **filters: Unpack[RetryFilters]) -> str:
         """Start an operation that retries all matching failed tasks. Returns the operation's id.
@@ -171,14 +171,14 @@ class BulkActions(Calls):
         body = {"dry_run": True, "id": new_id()}
         if task_ids:
             name, body = "preview", {"action": action, "ids": ",".join(task_ids)}
-        answer: types.Matching = await self._action(
-            name, {**as_members(filters), **body}, answer_seconds=SEARCH_SECONDS
+        reply: types.Matching = await self._action(
+            name, {**as_fields(filters), **body}, answer_seconds=SEARCH_SECONDS
         )
-        return answer
+        return reply
 
     async def _act_on_tasks(self, name: str, filters: Mapping[str, Any]) -> str:
         # The id makes the request safe to repeat on another node.
-        body = {**as_members(filters), "id": new_id()}
+        body = {**as_fields(filters), "id": new_id()}
         counts_first = name == "resume_tasks" or "over" in body
-        answer = await self._action(name, body, SEARCH_SECONDS if counts_first else ANSWER_SECONDS)
-        return str(answer["operation"])
+        reply = await self._action(name, body, SEARCH_SECONDS if counts_first else REPLY_SECONDS)
+        return str(reply["operation"])

@@ -29,8 +29,10 @@ class Callers:
     """The callers for one cluster. Their connections close when this object is collected."""
 
     def __init__(self, settings: ClientSettings) -> None:
-        given = settings.options.get("patience_seconds")
-        patience = PATIENCE_SECONDS if given is None else seconds_to_wait("patience_seconds", given)
+        option = settings.options.get("patience_seconds")
+        patience = (
+            PATIENCE_SECONDS if option is None else seconds_to_wait("patience_seconds", option)
+        )
         self._new_caller = partial(
             Caller,
             settings.urls,
@@ -66,10 +68,10 @@ class Callers:
         """Close this loop's connections. Other loops close theirs when their calls have ended."""
         forks.notice()
         others = self._by_loop.copy()
-        own = others.pop(asyncio.get_running_loop(), None)
+        caller = others.pop(asyncio.get_running_loop(), None)
         _retire(others)
-        if own is not None:
-            await own.close()
+        if caller is not None:
+            await caller.close()
 
     def _add(self, loop: asyncio.AbstractEventLoop) -> Caller:
         open_connections.abandon_orphans()

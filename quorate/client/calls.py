@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack, cast
 
 from quorate.client.callers import Callers, DefaultCallers
 from quorate.client.errors import InvalidRequest, RequestRefused
-from quorate.client.failover import ANSWER_SECONDS, Caller
+from quorate.client.failover import REPLY_SECONDS, Caller
 from quorate.client.large_values import download
 from quorate.client.older_nodes import KEYS_ONLY_BY_ID, UPGRADE_PENDING
 from quorate.client.signals import Signal, as_sent
@@ -59,7 +59,7 @@ class Calls:
         wait: Duration = 0,
         patience_seconds: float | None = None,
         after_index: int | None = None,
-        answer_seconds: float = ANSWER_SECONDS,
+        answer_seconds: float = REPLY_SECONDS,
     ) -> Any:
         """Call any operation of the WebSocket protocol by its name, and return its response.
 
@@ -80,7 +80,7 @@ class Calls:
         extras: Mapping[str, object] = _NOTHING
         if after_index is not None:
             extras = {"consistency": "stale", "min_index": after_index}
-        answer = await self._caller.call(
+        reply = await self._caller.call(
             name,
             body,
             extras=extras,
@@ -88,29 +88,29 @@ class Calls:
             patience_seconds=patience_seconds,
             answer_seconds=answer_seconds,
         )
-        return answer.value
+        return reply.value
 
     async def _action(
-        self, name: str, body: Mapping[str, object], answer_seconds: float = ANSWER_SECONDS
+        self, name: str, body: Mapping[str, object], answer_seconds: float = REPLY_SECONDS
     ) -> Any:
         """Make a call that may have `keep_keys`, which nodes of 0.6 know only in `retry`."""
-        sent = {key: value for key, value in body.items() if (key, value) != ("keep_keys", False)}
+        fields = {key: value for key, value in body.items() if (key, value) != ("keep_keys", False)}
         try:
-            return await self.call(name, sent, answer_seconds=answer_seconds)
+            return await self.call(name, fields, answer_seconds=answer_seconds)
         except InvalidRequest as error:
-            keeps_keys = name.startswith("retry") and sent.get("keep_keys") is True
-            if keeps_keys and any(each["field"] == "keep_keys" for each in error.errors):
+            keeps_keys = name.startswith("retry") and fields.get("keep_keys") is True
+            if keeps_keys and any(problem["field"] == "keep_keys" for problem in error.errors):
                 raise RequestRefused(409, {**UPGRADE_PENDING, "detail": KEYS_ONLY_BY_ID}) from None
             raise
 
     async def _all(
-        self, name: str, member: str, filters: Mapping[str, object]
+        self, name: str, field: str, filters: Mapping[str, object]
     ) -> AsyncGenerator[Any, None]:
         """Yield every item of a list. Each page is requested when it is needed."""
         cursor: str | None = None
         while True:
             page = await self.call(name, page_body(PAGE_LIMIT, cursor, filters))
-            for item in page[member]:
+            for item in page[field]:
                 yield item
             cursor = page["next"]
             if cursor is None:
@@ -209,22 +209,24 @@ _DATES = frozenset(
 
 def as_parameters(filters: Mapping[str, Any]) -> dict[str, object]:
     """Return *filters* as query parameters, with one for each entry of `meta` and `arguments`."""
-    parameters: dict[str, Any] = as_members(filters)
+    parameters: dict[str, Any] = as_fields(filters)
     for field in ("meta", "arguments"):
         parameters |= {f"{field}.{name}": text for name, text in parameters.pop(field, {}).items()}
     return parameters
 
 
-def as_members(filters: Mapping[str, Any]) -> dict[str, object]:
+def as_fields(filters: Mapping[str, Any]) -> dict[str, object]:
     """Return *filters* as fields of a request body."""
-    members = {name: of_caller(each) if name in _DATES else each for name, each in filters.items()}
-    if "over" in members:
-        members["over"] = in_seconds(members["over"])
-    if "from_step" in members:
-        members["from"] = members.pop("from_step")
+    fields = {
+        name: of_caller(value) if name in _DATES else value for name, value in filters.items()
+    }
+    if "over" in fields:
+        fields["over"] = in_seconds(fields["over"])
+    if "from_step" in fields:
+        fields["from"] = fields.pop("from_step")
     if arguments := filters.get("arguments"):
-        members["arguments"] = {name: _as_text(name, each) for name, each in arguments.items()}
-    return members
+        fields["arguments"] = {name: _as_text(name, value) for name, value in arguments.items()}
+    return fields
 
 
 def resume_options(
@@ -326,14 +328,14 @@ class Pages(Calls):
         body = {"limit": limit, **as_parameters(filters)}
         if children:
             body["children"] = True
-        answer = await self.call("failures", body, answer_seconds=SEARCH_SECONDS)
-        if answer["others"] and limit >= PAGE_LIMIT:
+        reply = await self.call("failures", body, answer_seconds=SEARCH_SECONDS)
+        if reply["others"] and limit >= PAGE_LIMIT:
             log.warning(
                 "failures() returns at most %d groups; failed tasks in further groups: %d",
                 PAGE_LIMIT,
-                answer["others"],
+                reply["others"],
             )
-        return answer["failures"]
+        return reply["failures"]
 
     async def error_groups(
         self,
@@ -431,7 +433,7 @@ class Pages(Calls):
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
         options = resume_options(from_step, keep_keys=keep_keys, signals=signals)
-        return await self.call("resume", {"id": task_id, **as_members(options)})
+        return await self.call("resume", {"id": task_id, **as_fields(options)})
 
     async def retry(
         self,
@@ -516,8 +518,8 @@ class Pages(Calls):
         Raises:
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
-        found = await self.call("later_signals", {"id": task_id, "from": from_step})
-        return list(found["signals"])
+        reply = await self.call("later_signals", {"id": task_id, "from": from_step})
+        return list(reply["signals"])
 
     async def wake(self, task_id: str) -> types.MovedTask:
         """Let a blocked workflow replay, so that changed code can wait for something else.
@@ -559,8 +561,8 @@ class Pages(Calls):
             RequestRefused: the task cannot be deleted now (`not_removable`).
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
-        answer: types.Deleted = await self.call("delete_task", {"id": task_id})
-        return answer.get("reach")
+        reply: types.Deleted = await self.call("delete_task", {"id": task_id})
+        return reply.get("reach")
 
     @overload
     async def signal(

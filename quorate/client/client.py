@@ -14,7 +14,7 @@ from quorate.client.audit import Audit
 from quorate.client.blocking_submissions import DirectCall
 from quorate.client.bulk_actions import BulkActions
 from quorate.client.callers import Callers, DefaultCallers
-from quorate.client.connection import Answer
+from quorate.client.connection import Reply
 from quorate.client.copies import Copies
 from quorate.client.defaults import ClientOptions, ClientSettings
 from quorate.client.flow_control import FlowControl
@@ -188,11 +188,11 @@ class Client(
         with entered(callers.middleware, outgoing):
             caller = callers.of_running_loop()
             try:
-                answer = await caller.call("submit", outgoing.tasks[0], extras=outgoing.headers)
+                reply = await caller.call("submit", outgoing.tasks[0], extras=outgoing.headers)
             except Exception as error:
                 check_data(outgoing.submissions, error)
                 raise
-        return self._handle_of(answer, outgoing)
+        return self._handle_of(reply, outgoing)
 
     async def submit_many(self, submissions: Iterable[Submission[R]]) -> list[Handle[R]]:
         """Submit up to 1,000 tasks atomically. The handles have the same order as *submissions*.
@@ -333,20 +333,20 @@ class Client(
     async def _send_one(self, outgoing: Outgoing, sent: DirectCall | None) -> Handle[Any]:
         task = outgoing.tasks[0]
         try:
-            answer = await self._caller.call("submit", task, extras=outgoing.headers, sent=sent)
+            reply = await self._caller.call("submit", task, extras=outgoing.headers, sent=sent)
         except Exception as error:
             check_data(outgoing.submissions, error)
             raise
-        return self._handle_of(answer, outgoing)
+        return self._handle_of(reply, outgoing)
 
-    def _handle_of(self, answer: Answer, outgoing: Outgoing) -> Handle[Any]:
-        value, submission = answer.value, outgoing.submissions[0]
+    def _handle_of(self, reply: Reply, outgoing: Outgoing) -> Handle[Any]:
+        value, submission = reply.value, outgoing.submissions[0]
         return Handle(
             self,
             value["task_id"],
             submission.returns,
-            answer.index,
-            "duplicate" in value and not _is_own(outgoing, 0, value["task_id"]),
+            reply.index,
+            "duplicate" in value and not _is_generated_id(outgoing, 0, value["task_id"]),
             submission.reports,
         )
 
@@ -357,35 +357,37 @@ class Client(
             del task["id"]  # The message's id identifies a repetition.
         try:
             body = {**message, "task": task}
-            answer = await self._caller.call("send", body, extras=outgoing.headers)
+            reply = await self._caller.call("send", body, extras=outgoing.headers)
         except Exception as error:
             check_data(outgoing.submissions, error)
             raise
-        task_id, existed = answer.value["task_id"], not answer.value["started"]
-        return Handle(self, task_id, submission.returns, answer.index, existed, submission.reports)
+        task_id, existed = reply.value["task_id"], not reply.value["started"]
+        return Handle(self, task_id, submission.returns, reply.index, existed, submission.reports)
 
     async def _send_many(self, outgoing: Outgoing) -> list[Handle[Any]]:
         body = {"tasks": outgoing.tasks}
         try:
-            answer = await self._caller.call("submit_batch", body, extras=outgoing.headers)
+            reply = await self._caller.call("submit_batch", body, extras=outgoing.headers)
         except Exception as error:
             check_data(outgoing.submissions, error)
             raise
-        ids = answer.value["task_ids"]
+        ids = reply.value["task_ids"]
         pairs = zip(ids, outgoing.submissions, strict=True)
         duplicates = {
-            at for at in answer.value.get("duplicates", ()) if not _is_own(outgoing, at, ids[at])
+            index
+            for index in reply.value.get("duplicates", ())
+            if not _is_generated_id(outgoing, index, ids[index])
         }
         return [
-            Handle(self, task_id, each.returns, answer.index, place in duplicates, each.reports)
-            for place, (task_id, each) in enumerate(pairs)
+            Handle(self, task_id, item.returns, reply.index, index in duplicates, item.reports)
+            for index, (task_id, item) in enumerate(pairs)
         ]
 
 
-def _is_own(outgoing: Outgoing, place: int, task_id: str) -> bool:
+def _is_generated_id(outgoing: Outgoing, index: int, task_id: str) -> bool:
     """Whether the client generated *task_id*. A duplicate is then its own earlier attempt."""
-    is_chosen = outgoing.submissions[place].options.get("id") is not None
-    return not is_chosen and task_id == outgoing.tasks[place].get("id")
+    is_chosen = outgoing.submissions[index].options.get("id") is not None
+    return not is_chosen and task_id == outgoing.tasks[index].get("id")
 
 
 def one_task(submission: Submission[Any]) -> Outgoing:

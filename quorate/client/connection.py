@@ -78,7 +78,7 @@ class Unreachable(NotCommitted):
         self.needs_token = needs_token
 
 
-class AnswerLost(OutcomeUnknown):
+class ReplyLost(OutcomeUnknown):
     """The connection closed, or the call timed out, before the response arrived."""
 
     def __init__(self, url: str, reason: str) -> None:
@@ -86,7 +86,7 @@ class AnswerLost(OutcomeUnknown):
         self.reason = reason
 
 
-class Answer(NamedTuple):
+class Reply(NamedTuple):
     """The reply to a call. Status and value are the same as over HTTP."""
 
     status: int
@@ -120,7 +120,7 @@ class Transfers:
         self.heard_at = self._loop.time()  # When data last arrived.
         self.moved_at = -math.inf  # When a further part of a message last arrived.
 
-    def go_on(self) -> None:
+    def note_data(self) -> None:
         """Record that data has arrived."""
         now = self._loop.time()
         if self._continued_at is not None:
@@ -130,7 +130,7 @@ class Transfers:
 
     def end(self) -> None:
         """Record that the message is complete."""
-        if self._continued_at is None:  # `go_on` depends on a private method of aiohttp.
+        if self._continued_at is None:  # `note_data` depends on a private method of aiohttp.
             self.heard_at = self._loop.time()
         self._continued_at = None
 
@@ -160,14 +160,14 @@ class Connection:
         self.leadership: frames.Leadership | None = None
         self.on_change: Callable[[], None] = lambda: None  # Called whenever `leadership` is set.
         self.address = socket.address
-        self._chosen: Address | None = None  # The host name's address that is in use.
+        self._resolver: Address | None = None  # The host name's address that is in use.
         self.direct: DirectConnection | None = None  # It is closed with this connection.
         self._session = session
         self._socket = socket
         self.on_pushed = on_pushed
         self._loop = asyncio.get_running_loop()
         self._numbers = itertools.count(1)
-        self._calls: dict[int, asyncio.Future[Answer]] = {}  # Open calls, by their number.
+        self._calls: dict[int, asyncio.Future[Reply]] = {}  # Open calls, by their number.
         self._timed: dict[int, _Timed] = {}  # The calls with a timeout. They share `_timer`.
         self._called = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
@@ -177,8 +177,8 @@ class Connection:
         self.transfers = Transfers()
         if hasattr(transport := socket.transport, "max_size"):
             transport.max_size = READ_BYTES_MAX
-        socket.on_data = self.transfers.go_on
-        self._senders: list[asyncio.Task[None]] = []
+        socket.on_data = self.transfers.note_data
+        self._background_tasks: list[asyncio.Task[None]] = []
         self._running = asyncio.create_task(
             self._run(), name=f"connection to {without_password(url)}"
         )
@@ -215,22 +215,22 @@ class Connection:
                 opened = await first_to_open(addresses, handshake, _Opened.close)
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             raise _unreachable(url, error, cluster) from None
-        if (objection := _objection(url, opened.socket, cluster)) is not None:
+        if (objection := _why_unusable(url, opened.socket, cluster)) is not None:
             await opened.close()
             raise Unreachable(url, objection)
         connection = cls(url, opened.session, opened.socket, on_pushed, cluster)
-        connection._chosen = opened.address
+        connection._resolver = opened.address
         return connection
 
     @property
     def has_other_addresses(self) -> bool:
         """Whether a new connection to the same URL could reach another node."""
-        return self._chosen is not None and self._chosen.has_others
+        return self._resolver is not None and self._resolver.has_others
 
     def avoid_address(self) -> None:
         """Let new connections to the same URL try its other addresses first."""
-        if self._chosen is not None:
-            self._chosen.avoid()
+        if self._resolver is not None:
+            self._resolver.avoid()
 
     @property
     def is_stale(self) -> bool:
@@ -246,7 +246,7 @@ class Connection:
         extras: Mapping[str, object] | None = None,
         bytes_max: int = FRAME_BYTES_MAX,
         sent: DirectCall | None = None,
-    ) -> Answer:
+    ) -> Reply:
         """Call the operation *name*. *body* also contains the path and query parameters.
 
         The timeout does not include the time that large messages take on a slow link.
@@ -289,8 +289,8 @@ class Connection:
         body: Mapping[str, object] | None = None,
         *,
         extras: Mapping[str, object] | None = None,
-    ) -> asyncio.Future[Answer]:
-        """Make a call without a timeout. If the connection ends, the future raises `AnswerLost`."""
+    ) -> asyncio.Future[Reply]:
+        """Make a call without a timeout. If the connection ends, the future raises `ReplyLost`."""
         return self.begin(name, body, extras)[1]
 
     def begin(
@@ -299,16 +299,16 @@ class Connection:
         body: Mapping[str, object] | None,
         extras: Mapping[str, object] | None,
         bytes_max: int = FRAME_BYTES_MAX,
-    ) -> tuple[int, asyncio.Future[Answer]]:
+    ) -> tuple[int, asyncio.Future[Reply]]:
         """Send a call. Returns its number and the future of its response."""
         if self.closed.is_set():
             raise Unreachable(self.url, f"the connection has ended: {self.close_reason}")
         number = next(self._numbers)
-        response: asyncio.Future[Answer] = self._loop.create_future()
+        response: asyncio.Future[Reply] = self._loop.create_future()
         if not self.knows_all_calls and body is not None:
             body = for_older_node(name, body, self._socket.protocol)
             if body is None:
-                response.set_result(Answer(409, dict(UPGRADE_PENDING), 0))
+                response.set_result(Reply(409, dict(UPGRADE_PENDING), 0))
                 return number, response
         if extras and (unknown := self._unknown_extras):
             extras = {name: text for name, text in extras.items() if name not in unknown}
@@ -323,7 +323,7 @@ class Connection:
         self._called.set()
         return number, response
 
-    def _adopt(self, sent: DirectCall) -> tuple[int, asyncio.Future[Answer]]:
+    def _adopt(self, sent: DirectCall) -> tuple[int, asyncio.Future[Reply]]:
         number = next(self._numbers)
         response = self._calls[number] = self._loop.create_future()
         response.add_done_callback(lambda _response: self._calls.pop(number, None))
@@ -358,14 +358,14 @@ class Connection:
         for number, call in self._timed.items():
             response = self._calls.get(number)
             if response is not None and not response.done() and is_chosen(call.name, call.body):
-                response.set_exception(AnswerLost(self.url, reason))
+                response.set_exception(ReplyLost(self.url, reason))
 
-    def run_beside(self, work: Coroutine[Any, Any, None]) -> None:
+    def run_in_background(self, work: Coroutine[Any, Any, None]) -> None:
         """Run *work* until it or the connection ends."""
-        self._senders.append(asyncio.create_task(work))
+        self._background_tasks.append(asyncio.create_task(work))
 
     async def close(self) -> None:
-        """Close the connection. Calls that still wait for a response raise `AnswerLost`."""
+        """Close the connection. Calls that still wait for a response raise `ReplyLost`."""
         await asyncio.gather(self.start_closing(), return_exceptions=True)
 
     def start_closing(self) -> asyncio.Task[None]:
@@ -375,7 +375,7 @@ class Connection:
 
     def abandon(self) -> None:
         """Free the connection without its event loop, so that no destructor warns or fails."""
-        for task in (self._running, *self._senders):
+        for task in (self._running, *self._background_tasks):
             task._log_destroy_pending = False  # type: ignore[attr-defined]
         self._session.detach()
         self.on_change = lambda: None
@@ -392,8 +392,8 @@ class Connection:
                 transport._call_connection_lost(None)  # The callback that closes the socket.
 
     async def _run(self) -> None:
-        self.run_beside(self._buffer.run(self._socket.send_bytes))
-        self.run_beside(self._show_life())
+        self.run_in_background(self._buffer.run(self._socket.send_bytes))
+        self.run_in_background(self._send_pongs())
         # Not `finally`, which would also run when an abandoned connection is collected.
         try:
             reason = await self._read()
@@ -403,8 +403,8 @@ class Connection:
         await self._shut_down(reason)
 
     async def _shut_down(self, reason: str) -> None:
-        for sender in self._senders:
-            sender.cancel()
+        for task in self._background_tasks:
+            task.cancel()
         self._end(reason)
         try:
             await self._socket.close()
@@ -413,16 +413,16 @@ class Connection:
             with suppress(RuntimeError, AttributeError):
                 self._socket.transport.abort()
             await self._session.close()
-        await asyncio.gather(*self._senders, return_exceptions=True)
+        await asyncio.gather(*self._background_tasks, return_exceptions=True)
 
     def _on_done(self, _running: asyncio.Task[None]) -> None:
         # A task that is cancelled before its first step has closed nothing.
         if open_connections.remove(self._loop, self) and not self.closed.is_set():
-            for sender in self._senders:
-                sender.cancel()
+            for task in self._background_tasks:
+                task.cancel()
             self.abandon()
 
-    async def _show_life(self) -> None:
+    async def _send_pongs(self) -> None:
         """Send a pong every `PONG_SECONDS`, until cancelled or the connection is lost."""
         while True:
             await asyncio.sleep(PONG_SECONDS)
@@ -456,7 +456,7 @@ class Connection:
             if isinstance(received, Replied):
                 response = self._calls.pop(received.number, None)
                 if response is not None and not response.done():
-                    response.set_result(Answer(received.status, received.value, received.index))
+                    response.set_result(Reply(received.status, received.value, received.index))
             elif received.kind == "leader":
                 leadership = frames.read_leadership(received.content)
                 self._cluster.meet(self.url, leadership.cluster_id)  # It may have formed just now.
@@ -496,7 +496,7 @@ class Connection:
                 earliest = min(earliest, now + more)
             else:
                 reason = f"no response to {call.name!r} within {call.timeout_seconds:g} seconds"
-                response.set_exception(AnswerLost(self.url, reason))
+                response.set_exception(ReplyLost(self.url, reason))
         self._set_timer(earliest)
 
     def _leave_cluster(self) -> None:
@@ -516,8 +516,8 @@ class Connection:
                 response.set_exception(lost)
         self._set_leadership(None)
 
-    def _lost(self) -> AnswerLost:
-        return AnswerLost(self.url, f"the connection ended: {self.close_reason}")
+    def _lost(self) -> ReplyLost:
+        return ReplyLost(self.url, f"the connection ended: {self.close_reason}")
 
 
 class _Opened(NamedTuple):
@@ -559,7 +559,7 @@ async def _handshake(
 def _unreachable(url: str, error: Exception, cluster: KnownCluster) -> Unreachable:
     """Explain a failed handshake. A node of another cluster is not reported as a token error."""
     headers = error.headers if isinstance(error, aiohttp.ClientResponseError) else None
-    if cluster.id and headers and (CLUSTER_ID in headers or url in cluster.strangers):
+    if cluster.id and headers and (CLUSTER_ID in headers or url in cluster.foreign_urls):
         try:
             cluster.meet(url, headers.get(CLUSTER_ID, ""))
         except OtherCluster as other:
@@ -570,7 +570,7 @@ def _unreachable(url: str, error: Exception, cluster: KnownCluster) -> Unreachab
     return Unreachable(url, reason, needs_token=is_unauthorized(error))
 
 
-def _objection(url: str, socket: ClientSocket, cluster: KnownCluster) -> str | None:
+def _why_unusable(url: str, socket: ClientSocket, cluster: KnownCluster) -> str | None:
     """Return why a newly opened socket cannot be used, or None if it can."""
     if socket.protocol not in PROTOCOLS:
         return f"the server does not support the protocol {PROTOCOL}"

@@ -22,7 +22,7 @@ ROUND_MAX = 9_999
 SCHEDULED_FOR_META = "quorate_scheduled_for"
 _PRIME = (1 << 80) - 65  # Reduces an original's id to 80 bits, which are 20 hex digits.
 _MARK = "-8c0b-a7e5-"  # The version and the variant of a UUIDv8, and 26 bits of our own.
-_AT_ONCE = 100
+_PAGE_TASKS = 100
 _ENDED = ("completed", "failed", "cancelled", "expired")
 
 _Outcome = Literal["copied", "existing", "skipped"]
@@ -97,11 +97,11 @@ class Copies(Pages):
         if task_ids:
             yield [await self.task(task_id) for task_id in task_ids]
             return
-        wanted: Any = {**filters, "status": filters.get("status") or "completed"}
-        page = await self.tasks_page(limit=_AT_ONCE, **wanted)
+        query: Any = {**filters, "status": filters.get("status") or "completed"}
+        page = await self.tasks_page(limit=_PAGE_TASKS, **query)
         yield page["tasks"]
         while page["next"] is not None:
-            page = await self.tasks_page(limit=_AT_ONCE, cursor=page["next"], **wanted)
+            page = await self.tasks_page(limit=_PAGE_TASKS, cursor=page["next"], **query)
             yield page["tasks"]
 
     async def _copy(self, id_: str, task: Mapping[str, Any], *, dry_run: bool) -> _Outcome:

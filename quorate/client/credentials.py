@@ -26,7 +26,9 @@ CLIENT_KEY = "QUORATE_CLIENT_KEY"
 
 _CONTEXTS_MAX = 16
 
-_last_good: dict[tuple[str | None, ...], ssl.SSLContext] = {}  # The last usable one, by its paths.
+_last_contexts: dict[
+    tuple[str | None, ...], ssl.SSLContext
+] = {}  # The last usable one, by its paths.
 _last_tokens: dict[str, str] = {}  # The last usable token of each file.
 _log = logging.getLogger(__name__)
 
@@ -125,12 +127,12 @@ class Credentials:
         files = (self.ca_file, self.client_cert, self.client_key)
         try:
             changed = tuple(_changed_at(path) for path in files if path is not None)
-            _last_good[files] = _context(*files, changed)
+            _last_contexts[files] = _context(*files, changed)
         except ConfigurationError as error:
-            if files not in _last_good:
+            if files not in _last_contexts:
                 raise
             _log.warning("%s; going on with the files as they were before", error)
-        return _last_good[files]
+        return _last_contexts[files]
 
 
 def _is_token(text: str) -> bool:
@@ -152,8 +154,8 @@ def _token_in(path: str) -> str:
     return token
 
 
-def _path(given: str | Path | None, variable: str) -> str | None:
-    return str(given) if given is not None else (os.environ.get(variable) or None)
+def _path(argument: str | Path | None, variable: str) -> str | None:
+    return str(argument) if argument is not None else (os.environ.get(variable) or None)
 
 
 def _changed_at(path: str) -> int:

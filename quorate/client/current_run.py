@@ -10,7 +10,7 @@ from contextvars import ContextVar
 from typing import Protocol
 
 
-class Run(Protocol):
+class HandlerRun(Protocol):
     """What code outside the worker may know of a handler's `Context`."""
 
     task_id: str
@@ -35,7 +35,7 @@ class Run(Protocol):
 
 
 # The worker sets this to the `Context` of each run, in the run's own context variables.
-current_run: ContextVar[Run | None] = ContextVar("quorate.current_run", default=None)
+current_run: ContextVar[HandlerRun | None] = ContextVar("quorate.current_run", default=None)
 # In a job of a thread pool: the `origin_fields` of the code that submitted the job.
 pooled_origin: ContextVar[Mapping[str, str] | None] = ContextVar("quorate.origin", default=None)
 
@@ -52,6 +52,6 @@ def origin_fields() -> Mapping[str, str]:
     return {"origin": run.task_id, "origin_tenant": run._origin_tenant}
 
 
-def log_fields(run: Run) -> dict[str, object]:
+def log_fields(run: HandlerRun) -> dict[str, object]:
     """The attributes that the log records of *run* have."""
     return {"task_id": run.task_id, "task_type": run.type, "attempt": run.attempt}

@@ -67,9 +67,9 @@ class Declaration:
 
     def matches(self, shown: Mapping[str, Any]) -> bool:
         """Whether the settings that the cluster reports for a limit or a queue equal these."""
-        given = {field: shown[field] for field in _CHECKS if shown.get(field) is not None}
+        settings = {field: shown[field] for field in _CHECKS if shown.get(field) is not None}
         return self.settings == {
-            field: value for field, value in given.items() if value != _DEFAULTS.get(field)
+            field: value for field, value in settings.items() if value != _DEFAULTS.get(field)
         }
 
     def _checked(self, name: str, field: str, check: Callable[[Any], Any], value: Any) -> Any:
@@ -176,23 +176,25 @@ def units_by_name(limits: LimitUnits) -> dict[str, int]:
 
 _UNITS = {"second": 1, "minute": 60, "hour": 3_600, "day": 86_400}
 _SECONDS = {
-    written: seconds for unit, seconds in _UNITS.items() for written in (unit, f"{unit}s", unit[0])
+    spelling: seconds
+    for unit, seconds in _UNITS.items()
+    for spelling in (unit, f"{unit}s", unit[0])
 } | {"": 1, "min": 60}
 _RATE = re.compile(r"(\d{1,12}) */ *(?=\w)(\d{1,12}(?:\.\d+)?)? *([a-z]*)", re.ASCII)
 
 
-def parse_rate(written: str) -> dict[str, float]:
+def parse_rate(text: str) -> dict[str, float]:
     """Read a rate such as `10/minute`, `100/5 minutes`, `10/m` or, in seconds, `10/60`.
 
     Raises:
-        ValueError: *written* is not a rate.
+        ValueError: *text* is not a rate.
     """
-    match = _RATE.fullmatch(written.strip())
+    match = _RATE.fullmatch(text.strip())
     count, amount, unit = match.groups("") if match else ("", "", "")
     if unit not in _SECONDS or not (amount or unit):
         raise ValueError(
             "must be a count and a period (second, minute, hour, day, or a number of seconds), "
-            f"such as 10/minute, 100/5 minutes or 10/60, not {written!r:.64}"
+            f"such as 10/minute, 100/5 minutes or 10/60, not {text!r:.64}"
         )
     seconds = float(amount or 1) * _SECONDS[unit]
     return {"count": int(count), "seconds": int(seconds) if seconds.is_integer() else seconds}
@@ -200,19 +202,19 @@ def parse_rate(written: str) -> dict[str, float]:
 
 def _check_rate(rate: object) -> dict[str, Any]:
     try:
-        given = parse_rate(rate) if isinstance(rate, str) else rate
+        fields = parse_rate(rate) if isinstance(rate, str) else rate
     except ValueError as error:
         raise field_types.refused(str(error)) from None
-    if not isinstance(given, Mapping) or given.keys() - {"burst"} != {"count", "seconds"}:
+    if not isinstance(fields, Mapping) or fields.keys() - {"burst"} != {"count", "seconds"}:
         raise field_types.refused(
             "must be a text such as '10/minute', or a mapping with count, seconds and optionally "
             f"burst, not {field_types.format_value(rate)}"
         )
-    period_ms = field_types.each(".seconds", _check_period, in_seconds(given["seconds"]))
+    period_ms = field_types.each(".seconds", _check_period, in_seconds(fields["seconds"]))
     return {
-        "count": field_types.each(".count", _check_count, given["count"]),
+        "count": field_types.each(".count", _check_count, fields["count"]),
         "seconds": field_types.number(period_ms),
-        "burst": field_types.each(".burst", _check_count, given.get("burst", 1)),
+        "burst": field_types.each(".burst", _check_count, fields.get("burst", 1)),
     }
 
 

@@ -66,10 +66,10 @@ class ClientSettings:
 
     def overridden(self, options: ClientOptions) -> ClientSettings:
         """Return these settings with those *options* that are not None."""
-        given = {name: value for name, value in options.items() if value is not None}
-        if "token" in given or "token_file" in given:  # Each replaces the other.
-            given = {"token": None, "token_file": None, **given}
-        return ClientSettings(self.urls, cast("ClientOptions", {**self.options, **given}))
+        overrides = {name: value for name, value in options.items() if value is not None}
+        if "token" in overrides or "token_file" in overrides:  # Each replaces the other.
+            overrides = {"token": None, "token_file": None, **overrides}
+        return ClientSettings(self.urls, cast("ClientOptions", {**self.options, **overrides}))
 
 
 @dataclass(slots=True)
@@ -135,7 +135,7 @@ def default_settings() -> ClientSettings:
     Raises:
         ConfigurationError: the addresses come from `QUORATE_URL`, and it is invalid.
     """
-    return _chosen(
+    return _choose_settings(
         _last(sources.tests),
         sources.configured,
         _last(sources.workers),
@@ -182,14 +182,16 @@ def adopt_parent_cluster() -> None:
 
 
 @lru_cache(maxsize=1)
-def _chosen(
+def _choose_settings(
     test: ClientSettings | None,
     configured: ClientSettings,
     worker: ClientSettings | None,
     variable: str | None,
 ) -> ClientSettings:
-    named = (each.urls for each in (test, configured, worker) if each is not None and each.urls)
-    urls = next(named, None) or _from_variable(variable)
+    candidates = (
+        source.urls for source in (test, configured, worker) if source is not None and source.urls
+    )
+    urls = next(candidates, None) or _from_variable(variable)
     # The worker's token must not go to another cluster.
     if worker is None or set(urls).isdisjoint(worker.urls):
         return ClientSettings(urls, configured.options)
@@ -216,10 +218,10 @@ def _added(source: list[ClientSettings], settings: ClientSettings) -> Iterator[N
         source.remove(settings)
 
 
-def _plain_functions(given: Iterable[BeforeSubmit]) -> tuple[BeforeSubmit, ...]:
-    if not isinstance(given, Iterable):
-        raise TypeError(f"before_submit must be a list of functions, not {given!r}")
-    functions = tuple(given)
+def _plain_functions(argument: Iterable[BeforeSubmit]) -> tuple[BeforeSubmit, ...]:
+    if not isinstance(argument, Iterable):
+        raise TypeError(f"before_submit must be a list of functions, not {argument!r}")
+    functions = tuple(argument)
     for function in cast("tuple[object, ...]", functions):
         if not callable(function) or inspect.iscoroutinefunction(function):
             raise TypeError(f"before_submit must contain plain functions, not {function!r}")

@@ -28,7 +28,7 @@ from quorate.protocol.wire.headers import CLUSTER_ID
 SILENCE_SECONDS = 20.0
 CONNECT_SECONDS = 3.0
 # Time limit for the response headers. A frozen node accepts connections, but sends no headers.
-ANSWER_SECONDS = 5.0
+RESPONSE_SECONDS = 5.0
 PATIENCE_SECONDS = 30.0  # How long to retry after a stream has ended or timed out.
 PAUSE_SECONDS = 0.2  # Pause after all nodes have been tried.
 LAST_SEEN = "Last-Event-ID"
@@ -111,7 +111,7 @@ class EventSource:
                 except aiohttp.SocketTimeoutError as error:
                     reason = why_not(error, seconds=SILENCE_SECONDS)
                 except (aiohttp.ClientError, TimeoutError, OtherCluster) as error:
-                    reason = why_not(error, seconds=ANSWER_SECONDS)
+                    reason = why_not(error, seconds=RESPONSE_SECONDS)
                 if failures == 0:
                     # The node did send something, so restart the retry period. Count from now,
                     # because the node may have been silent for long before this attempt ended.
@@ -128,21 +128,21 @@ class EventSource:
         """Yield one node's events until the stream ends, and None for each keep-alive message."""
         seen = {} if self.position is None else {LAST_SEEN: self.position}
         headers = seen | self._credentials.headers(url)
-        async with asyncio.timeout(ANSWER_SECONDS):
-            answer = await session.get(
+        async with asyncio.timeout(RESPONSE_SECONDS):
+            response = await session.get(
                 f"{url}/events", params=self._query, headers=headers, ssl=self._credentials.tls
             )
-        async with answer:
-            cluster_id = answer.headers.get(CLUSTER_ID, "")
+        async with response:
+            cluster_id = response.headers.get(CLUSTER_ID, "")
             self._cluster.meet(url, cluster_id)
-            if answer.status >= 500 or answer.status == 429:
-                answer.raise_for_status()
-            if answer.status >= 400:
+            if response.status >= 500 or response.status == 429:
+                response.raise_for_status()
+            if response.status >= 400:
                 # The message names the header, but the caller knows it as the argument `after`.
-                content = (await answer.read()).replace(LAST_SEEN.encode(), b"after")
-                raise refusal_in(answer.status, content)
+                content = (await response.read()).replace(LAST_SEEN.encode(), b"after")
+                raise refusal_in(response.status, content)
             blocks = Blocks()
-            async for content in answer.content.iter_any():
+            async for content in response.content.iter_any():
                 self._cluster.meet(url, cluster_id)  # The process may have left it meanwhile.
                 for block in blocks.feed(content):
                     yield self._event(block)

@@ -16,12 +16,12 @@ from typing import Any
 from msgspec import Struct
 
 from quorate.client import large_values, read_only
-from quorate.client.blocking_submissions import DirectCall, submit_beside
-from quorate.client.connection import Answer, AnswerLost, Connection, Oversized, Unreachable
+from quorate.client.blocking_submissions import DirectCall, submit_direct
+from quorate.client.connection import Connection, Oversized, Reply, ReplyLost, Unreachable
 from quorate.client.credentials import Credentials
 from quorate.client.errors import may_blame_value, refusal
 from quorate.client.leader_route import WRITES, LeaderRoute
-from quorate.client.older_nodes import without_members
+from quorate.client.older_nodes import without_fields
 from quorate.client.pool import Connections
 from quorate.client.repeatable_calls import READS, is_repeatable
 from quorate.client.rotation import Rotation
@@ -45,7 +45,7 @@ ATTEMPT_SECONDS_MIN = 1.0  # A busy node needs this long to report whether it ex
 LATE_SECONDS = 1.0  # How much later than requested a node may answer.
 # How long to wait for a reply. This is longer than the 5 s after which a node gives up on a call
 # and reports whether it was executed.
-ANSWER_SECONDS = 10.0
+REPLY_SECONDS = 10.0
 # Maximum number of concurrent long polls on one connection. Together with `CALLING_MAX`, it stays
 # below the 1,000 calls that a node accepts there.
 WAITING_MAX = 500
@@ -63,7 +63,7 @@ _OVERLOADED = "overloaded"
 # These errors are not retried, because the calling program must decide what to do.
 _LEFT_TO_CALLER = ("queue_full", "steps_full")
 # Error codes that concern the whole cluster. If one call gets such an error, others would too.
-_OF_THE_CLUSTER = frozenset({_OVERLOADED, "cluster_full", "in_maintenance"})
+_CLUSTER_WIDE = frozenset({_OVERLOADED, "cluster_full", "in_maintenance"})
 _UNKNOWN_FIELD = (UNKNOWN_FIELD, "is not a field that is known here")  # The second is of 0.1.0.
 _HINTS = frozenset({"origin", "origin_tenant", "implicit"})  # The client adds these by itself.
 _NOTHING: Mapping[str, object] = {}
@@ -84,10 +84,10 @@ class _Call(Struct):
     url: str = ""  # Of the latest attempt.
     lane: int = 0  # Which of the connections to a node it uses.
     failures: int = 0
-    may_have_happened: bool = False  # Whether an attempt to write has lost its response.
+    may_be_executed: bool = False  # Whether an attempt to write has lost its response.
 
 
-class _Places:
+class _Permits:
     """Limits the number of concurrent calls. Unlike with a semaphore, `take` needs no `await`."""
 
     def __init__(self, count: int) -> None:
@@ -141,11 +141,13 @@ class Caller:
         self._connections = Connections(nodes, credentials)
         self._route = LeaderRoute(urls, self._connections)
         self._routed = WRITES if len(urls) > 1 else frozenset()
-        self._waiting = [_Places(WAITING_MAX) for _ in range(LANES)]
-        self._calling = _Places(CALLING_MAX)
+        self._waiting = [_Permits(WAITING_MAX) for _ in range(LANES)]
+        self._calling = _Permits(CALLING_MAX)
         self.transfers = asyncio.Semaphore(TRANSFERS_MAX)
-        self._answered_at = float("-inf")  # When a call was last answered.
-        self._refused: Answer | None = None  # The latest response, if its call has to be retried.
+        self._replied_at = float("-inf")  # When a call was last answered.
+        self._last_refusal: Reply | None = (
+            None  # The latest response, if its call has to be retried.
+        )
 
     def retire(self) -> None:
         """Close each connection once its calls are answered. A later call opens a new one."""
@@ -165,10 +167,10 @@ class Caller:
         home = self._connections.get(self._nodes.first)
         connection = self._route.settled(home) if home and self._routed else home
         # With less patience, the attempt would need the limits of `_limits`.
-        is_patient = self.patience_seconds >= ANSWER_SECONDS + PROPOSE_TIMEOUT_SECONDS
+        is_patient = self.patience_seconds >= REPLY_SECONDS + PROPOSE_TIMEOUT_SECONDS
         if connection is None or read_only.checks or not is_patient or not task.get("id"):
             return None
-        return submit_beside(connection, self.credentials, task, extras)
+        return submit_direct(connection, self.credentials, task, extras)
 
     async def call(
         self,
@@ -179,10 +181,10 @@ class Caller:
         wait: float = 0,
         patience_seconds: float | None = None,
         accepts_503: bool = False,
-        answer_seconds: float = ANSWER_SECONDS,
+        answer_seconds: float = REPLY_SECONDS,
         may_upload: bool = True,
         sent: DirectCall | None = None,
-    ) -> Answer:
+    ) -> Reply:
         """Call the operation on one node after another, until one answers.
 
         *wait* is for long polls: how many seconds the node may wait before it answers.
@@ -201,12 +203,12 @@ class Caller:
         clock = self._loop
         began = now = clock.time()
         lane = self._free_lane() if wait else 0
-        places = self._waiting[lane] if wait else self._calling
+        permits = self._waiting[lane] if wait else self._calling
         if sent is not None:
-            places = _Places(0)  # The call was already sent, so it must not wait for a permit.
-        elif not places.take():
-            await self._acquire(places, began, patience + (WAIT_SECONDS_MAX if wait else 0))
-            began, now = max(began, self._answered_at), clock.time()
+            permits = _Permits(0)  # The call was already sent, so it must not wait for a permit.
+        elif not permits.take():
+            await self._acquire(permits, began, patience + (WAIT_SECONDS_MAX if wait else 0))
+            began, now = max(began, self._replied_at), clock.time()
         try:
             # If retries are turned off, the only attempt may take the full `answer_seconds`.
             call = _Call(name, body, extras, answer_seconds, began + patience, patience > 0)
@@ -214,22 +216,22 @@ class Caller:
             if wait:
                 call = self._as_long_poll(call, lane, wait, now + patience)
             while True:
-                answer = await self._attempt(self._nodes.first, call)
-                if 0 < answer.status < 400 or (answer.status == 503 and accepts_503):
-                    return answer
-                await self._prepare_retry(call.url, call, answer)
+                reply = await self._attempt(self._nodes.first, call)
+                if 0 < reply.status < 400 or (reply.status == 503 and accepts_503):
+                    return reply
+                await self._prepare_retry(call.url, call, reply)
         except Oversized:
             if not call.may_upload:
                 raise
         except Exception as error:
-            if may_blame_value(error) and (placed := explained(error, body, converts_keys=False)):
-                raise placed from None
+            if may_blame_value(error) and (detailed := explained(error, body, converts_keys=False)):
+                raise detailed from None
             raise
         finally:
-            places.release()
+            permits.release()
         return await self._call_with_uploads(call, patience)
 
-    async def _call_with_uploads(self, call: _Call, patience: float) -> Answer:
+    async def _call_with_uploads(self, call: _Call, patience: float) -> Reply:
         async with large_values.uploaded(self, call.name, call.body) as rest:
             return await self.call(
                 call.name, rest, extras=call.extras, patience_seconds=patience, may_upload=False
@@ -237,8 +239,8 @@ class Caller:
 
     def _free_lane(self) -> int:
         """The lane for a long poll. If all are full, the further polls take turns on the first."""
-        for lane, places in enumerate(self._waiting):
-            if places.free > 1:  # A poll that takes a lane's last permit is cut short.
+        for lane, permits in enumerate(self._waiting):
+            if permits.free > 1:  # A poll that takes a lane's last permit is cut short.
                 return lane
         return 0
 
@@ -253,7 +255,7 @@ class Caller:
             call.name, body, call.extras, seconds, until + wait, is_limited=False, lane=lane
         )
 
-    async def _acquire(self, places: _Places, began: float, seconds: float) -> None:
+    async def _acquire(self, permits: _Permits, began: float, seconds: float) -> None:
         """Wait until another call may be sent. Give up if no call is answered for *seconds*.
 
         Raises:
@@ -265,7 +267,7 @@ class Caller:
 
         def check() -> None:
             nonlocal timer
-            until = max(began, self._answered_at) + seconds
+            until = max(began, self._replied_at) + seconds
             if clock.time() < until:
                 timer = clock.call_at(until, check)
             else:
@@ -274,7 +276,7 @@ class Caller:
         timer = clock.call_at(began + seconds, check)
         try:
             async with asyncio.timeout(None) as limit:
-                await places.wait()
+                await permits.wait()
         except TimeoutError:
             raise self._not_sent() from None
         finally:
@@ -282,14 +284,14 @@ class Caller:
 
     def _not_sent(self) -> QuorateError:
         """Return the exception for a call that was not sent because too many were waiting."""
-        if self._refused is not None and self._refused.value.get("code") in _OF_THE_CLUSTER:
-            detail = str(self._refused.value.get("detail"))
-            return self._not_executed(self._refused.status, self._refused.value, detail)
+        if self._last_refusal is not None and self._last_refusal.value.get("code") in _CLUSTER_WIDE:
+            detail = str(self._last_refusal.value.get("detail"))
+            return self._not_executed(self._last_refusal.status, self._last_refusal.value, detail)
         return NoQuorum(
             f"request not sent: earlier requests to {self._all_nodes()} got no response"
         )
 
-    async def _attempt(self, url: str, call: _Call) -> Answer:
+    async def _attempt(self, url: str, call: _Call) -> Reply:
         """Send *call* to the node at *url*, or to its leader.
 
         The returned status is 0 if the node was not reached, and 504 if the response was lost.
@@ -302,7 +304,7 @@ class Caller:
         home = routed = None  # The connection to *url*, and the one that `LeaderRoute` has chosen.
         try:
             if sent is not None:
-                connection = routed = self._route.continue_on(sent.beside)
+                connection = routed = self._route.continue_on(sent.websocket)
             else:
                 home = connections.get(url, call.lane) or await connections.open(url, call.lane)
                 connection = home
@@ -311,7 +313,7 @@ class Caller:
             call.url = connection.url
             seconds, extras = self._limits(call, connection)
             before = connection.transfers.seconds
-            answer = await connection.call(
+            reply = await connection.call(
                 call.name,
                 call.body,
                 timeout_seconds=seconds,
@@ -320,31 +322,31 @@ class Caller:
                 sent=sent,
             )
         except Unreachable as error:
-            answer = Answer(UNREACHED, {"detail": error.reason}, 0)
+            reply = Reply(UNREACHED, {"detail": error.reason}, 0)
             if error.needs_token:
-                answer = Answer(UNAUTHORIZED, {"detail": str(error), "code": "unauthorized"}, 0)
-        except AnswerLost as error:
-            answer = Answer(LOST, {"detail": error.reason}, 0)
+                reply = Reply(UNAUTHORIZED, {"detail": str(error), "code": "unauthorized"}, 0)
+        except ReplyLost as error:
+            reply = Reply(LOST, {"detail": error.reason}, 0)
         finally:
             if routed is not None:
                 self._route.end()
             if connections.leaving:
                 connections.close_idle()
-        if not _is_retried(answer):
-            self._answered_at, self._refused = self._loop.time(), None
+        if not _is_retried(reply):
+            self._replied_at, self._last_refusal = self._loop.time(), None
             if home is not None and routed is home:
                 await self._route.succeeded_at(home)
-            return answer
+            return reply
         self._route.avoid(routed)
-        self._leave_address(routed or home, call.lane, answer)
-        self._refused = answer
-        if answer.status != UNREACHED:  # Extend the deadline by the time spent on large transfers.
+        self._leave_address(routed or home, call.lane, reply)
+        self._last_refusal = reply
+        if reply.status != UNREACHED:  # Extend the deadline by the time spent on large transfers.
             call.until += connection.transfers.seconds - before
-        return answer
+        return reply
 
-    def _leave_address(self, connection: Connection | None, lane: int, answer: Answer) -> None:
+    def _leave_address(self, connection: Connection | None, lane: int, reply: Reply) -> None:
         """Move on to another address of the host name, if the failure concerns only this node."""
-        is_of_node = answer.status != _FULL and answer.value.get("code") not in _OF_THE_CLUSTER
+        is_of_node = reply.status != _FULL and reply.value.get("code") not in _CLUSTER_WIDE
         if is_of_node and connection is not None:
             self._connections.leave_address(connection, lane)
 
@@ -362,29 +364,29 @@ class Caller:
         left = max(left, ATTEMPT_SECONDS_MIN)
         return min(seconds, left + LATE_SECONDS), preferring_wait(call.extras, left)
 
-    async def _prepare_retry(self, url: str, call: _Call, answer: Answer) -> None:
+    async def _prepare_retry(self, url: str, call: _Call, reply: Reply) -> None:
         """Pause if needed before a retry on the next node. Raise if no retry is allowed."""
-        status, value = answer.status, answer.value
-        if not _is_retried(answer):
+        status, value = reply.status, reply.value
+        if not _is_retried(reply):
             body = _without_unknown_hints(call, value)
             if body is None:
                 raise refusal(status, value)
             call.body = body
             return
         call.failures += 1
-        call.may_have_happened |= status == LOST and call.name not in READS
+        call.may_be_executed |= status == LOST and call.name not in READS
         self._nodes.avoid(url)
-        is_over = call.may_have_happened and not is_repeatable(call.name, call.body)
+        is_over = call.may_be_executed and not is_repeatable(call.name, call.body)
         if is_over or not await self._pause(call.failures, call.until):
             message = self._failure(url, value.get("detail", f"it answered with HTTP {status}"))
-            if call.may_have_happened:
+            if call.may_be_executed:
                 raise OutcomeUnknown(message)
             raise self._not_executed(status, value, message)
 
     async def _pause(self, tries: int, until: float) -> bool:
         """Wait a little if all URLs have been tried. Returns False once the time is up."""
-        rounds, place = divmod(tries, len(self.urls))
-        pause = 0.0 if place else _PAUSES_SECONDS[min(rounds, len(_PAUSES_SECONDS)) - 1]
+        rounds, position = divmod(tries, len(self.urls))
+        pause = 0.0 if position else _PAUSES_SECONDS[min(rounds, len(_PAUSES_SECONDS)) - 1]
         if self._loop.time() + pause >= until:
             return False
         await asyncio.sleep(pause)
@@ -408,8 +410,8 @@ class Caller:
         return ", ".join(map(without_password, self.urls))
 
 
-def _is_retried(answer: Answer) -> bool:
-    return answer.status in _RETRIED and answer.value.get("code") not in _LEFT_TO_CALLER
+def _is_retried(reply: Reply) -> bool:
+    return reply.status in _RETRIED and reply.value.get("code") not in _LEFT_TO_CALLER
 
 
 def _without_unknown_hints(call: _Call, problem: Object) -> Mapping[str, object] | None:
@@ -426,5 +428,5 @@ def _without_unknown_hints(call: _Call, problem: Object) -> Mapping[str, object]
     )
     if not unknown:
         return None
-    body = without_members(call.name, call.body, {"submit": unknown})
+    body = without_fields(call.name, call.body, {"submit": unknown})
     return None if body == call.body else body

@@ -81,9 +81,9 @@ async def output_pages(poll: Poll, task_id: str, *, rewinds: bool) -> AsyncGener
             detail = "the node cannot store the output of tasks: upgrade the cluster"
             raise RequestRefused(409, {"code": "upgrade_pending", "detail": detail}) from error
         cursor, values = page["next"], [item["value"] for item in page["items"]]
-        replaced = received.go_back(received.end if page["restarted"] else page["rewound"])
+        replaced = received.rewind(received.end if page["restarted"] else page["rewound"])
         restarted = _restarted(task_id) if page["restarted"] and replaced else None
-        received.go_on(len(values), missed=gone.missed if gone else 0)
+        received.advance(len(values), missed=gone.missed if gone else 0)
         if values or replaced or gone:
             yield Page(values, restarted, gone, replaced)
         if page.get("status") == "completed":
@@ -101,12 +101,12 @@ class _Received:
         self.end = 0
         self._gaps: list[range] = []
 
-    def go_on(self, count: int, *, missed: int) -> None:
+    def advance(self, count: int, *, missed: int) -> None:
         if missed:
             self._gaps.append(range(self.end, self.end + missed))
         self.end += missed + count
 
-    def go_back(self, count: int) -> int:
+    def rewind(self, count: int) -> int:
         """Move back by *count* values. Returns how many of them the reader had received."""
         self.end -= count
         while self._gaps and self._gaps[-1].stop > self.end:
@@ -140,11 +140,11 @@ async def _next_state(poll: Poll, cursor: object) -> tuple[types.Task, object]:
     """Wait for a change or a timeout. Return the task, and a cursor that changes with the task."""
     if not isinstance(cursor, tuple):  # A tuple stands in for the cursor that old nodes lack.
         try:
-            answer = await poll("watch_task", {"cursor": cursor}, WAIT_SECONDS)
+            reply = await poll("watch_task", {"cursor": cursor}, WAIT_SECONDS)
         except RequestRefused as error:
             if error.code != _UNKNOWN_CALL:
                 raise
         else:
-            return answer["task"], answer["next"]
+            return reply["task"], reply["next"]
     task = await poll("task", {}, OLD_NODE_SECONDS if cursor else 0)
     return task, (task["status"], task["progress"])

@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 WAIT_SECONDS = 30.0  # How long one request waits on the server before it is repeated.
 # The shorter wait for a stale read. The node may have lost contact with the leader, and would then
 # not learn that the task has ended.
-UNLED_SECONDS = 5.0
+STALE_READ_SECONDS = 5.0
 _STUCK = frozenset({"worker", "paused"})  # Values of `waiting_for` for tasks that may wait forever.
 LATE_SECONDS = 1.0  # Extra time for a response to arrive after the server's wait has ended.
 
@@ -158,12 +158,12 @@ class Handle(Generic[R]):
     def _with_types(self, task: types.Task) -> types.Task:
         """Convert `last_progress` and `checkpoint`. The field `progress` stays as it is stored."""
         if "progress" in self._reports.annotations:
-            task["last_progress"] = self._reported("progress", task.get("last_progress"))
+            task["last_progress"] = self._typed_report("progress", task.get("last_progress"))
         if "checkpoint" in self._reports.annotations:
-            task["checkpoint"] = self._reported("checkpoint", task.get("checkpoint"))
+            task["checkpoint"] = self._typed_report("checkpoint", task.get("checkpoint"))
         return task
 
-    def _reported(self, kind: Report, value: Any) -> Any:
+    def _typed_report(self, kind: Report, value: Any) -> Any:
         try:
             return self._reports.read(kind, value)
         except Misfit as error:
@@ -190,13 +190,13 @@ class Handle(Generic[R]):
     async def _ended(self, timeout: float | None) -> types.Task:  # noqa: ASYNC109 - As in `result`.
         if timeout is None:
             is_warned = False
-            while (task := await self._look(WAIT_SECONDS))["status"] not in FINAL:
+            while (task := await self._read_task(WAIT_SECONDS))["status"] not in FINAL:
                 is_warned = is_warned or warn_if_stuck(task)
             return task
         status, why = "has an unknown status", ""
         try:
             async with asyncio.timeout(timeout + LATE_SECONDS):
-                async for task in self._looks(timeout):
+                async for task in self._read_repeatedly(timeout):
                     if task["status"] in FINAL:
                         return task
                     status, why = f"is {task['status']}", _why_waiting(task)
@@ -205,17 +205,17 @@ class Handle(Generic[R]):
             raise TimeoutError(message) from error
         raise TimeoutError(f"task {self.id} {status} after {timeout:g} seconds{why}")
 
-    async def _looks(self, seconds: float) -> AsyncIterator[types.Task]:
+    async def _read_repeatedly(self, seconds: float) -> AsyncIterator[types.Task]:
         """Read the task at least once, and repeatedly until *seconds* have passed."""
         loop = asyncio.get_running_loop()
         until = loop.time() + seconds
         left = max(0.0, seconds)
         while left >= 0:
             wait = min(left, WAIT_SECONDS)
-            yield await self._look(wait, patience_seconds=left - wait + LATE_SECONDS)
+            yield await self._read_task(wait, patience_seconds=left - wait + LATE_SECONDS)
             left = until - loop.time()
 
-    async def _look(self, wait: float, *, patience_seconds: float | None = None) -> types.Task:
+    async def _read_task(self, wait: float, *, patience_seconds: float | None = None) -> types.Task:
         """Wait up to *wait* seconds for the task to end, and return the task in any case.
 
         A completed task never changes again, so the first read may use any node's local state. A
@@ -228,19 +228,19 @@ class Handle(Generic[R]):
             task = await self._client.call(
                 "task", {"id": self.id}, wait=wait, patience_seconds=patience_seconds
             )
-            return self._stay_with(task)
+            return self._pin_id(task)
         task = await self._client.call(
             "task",
             {"id": self.id},
-            wait=min(wait, UNLED_SECONDS),
+            wait=min(wait, STALE_READ_SECONDS),
             patience_seconds=patience_seconds,
             after_index=known_index,
         )
         if task["status"] in NO_RESULTS:
             return await self._client.task(self.id)
-        return self._stay_with(task)
+        return self._pin_id(task)
 
-    def _stay_with(self, task: types.Task) -> types.Task:
+    def _pin_id(self, task: types.Task) -> types.Task:
         """Adopt a debounced task's id. An alias from an outbox would move on to the next task."""
         if task.get("debounce"):
             self.id = task["id"]
@@ -284,19 +284,21 @@ class Handle(Generic[R]):
         async with aclosing(self._output_pages(rewinds=on_rewind is not None)) as pages:
             async for page in pages:
                 for notice in page.notices(on_restart, on_gap, on_rewind):
-                    if inspect.isawaitable(noticing := notice()):
-                        await noticing
+                    if inspect.isawaitable(returned := notice()):
+                        await returned
                 for value in page.values:
                     yield value
 
     async def _output_pages(self, *, rewinds: bool) -> AsyncGenerator[Page, None]:
         if self._known_index is None:  # The id may be an alias, and pages of output have no id.
-            self._stay_with(await self._client.task(self.id))
+            self._pin_id(await self._client.task(self.id))
         with waits.get()(self.id):
             async with aclosing(output_pages(self._poll, self.id, rewinds=rewinds)) as pages:
                 async for page in pages:
                     if "output" in self._reports.annotations:
-                        page.values[:] = [self._reported("output", each) for each in page.values]
+                        page.values[:] = [
+                            self._typed_report("output", value) for value in page.values
+                        ]
                     yield page
 
     async def watch(self) -> AsyncGenerator[types.Task, None]:
@@ -310,7 +312,7 @@ class Handle(Generic[R]):
         with waits.get()(self.id):
             async with aclosing(changes(self._poll)) as tasks:
                 async for task in tasks:
-                    yield self._with_types(self._stay_with(task))
+                    yield self._with_types(self._pin_id(task))
 
     async def _poll(self, name: str, parameters: Object, wait: float) -> Any:
         return await self._client.call(name, {"id": self.id, **parameters}, wait=wait)

@@ -37,10 +37,10 @@ class Items:
         self.name = getattr(task, "name", task)
         if not iterables:
             raise TypeError(f"{self.name}: give one iterable for each parameter")
-        for each in iterables:
-            if isinstance(each, str | bytes) or not _is_iterable(each):
+        for iterable in iterables:
+            if isinstance(iterable, str | bytes) or not _is_iterable(iterable):
                 raise TypeError(
-                    f"{self.name}: each argument must be an iterable of items, not {shown(each)}."
+                    f"{self.name}: each argument must be an iterable of items, not {shown(iterable)}."
                     " To give every task the same value, pass itertools.repeat(value)"
                 )
         if shared := getattr(task, "options", {}).keys() & {"id", "idempotency_key"}:
@@ -48,11 +48,11 @@ class Items:
         if check := getattr(task, "_check_iterables", None):
             check(len(iterables))
         self._task, self._iterables = task, iterables
-        self._calls: Any = None  # The zipped iterables, from the first `take` on.
+        self._zipped: Any = None  # The zipped iterables, from the first `take` on.
         self._batch: list[Submission[Any]] = []  # The batch that was taken last.
         self._next: list[Submission[Any]] = []  # The batch that is being filled.
         self._bytes = 0  # The size of its data.
-        self._count = 0  # It is full with this many tasks,
+        self._count_max = 0  # It is full with this many tasks,
         self._until = 0.0  # or at this time.
         self.taken = 0  # How many items were returned in batches.
         self.has_ended = False
@@ -60,22 +60,22 @@ class Items:
 
     def total(self) -> int | None:
         """The number of items, if it is known in advance."""
-        finite = [each for each in self._iterables if not _is_endless(each)]
+        finite = [iterable for iterable in self._iterables if not _is_endless(iterable)]
         with suppress(TypeError, ValueError):
             return min(map(len, finite))
         return None
 
     def take(self, count: int = BATCH_TASKS_MAX) -> list[Submission[Any]]:
         """Return the next batch. It is empty only at the end."""
-        self._calls = self._calls or zip(*self._iterables, strict=False)
+        self._zipped = self._zipped or zip(*self._iterables, strict=False)
         self._begin(count)
         while not self.has_ended:
             try:
-                arguments = next(self._calls)
+                arguments = next(self._zipped)
             except Exception as error:  # noqa: BLE001 - See `check_end`.
                 self._end(error)
             else:
-                if self._fills(arguments):
+                if self._add_item(arguments):
                     break
         return self._hand_over()
 
@@ -88,9 +88,9 @@ class Items:
     def note_index(self, error: BaseException) -> None:
         """If an item of the last batch has caused *error*, add a note with the item's index."""
         if isinstance(error, Exception):
-            for index, each in enumerate(self._batch, self.taken - len(self._batch)):
+            for index, submission in enumerate(self._batch, self.taken - len(self._batch)):
                 try:
-                    check_data([each], error)
+                    check_data([submission], error)
                 except type(error):
                     error.add_note(_INDEX.format(index))
                     return
@@ -101,16 +101,16 @@ class Items:
             self._error = error
 
     def _begin(self, count: int) -> None:
-        self._count, self._bytes = min(count, BATCH_TASKS_MAX), 0
+        self._count_max, self._bytes = min(count, BATCH_TASKS_MAX), 0
         self._until = monotonic_seconds() + BATCH_SECONDS
 
     def _hand_over(self) -> list[Submission[Any]]:
         self._batch, self._next = self._next, []
         self.taken += len(self._batch)
-        self._count = 0  # An item that comes after a pause is a batch of its own.
+        self._count_max = 0  # An item that comes after a pause is a batch of its own.
         return self._batch
 
-    def _fills(self, arguments: Sequence[Any]) -> bool:
+    def _add_item(self, arguments: Sequence[Any]) -> bool:
         """Add a submission to the next batch. Returns whether the batch is now full."""
         try:
             submission = submission_of(self._task, arguments, {})
@@ -123,7 +123,7 @@ class Items:
             # A generator may change one object, and yield it again.
             submission.data = msgpack.unpackb(packed, strict_map_key=False)
         self._next.append(submission)
-        is_full = len(self._next) >= self._count or self._bytes >= BATCH_BYTES
+        is_full = len(self._next) >= self._count_max or self._bytes >= BATCH_BYTES
         return is_full or monotonic_seconds() >= self._until
 
 
@@ -137,7 +137,7 @@ class AsyncItems(Items):
     def __init__(self, task: Submittable[..., Any] | str, iterables: Sequence[Any]) -> None:
         super().__init__(task, iterables)
         self._reader: asyncio.Task[None] | None = None
-        self._is_asked = asyncio.Event()
+        self._batch_requested = asyncio.Event()
         self._filled: asyncio.Future[None] | None = None  # Done when the reader ends a batch.
 
     @property
@@ -147,13 +147,13 @@ class AsyncItems(Items):
 
     async def atake(self, count: int = BATCH_TASKS_MAX) -> list[Submission[Any]]:
         """Return the next batch. It is empty at the end, and during a `pause`."""
-        if not any(isinstance(each, AsyncIterable) for each in self._iterables):
+        if not any(isinstance(iterable, AsyncIterable) for iterable in self._iterables):
             return self.take(count)
         self._reader = self._reader or asyncio.create_task(self._read())
         if not (self._next or self.pause or self._reader.done()):
             self._begin(count)
             self._filled = asyncio.get_running_loop().create_future()
-            self._is_asked.set()
+            self._batch_requested.set()
             await asyncio.wait([self._filled], timeout=PAUSE_SECONDS)
         if self._reader.done():
             self._reader.result()  # Raises the error of an invalid item.
@@ -167,24 +167,24 @@ class AsyncItems(Items):
             await asyncio.gather(self._reader, return_exceptions=True)
 
     async def _read(self) -> None:
-        calls = [_async_iterator(each) for each in self._iterables]
+        iterators = [_async_iterator(iterable) for iterable in self._iterables]
         while not self.has_ended:
-            await self._is_asked.wait()
-            self._is_asked.clear()
+            await self._batch_requested.wait()
+            self._batch_requested.clear()
             try:
-                await self._fill(calls)
+                await self._fill(iterators)
             finally:
                 assert self._filled is not None
                 self._filled.set_result(None)
 
-    async def _fill(self, calls: list[AsyncIterator[Any]]) -> None:
+    async def _fill(self, iterators: list[AsyncIterator[Any]]) -> None:
         while not self.has_ended:
             try:
-                arguments = [await anext(each) for each in calls]
+                arguments = [await anext(iterator) for iterator in iterators]
             except Exception as error:  # noqa: BLE001 - See `check_end`.
                 self._end(error)
             else:
-                if self._fills(arguments):
+                if self._add_item(arguments):
                     return
 
 

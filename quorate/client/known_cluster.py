@@ -25,11 +25,11 @@ class KnownCluster:
 
     def __init__(self, left: set[str] | None = None) -> None:
         self.id = ""  # Empty until a node has sent one.
-        self.strangers: dict[str, str] = {}  # The addresses of other clusters, with their ids.
+        self.foreign_urls: dict[str, str] = {}  # The addresses of other clusters, with their ids.
         # An ordered set of callbacks. They run on any thread when the process switches to a new
         # cluster, because the old cluster may still be running.
         self.leave_listeners: dict[Callable[[], None], None] = {}
-        self._members: set[str] = set()  # The addresses that have sent `id`.
+        self._member_urls: set[str] = set()  # The addresses that have sent `id`.
         self._left = set() if left is None else left  # Replaced clusters, by `own_part` of the id.
 
     def meet(self, url: str, cluster_id: str) -> None:
@@ -41,26 +41,26 @@ class KnownCluster:
         Raises:
             OtherCluster: the node must not be used.
         """
-        cluster_id = cluster_id or self.strangers.get(url, "")
+        cluster_id = cluster_id or self.foreign_urls.get(url, "")
         if not cluster_id:
             if self._left:  # The node may be loading or about to receive a replaced cluster's data.
                 raise OtherCluster("it has not joined a cluster yet")
             return
-        is_left = own_part(cluster_id) in self._left
-        is_next = not self.id or url in self._members or replaces(cluster_id, self.id)
-        if cluster_id != self.id and is_next and not is_left:
+        is_replaced = own_part(cluster_id) in self._left
+        is_next = not self.id or url in self._member_urls or replaces(cluster_id, self.id)
+        if cluster_id != self.id and is_next and not is_replaced:
             self._adopt(url, cluster_id)
         if cluster_id == self.id:
-            self._members.add(url)
-            self.strangers.pop(url, None)
+            self._member_urls.add(url)
+            self.foreign_urls.pop(url, None)
             return
         reason = f"it belongs to the cluster {cluster_id}, "
-        if is_left:
+        if is_replaced:
             reason += "which was replaced; only a restart lets this process use it"
         else:
             reason += f"not to {self.id}"
-        if self.strangers.get(url) != cluster_id:
-            self.strangers[url] = cluster_id
+        if self.foreign_urls.get(url) != cluster_id:
+            self.foreign_urls[url] = cluster_id
             _log.warning("not using %s: %s", without_password(url), reason)
         raise OtherCluster(reason)
 
@@ -71,21 +71,21 @@ class KnownCluster:
             return
         _log.warning("%s now belongs to the new cluster %s", without_password(url), cluster_id)
         self._left.add(own_part(former))
-        self._members = set()
+        self._member_urls = set()
         for listener in list(self.leave_listeners):
             listener()
 
     def forget(self) -> None:
         """Accept any cluster again."""
         self.id = ""
-        self.strangers.clear()
-        self._members.clear()
+        self.foreign_urls.clear()
+        self._member_urls.clear()
         self._left.clear()
 
     @property
     def remark(self) -> str:
         """For the end of an error message: the addresses that were left out, if there are any."""
-        left_out = ", ".join(map(without_password, self.strangers.copy()))
+        left_out = ", ".join(map(without_password, self.foreign_urls.copy()))
         return f"; not used, because of another cluster: {left_out}" if left_out else ""
 
 

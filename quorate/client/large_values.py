@@ -40,12 +40,15 @@ class Uploads:
             QuorateError: as `Caller.call`.
         """
         if name == "submit_batch":
-            return {**body, "tasks": [await self._of(each) for each in body["tasks"]]}
+            return {**body, "tasks": [await self._replace_value(task) for task in body["tasks"]]}
         if name == "add_steps":
-            return {**body, "steps": [await self._of_step(each, body) for each in body["steps"]]}
+            return {
+                **body,
+                "steps": [await self._replace_in_step(step, body) for step in body["steps"]],
+            }
         if name == "complete":
-            return await self._of(body, "result", body["id"])
-        return await self._of(body)
+            return await self._replace_value(body, "result", body["id"])
+        return await self._replace_value(body)
 
     async def send(self, packed: bytes, *, result_of: str | None) -> str:
         """Upload a valid, packed value. Returns the reference for a request's field `upload`."""
@@ -55,38 +58,38 @@ class Uploads:
             async with self._caller.transfers:
                 for number, start in enumerate(range(0, len(packed), CHUNK_BYTES)):
                     chunk = {"number": number, "content": packed[start : start + CHUNK_BYTES]}
-                    answer = await self._caller.call("add_chunk", upload | chunk)
+                    reply = await self._caller.call("add_chunk", upload | chunk)
         except RequestRefused as error:
             if error.code not in _UNSUPPORTED:
                 raise
             limit = f"the limit is {PAYLOAD_BYTES_MAX:,} until the cluster is upgraded"
             detail = f"{'result' if result_of else 'data'} has {len(packed):,} bytes, {limit}"
             raise refusal(413, {"code": "too_large", "detail": detail}) from None
-        return str(answer.value["upload"])
+        return str(reply.value["upload"])
 
     async def drop(self) -> None:
         """Free the space of the uploads that no task has taken. If that fails, they expire."""
         with suppress(QuorateError):
-            for each in self._ids:
-                await self._caller.call("drop_upload", {"id": each}, patience_seconds=0)
+            for upload_id in self._ids:
+                await self._caller.call("drop_upload", {"id": upload_id}, patience_seconds=0)
 
-    async def _of_step(self, step: Body, call: Body) -> Body:
+    async def _replace_in_step(self, step: Body, call: Body) -> Body:
         if "task" in step:
-            return {**step, "task": await self._of(step["task"])}
-        return await self._of(step, "result", call["id"])
+            return {**step, "task": await self._replace_value(step["task"])}
+        return await self._replace_value(step, "result", call["id"])
 
-    async def _of(self, body: Body, member: str = "data", result_of: str | None = None) -> Body:
-        """Return *body*, with an upload in place of its *member* if that value is large."""
-        packed = msgpack.packb(body.get(member), default=simplified)
+    async def _replace_value(
+        self, body: Body, field: str = "data", result_of: str | None = None
+    ) -> Body:
+        """Return *body*, with an upload in place of its *field* if that value is large."""
+        packed = msgpack.packb(body.get(field), default=simplified)
         if len(packed) <= PAYLOAD_BYTES_MAX:
             return body
         if len(packed) > LARGE_BYTES_MAX:
-            raise ValueError(
-                f"{member} has {len(packed):,} bytes, the limit is {LARGE_BYTES_MAX:,}"
-            )
+            raise ValueError(f"{field} has {len(packed):,} bytes, the limit is {LARGE_BYTES_MAX:,}")
         await asyncio.to_thread(_decoded, packed, Format.MSGPACK)  # Nodes do not check chunks.
         upload = await self.send(packed, result_of=result_of)
-        return {**body, member: None, "upload": upload}
+        return {**body, field: None, "upload": upload}
 
 
 @asynccontextmanager

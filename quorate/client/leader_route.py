@@ -107,7 +107,7 @@ class LeaderRoute:
             return
         if not watches(found, home):
             self._change_to(found)
-            found.on_change = home.on_change = partial(self._check, found, home)
+            found.on_change = home.on_change = partial(self._check_leader, found, home)
         else:
             self._witnesses[home] = found
             found.on_change = home.on_change = partial(self._check_home, home)
@@ -116,7 +116,7 @@ class LeaderRoute:
     def _search_ended(self, _searching: asyncio.Task[None]) -> None:
         self._searching = None
 
-    def _check(self, leader: Connection, home: Connection) -> None:
+    def _check_leader(self, leader: Connection, home: Connection) -> None:
         if leads(leader, home):
             return
         self.avoid(leader)
@@ -124,8 +124,8 @@ class LeaderRoute:
             self._loop.call_later(REPLACED_SECONDS, self._close_if_unaware, leader)
 
     def _close_if_unaware(self, former: Connection) -> None:
-        known = former.leadership
-        if known is not None and known.leader in (None, known.node_id):
+        report = former.leadership
+        if report is not None and report.leader in (None, report.node_id):
             self._pool.close_soon(former)
 
     def _check_home(self, home: Connection) -> None:

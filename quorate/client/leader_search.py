@@ -35,10 +35,10 @@ class LeaderSearch:
 
     def due_at(self, home: Connection) -> float | None:
         """The loop time of the next search: 0 for a new leader, None if there is no leader."""
-        known = home.leadership
-        if known is None or known.leader is None:
+        report = home.leadership
+        if report is None or report.leader is None:
             return None
-        return self._next_at if known.term == self._term else 0.0
+        return self._next_at if report.term == self._term else 0.0
 
     async def run(self, home: Connection) -> Connection | None:
         """Return a new connection to the leader or a witness, if one is reachable and not full."""
@@ -50,17 +50,19 @@ class LeaderSearch:
         opened: list[Connection] = []
         found = None
         fits = watches if home.leadership.leader == home.leadership.node_id else leads
-        asking = {
+        connecting = {
             asyncio.create_task(self.connect(url, opened)) for url in {*self._urls} - {home.url}
         }
         try:
-            while asking and found is None:
-                _, asking = await asyncio.wait(asking, return_when=asyncio.FIRST_COMPLETED)
-                found = next((each for each in opened if fits(each, home)), None)
+            while connecting and found is None:
+                _, connecting = await asyncio.wait(connecting, return_when=asyncio.FIRST_COMPLETED)
+                found = next((candidate for candidate in opened if fits(candidate, home)), None)
         finally:
-            for task in asking:
+            for task in connecting:
                 task.cancel()
-            await _ended(asking, [each for each in opened if each is not found], found)
+            await _clean_up(
+                connecting, [candidate for candidate in opened if candidate is not found], found
+            )
         return found
 
     async def connect(self, url: str, opened: list[Connection]) -> None:
@@ -74,27 +76,40 @@ class LeaderSearch:
 
 def leads(connection: Connection, home: Connection) -> bool:
     """Whether the node of *connection* leads and is not full, and *home* knows no newer leader."""
-    own, known = connection.leadership, home.leadership
-    if own is None or known is None or own.leader != own.node_id or not own.has_room:
+    report, home_report = connection.leadership, home.leadership
+    if (
+        report is None
+        or home_report is None
+        or report.leader != report.node_id
+        or not report.has_room
+    ):
         return False
-    is_same_cluster = known.cluster_id in ("", own.cluster_id)
-    return is_same_cluster and (known.leader is None or known.term <= own.term)
+    is_same_cluster = home_report.cluster_id in ("", report.cluster_id)
+    return is_same_cluster and (home_report.leader is None or home_report.term <= report.term)
 
 
 def watches(witness: Connection, home: Connection) -> bool:
     """Whether *home* follows no other node, and *witness* is another usable node of its cluster."""
-    own, known = witness.leadership, home.leadership
-    if own is None or known is None or known.leader not in (None, known.node_id):
+    report, home_report = witness.leadership, home.leadership
+    if (
+        report is None
+        or home_report is None
+        or home_report.leader not in (None, home_report.node_id)
+    ):
         return False
-    return own.has_room and own.cluster_id == known.cluster_id and own.node_id != known.node_id
+    return (
+        report.has_room
+        and report.cluster_id == home_report.cluster_id
+        and report.node_id != home_report.node_id
+    )
 
 
 def is_unaware(home: Connection, witness: Connection) -> bool:
     """Whether *witness* knows a successor of *home*, of which *home* has not heard."""
-    own, known = home.leadership, witness.leadership
-    if own is None or known is None or not watches(witness, home):
+    home_report, report = home.leadership, witness.leadership
+    if home_report is None or report is None or not watches(witness, home):
         return False
-    return known.leader not in (None, own.node_id) and known.term >= own.term
+    return report.leader not in (None, home_report.node_id) and report.term >= home_report.term
 
 
 def changed(*connections: Connection) -> asyncio.Future[None]:
@@ -105,11 +120,13 @@ def changed(*connections: Connection) -> asyncio.Future[None]:
     return change
 
 
-async def _ended(
-    asking: set[asyncio.Task[None]], others: list[Connection], found: Connection | None
+async def _clean_up(
+    connecting: set[asyncio.Task[None]], others: list[Connection], found: Connection | None
 ) -> None:
     """Clean up after a search. If that is cancelled, nobody gets *found*, so close it too."""
-    ending = asyncio.gather(*asking, *(each.close() for each in others), return_exceptions=True)
+    ending = asyncio.gather(
+        *connecting, *(other.close() for other in others), return_exceptions=True
+    )
     try:
         await asyncio.shield(ending)
     except asyncio.CancelledError:

@@ -45,7 +45,7 @@ RETRY_SECONDS = 0.2  # The pause after a renewal that has failed.
 RELEASE_SECONDS_MIN = 2.0  # A release may take this long, or else the rest of the ttl.
 
 _REPLACED = "its key has expired, or was deleted or replaced"
-_INSIDE = (
+_NESTED_WAIT = (
     "waiting for the lock %r inside the block that holds it: locks are not reentrant, so if that"
     " block waits for this code, neither ever ends"
 )
@@ -224,9 +224,9 @@ class Lock:
         until = uptime_seconds() + self._timeout
         while True:
             is_renewal = bool(self._version)
-            written = await self._put()
+            outcome = await self._put()
             if not self._version:
-                await self._wait_until_free(written, until)
+                await self._wait_until_free(outcome, until)
             elif self._held_until - uptime_seconds() > self._ttl / 2:
                 break
             # The response came so late that the key may be gone. The next put finds out.
@@ -245,7 +245,7 @@ class Lock:
                     f"the lock {self.name!r} is not reentrant, and this thread or asyncio task"
                     " holds it"
                 )
-            log.warning(_INSIDE, self.name)
+            log.warning(_NESTED_WAIT, self.name)
         while version:
             if (left := until - uptime_seconds()) <= 0:
                 raise self._timed_out(f"it is held by {holder!r:.128}")
@@ -282,16 +282,16 @@ class Lock:
 
     async def _send_put(self) -> Written:
         sent_at = uptime_seconds()
-        written = await self._bucket.put(
+        outcome = await self._bucket.put(
             self.name, self._holder, ttl=self._ttl, if_version=self._version
         )
         # A refused put finds our own value if the response to an earlier one was lost.
-        self._version = written.version if written.value == self._holder else 0
-        if written.stored and not self.is_lost:
+        self._version = outcome.version if outcome.value == self._holder else 0
+        if outcome.stored and not self.is_lost:
             self._held_until = sent_at + self._ttl * TRUSTED_SHARE
         elif self._token and not self._version:
             self._loss = self._loss or _REPLACED
-        return written
+        return outcome
 
     async def _release(self) -> None:
         """Free the key if it is ours. A cancel does not stop that."""

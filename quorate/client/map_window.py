@@ -27,13 +27,13 @@ IN_FLIGHT = 1_000
 POLLS_MAX = 400  # Only the oldest tasks are polled. The client's other callers need long polls too.
 BATCH_MAX = 250  # The workers run one batch while the results of another are read.
 CANCEL_SECONDS = 10.0
-TOGETHER_MIN = 20  # The results of a batch of this size are first read in one request.
-TOGETHER_SECONDS = 0.25  # That request waits at most so long for the batch's last task.
+BULK_READ_MIN = 20  # The results of a batch of this size are first read in one request.
+BULK_READ_SECONDS = 0.25  # That request waits at most so long for the batch's last task.
 
 log = logging.getLogger(__name__)
 
 
-class Ended(NamedTuple):
+class Outcome(NamedTuple):
     """The outcome of one item: a value to yield, or an exception to raise."""
 
     value: Any
@@ -58,10 +58,10 @@ class Window:
         self._is_ordered, self._size = ordered, in_flight
         self._seconds = None if timeout is None else seconds_to_wait("timeout", timeout)
         self._until: float | None = None  # The deadline, once the first batch is sent.
-        self._returned = tuple(NO_RESULTS.values()) if return_exceptions else ()
+        self._returned_errors = tuple(NO_RESULTS.values()) if return_exceptions else ()
         # The handles in the order of the items, each with the asyncio task that waits for it.
         self.open: dict[Handle[Any], asyncio.Task[None]] = {}
-        self._ended: dict[Handle[Any], Ended] = {}  # Those of `open`, in the order of their ends.
+        self._ended: dict[Handle[Any], Outcome] = {}  # Those of `open`, in the order of their ends.
         self._sending: asyncio.Task[None] | None = None
         self._polls = asyncio.Semaphore(POLLS_MAX)
         self._changed = asyncio.Event()
@@ -79,7 +79,7 @@ class Window:
         return cls(client, **options)
 
     @property
-    def room(self) -> int:
+    def capacity(self) -> int:
         """How many tasks to submit now. A few free places are not worth a request."""
         free = self._size - len(self.open)
         return 0 if self._has_failed or free < self._size // 8 else min(free, BATCH_MAX)
@@ -90,7 +90,7 @@ class Window:
             self._sending = asyncio.create_task(self._send(outgoing))
             await asyncio.shield(self._sending)
 
-    async def take(self, *, may_wait: bool) -> list[Ended]:
+    async def take(self, *, may_wait: bool) -> list[Outcome]:
         """Remove and return the outcomes that are ready. An ordered map stops at the first gap."""
         while not (due := self._due()) and may_wait and self.open:
             self._changed.clear()
@@ -150,11 +150,11 @@ class Window:
         self.open |= dict.fromkeys(handles, asyncio.create_task(self._follow_batch(handles)))
 
     async def _follow_batch(self, handles: list[Handle[Any]]) -> None:
-        results = await self._quick_results(handles) if len(handles) >= TOGETHER_MIN else {}
+        results = await self._quick_results(handles) if len(handles) >= BULK_READ_MIN else {}
         for handle in handles:
             if handle.id in results:
                 with suppress(Exception):  # `_follow` meets the error again, and reports it.
-                    self._ended[handle] = Ended(handle._typed(results[handle.id]))
+                    self._ended[handle] = Outcome(handle._typed(results[handle.id]))
                     continue
             self.open[handle] = asyncio.create_task(self._follow(handle))
         self._changed.set()
@@ -162,26 +162,30 @@ class Window:
     async def _quick_results(self, handles: list[Handle[Any]]) -> dict[str, Any]:
         """Read short tasks' results in one call. A long poll each would cost as much as a run."""
         try:
-            await handles[-1]._look(TOGETHER_SECONDS)
-            found = await self.client.call("read_results", {"ids": [each.id for each in handles]})
+            await handles[-1]._read_task(BULK_READ_SECONDS)
+            reply = await self.client.call(
+                "read_results", {"ids": [handle.id for handle in handles]}
+            )
         except Exception:  # noqa: BLE001 - Older nodes lack the call. `_follow` reports other errors.
             return {}
-        return {each["id"]: each["result"] for each in found["results"]}
+        return {item["id"]: item["result"] for item in reply["results"]}
 
     async def _follow(self, handle: Handle[Any]) -> None:
         try:
             async with self._polls:
-                while (task := await handle._look(WAIT_SECONDS))["status"] not in FINAL:
+                while (task := await handle._read_task(WAIT_SECONDS))["status"] not in FINAL:
                     self._has_warned = self._has_warned or warn_if_stuck(task)
-            self._ended[handle] = Ended(await handle._result_of(task))
+            self._ended[handle] = Outcome(await handle._result_of(task))
         except Exception as error:  # noqa: BLE001 - The caller gets it in its turn.
-            ended = self._ended[handle] = Ended(error, not isinstance(error, self._returned))
+            ended = self._ended[handle] = Outcome(
+                error, not isinstance(error, self._returned_errors)
+            )
             self._has_failed |= ended.is_raised
         self._changed.set()
 
     async def _stop_following(self) -> None:
-        for each in self.open.values():
-            each.cancel()
+        for follower in self.open.values():
+            follower.cancel()
         await asyncio.gather(*self.open.values(), return_exceptions=True)
 
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 from quorate.client.current_run import current_run
 from quorate.client.errors import RequestRefused
 from quorate.client.items import AsyncItems, Items
-from quorate.client.map_window import Ended, Window
+from quorate.client.map_window import Outcome, Window
 from quorate.client.middleware import Outgoing
 from quorate.client.notebooks import stop_if_cell_fails
 from quorate.cluster.errors import NotCommitted
@@ -32,17 +32,17 @@ class _Map:
         if (run := current_run.get()) is not None:
             run._begin_map(str(items.name))
         self.items, self.window = items, window
-        self.given = 0  # How many results the caller has got.
+        self.yielded = 0  # How many results the caller has got.
         self.is_over = False  # Whether the caller knows that no more will come.
         self._stopped_by: str | None = None  # The class name of the exception that ended the map.
 
     @property
-    def room(self) -> int:
-        return 0 if self.items.has_ended else self.window.room
+    def capacity(self) -> int:
+        return 0 if self.items.has_ended else self.window.capacity
 
     @contextmanager
     def sending(self, batch: list[Submission[Any]]) -> Iterator[Outgoing]:
-        outgoing = Outgoing(batch, [each.body() for each in batch], {})
+        outgoing = Outgoing(batch, [submission.body() for submission in batch], {})
         try:
             with self.window.client._middleware(outgoing):
                 yield outgoing
@@ -59,24 +59,24 @@ class _Map:
         if self._stopped_by:
             raise RuntimeError(
                 f"the map of {self.items.name} was stopped by {self._stopped_by} after"
-                f" {self.given:,} results: call map again for the other items"
+                f" {self.yielded:,} results: call map again for the other items"
             )
 
-    def give(self, ended: Ended) -> Any:
-        if ended.is_raised:
-            raise ended.value
-        self.given += 1
-        return ended.value
+    def unwrap(self, outcome: Outcome) -> Any:
+        if outcome.is_raised:
+            raise outcome.value
+        self.yielded += 1
+        return outcome.value
 
-    def dropped(self, close: Callable[[], None] = lambda: None) -> None:
+    def on_dropped(self, close: Callable[[], None] = lambda: None) -> None:
         """The iterator's finalizer: warn if the caller has neither finished nor closed the map."""
         items = self.items
         # In a `zip`, the map may yield all its results without being asked for its end.
-        is_whole = self.given == (items.taken if items.has_ended else items.total())
+        is_whole = self.yielded == (items.taken if items.has_ended else items.total())
         is_silent = self.is_over or is_whole
         close()
         if not is_silent:
-            halfway = f"after result {self.given:,}, which cancels its waiting tasks"
+            halfway = f"after result {self.yielded:,}, which cancels its waiting tasks"
             what = halfway if items.taken else "before it submitted a task"
             warn(
                 f"the map of {items.name} was dropped {what}: iterate to its end, or close it. If"
@@ -107,7 +107,7 @@ class Results(_Sized, Generic[R_co]):
     def __init__(self, client: BlockingClient, items: Items, window: Window) -> None:
         self._map = _Map(items, window)
         self._results = _results(self._map, client)
-        weakref.finalize(self, self._map.dropped, self._results.close)
+        weakref.finalize(self, self._map.on_dropped, self._results.close)
 
     def __iter__(self) -> Self:
         return self
@@ -134,7 +134,7 @@ class AsyncResults(_Sized, Generic[R_co]):
         self._map = _Map(items, window)
         # If it is dropped, the event loop closes it.
         self._results = _async_results(self._map, items)
-        weakref.finalize(self, self._map.dropped)
+        weakref.finalize(self, self._map.on_dropped)
 
     def __aiter__(self) -> Self:
         return self
@@ -159,43 +159,43 @@ class AsyncResults(_Sized, Generic[R_co]):
         await self._results.aclose()
 
 
-def _results(own: _Map, client: BlockingClient) -> Generator[Any, None, None]:
-    window, portal = own.window, client._portal
+def _results(state: _Map, client: BlockingClient) -> Generator[Any, None, None]:
+    window, portal = state.window, client._portal
     try:
         while True:
-            if (room := own.room) and (batch := own.items.take(room)):
-                with own.sending(batch) as outgoing:
+            if (capacity := state.capacity) and (batch := state.items.take(capacity)):
+                with state.sending(batch) as outgoing:
                     portal.run(window.send(outgoing))
             if not window.open:
-                own.items.check_end()
+                state.items.check_end()
                 return
-            yield from map(own.give, portal.run(window.take(may_wait=not own.room)))
+            yield from map(state.unwrap, portal.run(window.take(may_wait=not state.capacity)))
     except BaseException as error:
-        own.note_stop(error)
+        state.note_stop(error)
         raise
     finally:
-        own.is_over = True
+        state.is_over = True
         portal.clean_up(window.cancel())
 
 
-async def _async_results(own: _Map, items: AsyncItems) -> AsyncGenerator[Any, None]:
-    window = own.window
+async def _async_results(state: _Map, items: AsyncItems) -> AsyncGenerator[Any, None]:
+    window = state.window
     try:
         async with aclosing(items):
             while window.open or not items.has_ended:
-                if (room := own.room) and (batch := await items.atake(room)):
-                    with own.sending(batch) as outgoing:
+                if (capacity := state.capacity) and (batch := await items.atake(capacity)):
+                    with state.sending(batch) as outgoing:
                         await window.send(outgoing)
-                if own.room and (pause := items.pause):
+                if state.capacity and (pause := items.pause):
                     await window.wait_during(pause)
-                for ended in await window.take(may_wait=not own.room):
-                    yield own.give(ended)
+                for outcome in await window.take(may_wait=not state.capacity):
+                    yield state.unwrap(outcome)
             items.check_end()
     except BaseException as error:
-        own.note_stop(error)
+        state.note_stop(error)
         raise
     finally:
-        own.is_over = True
+        state.is_over = True
         await window.cancel()
 
 

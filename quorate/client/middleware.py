@@ -43,8 +43,8 @@ def entered(middleware: Iterable[Middleware[T]], subject: T) -> AbstractContextM
     """Enter each middleware in order. The returned context manager exits them in reverse."""
     stack = None  # Created only if it is needed, because every task passes through here.
     try:
-        for each in middleware:
-            if (scope := each(subject)) is not None:
+        for wrap in middleware:
+            if (scope := wrap(subject)) is not None:
                 stack = stack or _Entered()
                 stack.enter_context(scope)
     except BaseException:

@@ -17,30 +17,30 @@ from quorate.protocol.wire.frames import (
 )
 
 Body = Mapping[str, Any]
-_Members = Mapping[str, frozenset[str]]  # Fields, by the name of their call.
+_FieldsByCall = Mapping[str, frozenset[str]]  # Fields, by the name of their call.
 
 # Each table lists what a protocol version added. Older nodes can do without the "optional" fields.
-_OPTIONAL_FROM_1_1: _Members = {
+_OPTIONAL_FROM_1_1: _FieldsByCall = {
     "submit": frozenset({"argument"}),
     "register": frozenset({"options", "code_version", "child_processes"}),
     "offer": frozenset({"ahead"}),
     "fail": frozenset({"started", "exception"}),
     "heartbeat": frozenset({"blocked_slots"}),
 }
-_OPTIONAL_FROM_1_2: _Members = {
+_OPTIONAL_FROM_1_2: _FieldsByCall = {
     "register": frozenset({"steps", "large"}),
     "offer": frozenset({"steps", "large"}),
     "lease": frozenset({"steps", "large"}),
     "fail": frozenset({"cancelled"}),
 }
-_NEEDED_FROM_1_2: _Members = {
+_NEEDED_FROM_1_2: _FieldsByCall = {
     "submit": frozenset({"depends_on", "on_dependency", "notify"}),
     "cancel": frozenset({"force"}),
     "retry": frozenset({"from"}),
 }
 _CALLS_FROM_1_2 = frozenset({"steps", "add_steps", "suspend", "restart", "signal"})
 _CALLS_FROM_1_3 = frozenset({"later_signals", "waits", "wake", "wake_tasks"})
-_OPTIONAL_FROM_1_3: _Members = {
+_OPTIONAL_FROM_1_3: _FieldsByCall = {
     "register": frozenset({"replay", "round_robin"}),
     "offer": frozenset({"replay"}),
     "lease": frozenset({"replay"}),
@@ -66,20 +66,20 @@ def for_older_node(name: str, body: Body, protocol: str | None) -> Body | None:
     if name in _CALLS_FROM_1_4 or (name == "retry" and not _RETRY_FROM_1_4.isdisjoint(body)):
         return None
     if protocol == PROTOCOL_1_3:
-        is_abler = name in _OPTIONAL_FROM_1_3 and body.get("replay", 0) > _REPLAY_OF_1_3
-        return {**body, "replay": _REPLAY_OF_1_3} if is_abler else body
+        is_newer = name in _OPTIONAL_FROM_1_3 and body.get("replay", 0) > _REPLAY_OF_1_3
+        return {**body, "replay": _REPLAY_OF_1_3} if is_newer else body
     if name in _CALLS_FROM_1_3 or (name == "retry" and "signals" in body):
         return None
-    body = without_members(name, body, _OPTIONAL_FROM_1_3)
+    body = without_fields(name, body, _OPTIONAL_FROM_1_3)
     if protocol in PROTOCOLS_WITH_STEPS:
         return body
-    if name in _CALLS_FROM_1_2 or without_members(name, body, _NEEDED_FROM_1_2) != body:
+    if name in _CALLS_FROM_1_2 or without_fields(name, body, _NEEDED_FROM_1_2) != body:
         return None
-    body = without_members(name, body, _OPTIONAL_FROM_1_2)
+    body = without_fields(name, body, _OPTIONAL_FROM_1_2)
     if protocol == PROTOCOL:
-        return without_members(name, body, _OPTIONAL_FROM_1_1)
+        return without_fields(name, body, _OPTIONAL_FROM_1_1)
     if name == "register" and "options" in body:
-        options = {type_: _without(each, {"notify"}) for type_, each in body["options"].items()}
+        options = {type_: _without(values, {"notify"}) for type_, values in body["options"].items()}
         return {**body, "options": options}
     return body
 
@@ -91,10 +91,10 @@ def unknown_extras(protocol: str | None) -> tuple[str, ...]:
     return ("baggage", "tracestate") if protocol == PROTOCOL else ("baggage",)
 
 
-def without_members(name: str, body: Body, by_call: _Members) -> Body:
+def without_fields(name: str, body: Body, by_call: _FieldsByCall) -> Body:
     """Return *body* without the fields that *by_call* lists. A batch loses those of `submit`."""
     if name == "submit_batch":
-        tasks = [without_members("submit", task, by_call) for task in body["tasks"]]
+        tasks = [without_fields("submit", task, by_call) for task in body["tasks"]]
         return body if tasks == list(body["tasks"]) else {**body, "tasks": tasks}
     return _without(body, by_call.get(name, frozenset()))
 
@@ -102,4 +102,4 @@ def without_members(name: str, body: Body, by_call: _Members) -> Body:
 def _without(body: Body, dropped: set[str] | frozenset[str]) -> Body:
     if dropped.isdisjoint(body):
         return body
-    return {member: value for member, value in body.items() if member not in dropped}
+    return {field: value for field, value in body.items() if field not in dropped}

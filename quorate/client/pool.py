@@ -79,7 +79,7 @@ class Connections:
 
     async def _open(self, url: str, lane: int) -> Connection:
         has_others = len(self._nodes) > 1
-        find_other = partial(silence.first_to_answer, {*self._nodes} - {url}, self.connect)
+        find_other = partial(silence.first_reachable, {*self._nodes} - {url}, self.connect)
         try:
             async with silence.unless_frozen(find_other):
                 connection = self._ready[url, lane] = await self.connect(
@@ -92,12 +92,12 @@ class Connections:
         if connection.has_other_addresses:
             find_other = partial(self._find_other_address, connection)
         if has_others or connection.has_other_addresses:
-            connection.run_beside(self._leave_if_frozen(connection, lane, find_other))
+            connection.run_in_background(self._leave_if_frozen(connection, lane, find_other))
         return connection
 
     async def _find_other_address(self, connection: Connection) -> str | None:
         connection.avoid_address()
-        return await silence.first_to_answer(self._nodes, self.connect)
+        return await silence.first_reachable(self._nodes, self.connect)
 
     def leave_address(self, connection: Connection, lane: int) -> None:
         """After a failed call, let the next one go to another address of the same URL, if any."""
@@ -140,7 +140,9 @@ class Connections:
 
         A stopping node waits for its clients to close their connections.
         """
-        for connection in [one for one in self.leaving if one.is_idle or one.closed.is_set()]:
+        for connection in [
+            other for other in self.leaving if other.is_idle or other.closed.is_set()
+        ]:
             self.leaving.discard(connection)
             self.close_soon(connection)
 

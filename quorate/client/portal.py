@@ -42,8 +42,8 @@ class Portal:
     def loop_elsewhere(self) -> asyncio.AbstractEventLoop | None:
         """The loop, if it runs on its own thread, and the calling thread runs none."""
         forks.notice()
-        is_usual = self._join and not self._is_closed and asyncio._get_running_loop() is None
-        return self._loop if is_usual else None
+        is_elsewhere = self._join and not self._is_closed and asyncio._get_running_loop() is None
+        return self._loop if is_elsewhere else None
 
     def start(self) -> Callable[[], None]:
         """Keep the loop running between calls. Returns a function that waits for its end."""

@@ -115,8 +115,8 @@ class Queues(Calls):
             RequestRefused: the task is no dead letter (`not_removable`).
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
-        answer: types.Deleted = await self.call("delete_dead_letter", {"id": task_id})
-        return answer.get("reach")
+        reply: types.Deleted = await self.call("delete_dead_letter", {"id": task_id})
+        return reply.get("reach")
 
     async def retry_dead_letters(
         self,

@@ -86,11 +86,11 @@ def as_sent(signal: Signal[Any] | str, data: Any) -> tuple[str, Any]:
     if not isinstance(signal, Signal):
         return signal, data
     try:
-        written = placed_plain(signal._annotation.write(data))
+        serialized = placed_plain(signal._annotation.write(data))
         # The handler's check is stricter than `write`, and invalid data would fail its workflow.
-        results.of_hint(hint_of(signal)).read(written)
+        results.of_hint(hint_of(signal)).read(serialized)
     except Misfit as error:
         raise TypeError(f"the data of the signal {signal.name!r} {error}") from error
     except (TypeError, ValueError, OverflowError) as error:
         raise TypeError(f"the signal {signal.name!r} cannot be sent: {error}") from error
-    return signal.name, written
+    return signal.name, serialized

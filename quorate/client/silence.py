@@ -60,7 +60,7 @@ async def unless_frozen(find_other: FindOther) -> AsyncIterator[None]:
             watching.cancel()  # Not awaited: a cancellation then would lose the new connection.
 
 
-async def first_to_answer(urls: Iterable[str], connect: Connect) -> str | None:
+async def first_reachable(urls: Iterable[str], connect: Connect) -> str | None:
     """The first of the nodes that accepts a connection; None if none does."""
     probes = [asyncio.create_task(_probe(url, connect)) for url in urls]
     try:

@@ -134,10 +134,8 @@ class Bucket:
             "final": final,
             "linger": linger,
         }
-        answer = await self._write("put_key", key=_checked(key), value=value, **options)
-        return Written(
-            answer["stored"], answer["version"], answer["count"], answer.get("value", value)
-        )
+        reply = await self._write("put_key", key=_checked(key), value=value, **options)
+        return Written(reply["stored"], reply["version"], reply["count"], reply.get("value", value))
 
     async def delete(self, key: str, *, if_version: int | None = None) -> bool:
         """Delete a key. Returns False if it is missing, or does not have *if_version*.
@@ -243,16 +241,16 @@ class Bucket:
         found: dict[str, Entry] = {}
         while True:
             body = {"bucket": self.name, "keys": known}
-            answer = await self._client.call("read_keys", body, wait=0 if found else wait)
-            found |= {entry["key"]: _entry_of(entry) for entry in answer["entries"]}
-            if not answer["more"]:
+            reply = await self._client.call("read_keys", body, wait=0 if found else wait)
+            found |= {entry["key"]: _entry_of(entry) for entry in reply["entries"]}
+            if not reply["more"]:
                 return list(found.values())
             known = {key: version for key, version in known.items() if key not in found}
 
-    async def _write(self, name: str, **members: object) -> Any:
+    async def _write(self, name: str, **fields: object) -> Any:
         caller = self._client._caller
         patience = min(caller.patience_seconds, WRITE_PATIENCE_SECONDS)
-        body = {"bucket": self.name, "id": new_id(), **members}
+        body = {"bucket": self.name, "id": new_id(), **fields}
         return (await caller.call(name, body, patience_seconds=patience)).value
 
 

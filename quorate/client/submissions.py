@@ -148,8 +148,8 @@ def warn_of_unknown(type_: str, options: Mapping[str, object], advice: str = "")
     """Warn if an option is unknown. The task may be submitted much later, and is refused then."""
     if not _ACCEPTED.issuperset(options):
         unknown = sorted(options.keys() - _ACCEPTED)
-        meant = our_options(unknown) or suggestion(unknown, SubmitOptions.__annotations__) or advice
-        warn(f"unknown options for task type {type_!r}: {', '.join(unknown)}{meant}")
+        hint = our_options(unknown) or suggestion(unknown, SubmitOptions.__annotations__) or advice
+        warn(f"unknown options for task type {type_!r}: {', '.join(unknown)}{hint}")
 
 
 def without_none(options: Options) -> Options:
@@ -196,12 +196,12 @@ def _ids_of(tasks: object) -> list[object]:
 
 
 def _notification_of(notify: object) -> dict[str, object]:
-    members: dict[str, Any] = dict(notify) if isinstance(notify, Mapping) else {"type": notify}
-    if hasattr(members.get("type"), "submission"):
-        members["type"] = members["type"].name
-    if isinstance(members.get("on"), tuple):
-        members["on"] = list(members["on"])
-    return without_none(members)
+    fields: dict[str, Any] = dict(notify) if isinstance(notify, Mapping) else {"type": notify}
+    if hasattr(fields.get("type"), "submission"):
+        fields["type"] = fields["type"].name
+    if isinstance(fields.get("on"), tuple):
+        fields["on"] = list(fields["on"])
+    return without_none(fields)
 
 
 def entries_of(options: Mapping[str, Any]) -> dict[str, Any]:
@@ -352,13 +352,15 @@ def check_data(submissions: Iterable[Submission[Any]], error: Exception) -> None
     if not may_blame_value(error):
         return
     converts_keys = not isinstance(error, RequestRefused)
-    for each in submissions:
-        are_several = each.argument == ALL_ARGUMENTS and isinstance(each.data, dict)
-        arguments: Any = each.data if are_several else {each.argument or "data": each.data}
+    for submission in submissions:
+        are_several = submission.argument == ALL_ARGUMENTS and isinstance(submission.data, dict)
+        arguments: Any = (
+            submission.data if are_several else {submission.argument or "data": submission.data}
+        )
         for name, value in arguments.items():
-            prefix = f"{each.type}: {name} cannot be sent: "
-            if placed := explained(error, value, prefix, converts_keys=converts_keys):
-                raise placed from None
+            prefix = f"{submission.type}: {name} cannot be sent: "
+            if detailed := explained(error, value, prefix, converts_keys=converts_keys):
+                raise detailed from None
 
 
 def submission_of(

@@ -33,37 +33,39 @@ class Subscription:
         self._query = {"prefix": prefix} if prefix else {}
         self._unread: deque[Message] = deque()
         self._has_gap = False
-        self._noticing: asyncio.Future[object] | None = None  # An async `on_gap` that has begun.
+        self._gap_callback: asyncio.Future[object] | None = (
+            None  # An async `on_gap` that has begun.
+        )
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> Message:
-        while not self._unread or self._has_gap or self._noticing is not None:
+        while not self._unread or self._has_gap or self._gap_callback is not None:
             if self._has_gap:
-                self._notice_gap()
-            elif self._noticing is None:
+                self._start_on_gap()
+            elif self._gap_callback is None:
                 await self._fetch()
             else:
-                await self._finish_noticing(self._noticing)
+                await self._await_on_gap(self._gap_callback)
         return self._unread.popleft()
 
-    def _notice_gap(self) -> None:
-        if inspect.isawaitable(noticing := self._tell_of_gap()):
-            self._noticing = asyncio.ensure_future(noticing)
+    def _start_on_gap(self) -> None:
+        if inspect.isawaitable(callback := self._call_on_gap()):
+            self._gap_callback = asyncio.ensure_future(callback)
 
-    async def _finish_noticing(self, noticing: asyncio.Future[object]) -> None:
+    async def _await_on_gap(self, callback: asyncio.Future[object]) -> None:
         """Wait for `on_gap`. A reader's timeout must not cancel it, or it might never finish."""
-        await asyncio.wait([noticing])
-        self._noticing = None
-        self._has_gap = noticing.cancelled()
-        noticing.result()
+        await asyncio.wait([callback])
+        self._gap_callback = None
+        self._has_gap = callback.cancelled()
+        callback.result()
 
     def _next_through(self, portal: Portal) -> Message:
         """`__anext__` for `BlockingClient`. A plain `on_gap` runs on the reader's thread."""
         while not self._unread or self._has_gap:
             if self._has_gap:
-                portal.finish(self._tell_of_gap())
+                portal.finish(self._call_on_gap())
             else:
                 portal.run(self._fetch())
         return self._unread.popleft()
@@ -72,9 +74,9 @@ class Subscription:
         page = await self._calls.call("subscribe", self._query, wait=wait)
         self._query["cursor"] = page["next"]
         self._has_gap |= page["gap"]
-        self._unread.extend(Message(each["topic"], each["data"]) for each in page["messages"])
+        self._unread.extend(Message(item["topic"], item["data"]) for item in page["messages"])
 
-    def _tell_of_gap(self) -> object:
+    def _call_on_gap(self) -> object:
         self._has_gap = False
         return None if self._on_gap is None else self._on_gap()
 

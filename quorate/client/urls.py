@@ -13,14 +13,14 @@ _SCHEMES = frozenset({"http", "https"})
 _PASSWORD = re.compile(r"^((?:[^:/@]*://)?+[^:/@]*:).*@", re.DOTALL)
 
 
-def parse_urls(given: str | Iterable[str]) -> tuple[str, ...]:
+def parse_urls(addresses: str | Iterable[str]) -> tuple[str, ...]:
     """Parse a list or comma-separated string of URLs. A bare `host:port` gets `http://`.
 
     Raises:
         ConfigurationError: there is no URL, or one is invalid. `ConfigurationError` is a subclass
             of ValueError.
     """
-    parts = given.split(",") if isinstance(given, str) else given
+    parts = addresses.split(",") if isinstance(addresses, str) else addresses
     urls = tuple(map(_parse_url, filter(None, (part.strip() for part in parts))))
     if not urls:
         raise ConfigurationError("no node URL given, expected one like http://127.0.0.1:5000")
@@ -36,10 +36,10 @@ def is_url(text: str) -> bool:
     """Whether *text* is an HTTP URL with a valid host and port, to which a path can be added."""
     try:
         parts = urlsplit(text)
-        is_place = is_host(parts.hostname or "") and parts.port != 0
+        has_address = is_host(parts.hostname or "") and parts.port != 0
     except ValueError:  # Unbalanced brackets or an invalid port.
         return False
-    return parts.scheme in _SCHEMES and is_place and not parts.query and not parts.fragment
+    return parts.scheme in _SCHEMES and has_address and not parts.query and not parts.fragment
 
 
 def is_host(name: str) -> bool:
@@ -57,8 +57,8 @@ def is_host(name: str) -> bool:
 def _parse_url(text: str) -> str:
     url = text if "://" in text else f"http://{text}"
     if not is_url(url):
-        shown = without_password(text)
+        masked = without_password(text)
         raise ConfigurationError(
-            f"{shown!r} is not a valid node URL, expected one like http://127.0.0.1:5000"
+            f"{masked!r} is not a valid node URL, expected one like http://127.0.0.1:5000"
         )
     return url.rstrip("/")

@@ -54,9 +54,9 @@ class Work(Calls):
         """
         body = {"id": worker_id, "max": slots, "request_id": new_id()}
         leased: list[types.LeasedTask] = (await self.call("lease", body, wait=wait))["tasks"]
-        for each in leased:
-            if "data_bytes" in each:
-                each["data"] = await download(self._caller, each["id"], "data")
+        for task in leased:
+            if "data_bytes" in task:
+                task["data"] = await download(self._caller, task["id"], "data")
         return leased
 
     async def heartbeat(

@@ -44,7 +44,7 @@ class Clock:
 
     def next_retry_ms(self, retried: Iterable[Task]) -> int | None:
         """The earliest wall time at which one of the tasks may run again, or a batch is due."""
-        waits = [each for task in retried for each in self._waits_of(task)]
+        waits = [end_ms for task in retried for end_ms in self._waits_of(task)]
         return min(filter(None, [*waits, batches.next_ms(self._machine.state)]), default=None)
 
     async def skip_towards(
@@ -59,7 +59,7 @@ class Clock:
             return False
         state = self._machine.state
         deadlines = (self._machine.next_deadline().wall_ms, self._opens_ms(state.flow.timers.first))
-        duration_ms = min([until_ms, *(each for each in deadlines if each is not None)]) - now_ms
+        duration_ms = min([until_ms, *(at_ms for at_ms in deadlines if at_ms is not None)]) - now_ms
         if duration_ms > 0:
             on_skip(duration_ms)
             self._host.skip(duration_ms)
@@ -71,8 +71,8 @@ class Clock:
         return True
 
     def _waits_of(self, task: Task) -> Iterator[int]:
-        if (own := steps_of(task)) is not None:
-            for step in own.open_steps():
+        if (steps := steps_of(task)) is not None:
+            for step in steps.open_steps():
                 # A first attempt that waits for a limit is no retry.
                 if step.attempts and step.order and step.attempts.ended_ms:
                     yield due_ms(step.order)
@@ -81,7 +81,7 @@ class Clock:
         elif task.status is PENDING:
             for limiter, _units in self._machine.state.flow.limiters_of(task.spec):
                 ends = (self._opens_ms(limiter), limiter.paused_until_ms)
-                yield from (each for each in ends if each is not None)
+                yield from (end_ms for end_ms in ends if end_ms is not None)
 
     def _opens_ms(self, limiter: Limiter | None) -> int | None:
         """The wall time at which the timer of *limiter* is due."""

@@ -151,17 +151,19 @@ class MemoryCluster:
             drain_seconds=DRAIN_SECONDS,
             replay=replay,
         )
-        modules = [each for each in served if isinstance(each, ModuleType | str)]
-        named = [each for each in served if not isinstance(each, ModuleType | str)]
+        modules = [item for item in served if isinstance(item, ModuleType | str)]
+        named = [item for item in served if not isinstance(item, ModuleType | str)]
         handlers = list(dict.fromkeys(by_type([*named, *handlers_in(modules).values()]).values()))
         if not processes or Trial.current is not None:
-            handlers = [on_thread(each) for each in handlers]
-        names = [each if isinstance(each, str) else each.__name__ for each in modules]
-        found = surroundings_in(names, handlers)
-        chosen: Iterable[Any] = [*found.resources, *resources]
+            handlers = [on_thread(handler) for handler in handlers]
+        names = [module if isinstance(module, str) else module.__name__ for module in modules]
+        surroundings = surroundings_in(names, handlers)
+        chosen: Iterable[Any] = [*surroundings.resources, *resources]
         if isinstance(resources, Mapping):
-            chosen = {each.__quorate_resource__(): each for each in chosen} | dict(resources)
-        around = [keep_exception, *(found.middleware if middleware is None else middleware)]
+            chosen = {resource.__quorate_resource__(): resource for resource in chosen} | dict(
+                resources
+            )
+        around = [keep_exception, *(surroundings.middleware if middleware is None else middleware)]
         if Trial.current is not None:
             node = Node(self._node_portal, self._replica, self._clock)
             around.insert(1, Trial.current.watch(handlers, node))
@@ -243,7 +245,7 @@ class MemoryCluster:
         """Add a note to the *error* of a test, if Django's test transaction may be its cause."""
         if self._names and (database := sys.modules.get("django.db")):
             opened = database.connections.all(initialized_only=True)
-            if any(block._from_testcase for each in opened for block in each.atomic_blocks):
+            if any(block._from_testcase for db in opened for block in db.atomic_blocks):
                 error.add_note(_UNCOMMITTED)
 
     def _settle(self, until: float, *, skips_long_runs: bool) -> int:
@@ -268,7 +270,7 @@ class MemoryCluster:
         raised.set(self._history.raised)
         is_paced.set(False)
         await create_queues(self.url, declared)
-        if any(each.require_encryption for each in handlers):
+        if any(handler.require_encryption for handler in handlers):
             await require_encryption(self.url, handlers)
         worker = Worker(handlers, settings, limits=limits_in(declared), **around)
         if Trial.current is not None:

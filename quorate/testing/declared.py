@@ -18,7 +18,7 @@ from quorate.worker.loading.handlers import by_type
 async def create_queues(url: str, declarations: Iterable[Declaration]) -> None:
     """Give the queues among *declarations* their settings."""
     async with Client(url) as client:
-        for queue in [each for each in declarations if isinstance(each, Queue)]:
+        for queue in [item for item in declarations if isinstance(item, Queue)]:
             if Queue(queue.name).matches((await client.queue(queue.name))["settings"]):
                 await client.set_queue(queue.name, **queue.settings)
 
@@ -34,7 +34,7 @@ async def create_schedules(url: str, handlers: Iterable[Handler[..., Any]]) -> N
     async with Client(url) as client:
         for handler in handlers:
             for name, arguments, options in handler.schedules:
-                if all(each["name"] != name for each in await client.schedules()):
+                if all(schedule["name"] != name for schedule in await client.schedules()):
                     await client.put_schedule(
                         name, handler.submission_by_name(arguments), **options
                     )

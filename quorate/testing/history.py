@@ -116,8 +116,8 @@ class History:
                 self._retried[task.id] = task
 
     def _on_step(self, task: Task, name: str) -> None:
-        own = steps_of(task)
-        step = None if own is None else own.by_name.get(name)
+        steps = steps_of(task)
+        step = None if steps is None else steps.by_name.get(name)
         if step is not None and step.attempts is not None and not step.position:
             self._retried[task.id] = task
         else:
@@ -153,7 +153,7 @@ class History:
     async def take_failure(self) -> Exception | None:
         """Return the exception of the first dead letter since the last call, if there is one."""
         tasks, self._unreported = self._unreported.values(), {}
-        task = next((each for each in tasks if each.status is FAILED), None)
+        task = next((letter for letter in tasks if letter.status is FAILED), None)
         if task is None:
             return None
         token, error = self.raised.get(task.id, (None, None))
@@ -164,12 +164,12 @@ class History:
         return TaskFailed(await self._fields(task))
 
     async def _fields(self, task: Task) -> Mapping[str, Any]:
-        answer = self._machine.state.answer
-        view = answer(task_view, task, {})
+        query = self._machine.state.answer
+        view = query(task_view, task, {})
         if view.payload_bytes:
-            view = view._replace(payload=answer(whole, task.payload, {}), payload_bytes=None)
+            view = view._replace(payload=query(whole, task.payload, {}), payload_bytes=None)
         if view.result_bytes and task.run is not None:
-            view = view._replace(result=answer(whole, task.run.result, {}), result_bytes=None)
+            view = view._replace(result=query(whole, task.run.result, {}), result_bytes=None)
         response = serialize_task(view)
         fields: Mapping[str, Any] = msgpack.unpackb(await serialize(response, Format.MSGPACK))
         return fields

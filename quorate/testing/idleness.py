@@ -21,7 +21,7 @@ from quorate.testing.history import History
 RUNS_MAX = 1_000
 LONG_RUN_SECONDS = 5.0  # `advance` does not wait for a run that has already taken this long.
 LONG_STEP_SECONDS = 30.0  # The same for a workflow or a child, whose end starts further timers.
-_LOOK_SECONDS = 0.1  # How often to check while nothing is written to the log.
+_POLL_SECONDS = 0.1  # How often to check while nothing is written to the log.
 
 log = logging.getLogger(__name__)
 
@@ -63,7 +63,7 @@ class Idleness:
                 continue
             with contextlib.suppress(NotCaughtUp):
                 index = self._machine.applied_index + 1
-                await self._replica.wait_applied(index, timeout_seconds=_LOOK_SECONDS)
+                await self._replica.wait_applied(index, timeout_seconds=_POLL_SECONDS)
 
     def _check_runs(self) -> None:
         for task in self._history.retried():

@@ -68,7 +68,7 @@ class Node:
 
     def _version(self, bucket: str, key: str, write_ids: Iterable[str]) -> int:
         """The newest version that these puts have written, or 0."""
-        names = [receipts._name_of(PutKey(bucket, key, b"", "", each)) for each in write_ids]
+        names = [receipts._name_of(PutKey(bucket, key, b"", "", id_)) for id_ in write_ids]
         periods = self._replica.machine.state.of(Store).receipts.values()
         versions = (period[name].version for period in periods for name in names if name in period)
         return max(versions, default=0)

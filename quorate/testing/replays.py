@@ -54,8 +54,8 @@ def assert_replays(
     __tracebackhide__ = True
     accepted = _checked([accept] if isinstance(accept, str) else accept)
     saved = read_export(file) if run_from is None else read_export(file).before(run_from)
-    modules = [each for each in served if isinstance(each, ModuleType | str)]
-    named = [each for each in served if not isinstance(each, ModuleType | str)]
+    modules = [item for item in served if isinstance(item, ModuleType | str)]
+    named = [item for item in served if not isinstance(item, ModuleType | str)]
     program = Program(by_type([*named, *handlers_in(modules).values()]), resources or {})
     findings = judge_data(program, saved.task)
     run = None
@@ -65,15 +65,15 @@ def assert_replays(
         findings += of_steps
     if lines := "".join(
         f"\n  {line}"
-        for each in findings
-        if each.kind in _FAILING and not is_accepted(each.kind, saved.task["type"], accepted)
-        for line in each.lines()
+        for finding in findings
+        if finding.kind in _FAILING and not is_accepted(finding.kind, saved.task["type"], accepted)
+        for line in finding.lines()
     ):
         cause = None if run is None else run.error
         raise AssertionError(f"the task in {file} does not replay:{lines}") from cause
     if run_from is None:
         return None
-    if run is None or all(each.step.kind != StepKind.FUNCTION for each in run.starts):
+    if run is None or all(start.step.kind != StepKind.FUNCTION for start in run.starts):
         raise ConfigurationError(f"run_from={run_from!r} would run no function of the task")
     run = LocalRun(program, saved, runs_functions=True)
     _on_thread(run.run())
@@ -84,10 +84,10 @@ def assert_replays(
 
 
 def _checked(accepted: Collection[str]) -> Collection[str]:
-    for each in accepted:
-        if each.partition(":")[0] not in _FAILING:
+    for entry in accepted:
+        if entry.partition(":")[0] not in _FAILING:
             raise ConfigurationError(
-                f"accept: {each!r} must begin with one of: {', '.join(_FAILING)}"
+                f"accept: {entry!r} must begin with one of: {', '.join(_FAILING)}"
             )
     return accepted
 

@@ -185,7 +185,7 @@ async def test_a_task_whose_answer_is_lost_is_stored_once(link, queue):
 
 @on_the_nodes_loop
 async def test_a_lost_answer_is_never_reported_as_not_stored(link, queue, monkeypatch):
-    monkeypatch.setattr(failover, "ANSWER_SECONDS", 0)
+    monkeypatch.setattr(failover, "REPLY_SECONDS", 0)
     monkeypatch.setattr(failover, "PROPOSE_TIMEOUT_SECONDS", 0)
 
     def test(client):

@@ -55,7 +55,7 @@ async def frozen(request: pytest.FixtureRequest) -> AsyncIterator[Frozen]:
 def hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the timeouts for silent nodes, but keep them above the client's retry deadline."""
     monkeypatch.setattr(events, "SILENCE_SECONDS", 0.3)
-    monkeypatch.setattr(events, "ANSWER_SECONDS", 0.3)
+    monkeypatch.setattr(events, "RESPONSE_SECONDS", 0.3)
 
 
 async def first_of(source: EventSource) -> dict[str, Any]:
@@ -95,7 +95,7 @@ async def test_a_stream_that_outlasts_the_patience_renews_it(
         writer.close()
 
     monkeypatch.setattr(events, "SILENCE_SECONDS", WAIT_SECONDS)
-    monkeypatch.setattr(events, "ANSWER_SECONDS", WAIT_SECONDS)
+    monkeypatch.setattr(events, "RESPONSE_SECONDS", WAIT_SECONDS)
     monkeypatch.setattr(events, "PAUSE_SECONDS", 0)
     async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
         url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"

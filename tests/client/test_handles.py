@@ -117,7 +117,7 @@ async def test_a_task_that_has_not_ended_in_time_is_a_timeout(client: Client, qu
 async def test_waiting_for_a_worker_that_is_not_there_is_logged_once(
     client: Client, queue: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(handles, "UNLED_SECONDS", 0.05)
+    monkeypatch.setattr(handles, "STALE_READ_SECONDS", 0.05)
     monkeypatch.setattr(handles, "WAIT_SECONDS", 0.05)
     handle = await client.submit("a", 1, queue=queue)
 

@@ -241,7 +241,7 @@ async def test_a_submission_leaves_a_silent_follower(client, nodes, no_timeouts,
 
 @pytest.mark.usefixtures("no_timeouts")
 async def test_a_wait_for_a_result_leaves_a_silent_follower(client, nodes, monkeypatch):
-    monkeypatch.setattr(handles, "UNLED_SECONDS", 30)
+    monkeypatch.setattr(handles, "STALE_READ_SECONDS", 30)
     handle = await client.submit("t", None)
     ending = asyncio.create_task(handle.ended())
     await client.task(handle.id)

@@ -13,7 +13,7 @@ from quorate.chaos.lab.tcp_proxy import Direction, Relay
 from quorate.client import connection, failover
 from quorate.client.blocking import BlockingClient
 from quorate.client.client import Client
-from quorate.client.connection import AnswerLost, Connection
+from quorate.client.connection import Connection, ReplyLost
 from quorate.gateway import websocket
 from quorate.gateway.proxy import tunnel
 from quorate.gateway.proxy.proxy import create_proxy
@@ -35,7 +35,7 @@ async def relay(url: str, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Rela
     monkeypatch.setattr(connection, "ALIVE_SECONDS", 0.6)
     monkeypatch.setattr(websocket, "ALIVE_SECONDS", 0.6)
     monkeypatch.setattr(websocket, "STALL_SECONDS", 1.0)
-    monkeypatch.setattr(failover, "ANSWER_SECONDS", 1.0)
+    monkeypatch.setattr(failover, "REPLY_SECONDS", 1.0)
     monkeypatch.setattr(bodies, "PONG_SECONDS", 0.1)
     monkeypatch.setattr(tunnel, "PONG_SECONDS", 0.1)
     monkeypatch.setattr(connection, "PONG_SECONDS", 0.1)
@@ -146,7 +146,7 @@ async def test_a_node_that_falls_silent_in_the_middle_of_an_answer_is_noticed(
     await wait_until(is_under_way, what="a part of the answer")
     relay.drop(Direction.FROM_TARGET)
     silent_since = time.monotonic()
-    with pytest.raises(AnswerLost, match="no response to 'tasks' within 1 seconds"):
+    with pytest.raises(ReplyLost, match="no response to 'tasks' within 1 seconds"):
         await answering
     silence = time.monotonic() - silent_since
 

@@ -11,7 +11,7 @@ import msgpack
 import pytest
 import pytest_asyncio
 
-from quorate.client.connection import AnswerLost, Connection, Unreachable
+from quorate.client.connection import Connection, ReplyLost, Unreachable
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.gateway.schema.problems import PROBLEM_TYPES
@@ -157,7 +157,7 @@ async def test_an_answer_that_does_not_come_in_time_is_lost_and_harms_no_other(
 ) -> None:
     _, task = await ask(connection, "submit", type="t", data=1, queue=queue)
 
-    with pytest.raises(AnswerLost, match=r"'task' within 0\.05 seconds"):
+    with pytest.raises(ReplyLost, match=r"'task' within 0\.05 seconds"):
         await connection.call("task", {"id": task["id"], "wait": 60}, timeout_seconds=0.05)
 
     assert (await ask(connection, "livez"))[0] == 200
@@ -174,7 +174,7 @@ async def test_each_call_times_out_at_its_own_deadline(connection: Connection, q
     lost = await asyncio.gather(*others, return_exceptions=True)
     await ask(connection, "cancel", id=task["id"])
 
-    assert [type(each) for each in lost] == [AnswerLost, AnswerLost]
+    assert [type(each) for each in lost] == [ReplyLost, ReplyLost]
     assert (await patient).value["status"] == "cancelled"
 
 
@@ -220,7 +220,7 @@ async def test_what_was_in_flight_when_the_connection_closed_is_lost(url: str, q
 
     await connection.close()
 
-    with pytest.raises(AnswerLost):
+    with pytest.raises(ReplyLost):
         await waiting
     with pytest.raises(Unreachable):
         await ask(connection, "livez")
@@ -287,6 +287,6 @@ async def test_a_peer_that_goes_while_the_node_stops_is_no_trouble(
     async with asyncio.timeout(LEAVE_SECONDS / 2):
         await stopping
 
-    with pytest.raises(AnswerLost):
+    with pytest.raises(ReplyLost):
         await asked
     await replica.stop()

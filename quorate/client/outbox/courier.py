@@ -33,8 +33,8 @@ _DELAYS_MAX = 100_000  # For how many rows a courier remembers the kind of their
 _FINAL_STATUSES = frozenset({400, 409, 413, 422})
 _UPGRADE_PENDING = "upgrade_pending"  # This 409 is temporary.
 # These refusals apply to all tasks of one type and queue, and the next ones to all tasks.
-_OF_QUEUE = frozenset({"queue_full", "forbidden", "type_refused"})
-_OF_CLUSTER = frozenset({"unauthorized", "cluster_full", "idempotency_full"})
+_QUEUE_WIDE = frozenset({"queue_full", "forbidden", "type_refused"})
+_CLUSTER_WIDE = frozenset({"unauthorized", "cluster_full", "idempotency_full"})
 
 log = logging.getLogger("quorate.outbox")
 
@@ -61,7 +61,7 @@ class Courier:
             Exception: the database failed.
         """
         delay = None
-        for batch in batches([each for each in ids if each not in self._delivered]):
+        for batch in batches([id_ for id_ in ids if id_ not in self._delivered]):
             rows = self._store.read(batch)
             if not rows:
                 continue
@@ -79,7 +79,7 @@ class Courier:
             delay = self._deliver_graph(self._graph_of(row_id))
         if _is_early(delay):  # A task with an id of the application's choice may be in any row.
             oldest = self._store.waiting(after="", limit=OLDER_ROWS_MAX)
-            self._deliver_graph([each for each in oldest if each < row_id])
+            self._deliver_graph([id_ for id_ in oldest if id_ < row_id])
             delay = self._deliver_graph(self._graph_of(row_id))
         return delay
 
@@ -88,15 +88,17 @@ class Courier:
         found, new = {row_id}, [row_id]
         while new:
             rows = [row for batch in batches(new) for row in self._store.read(batch)]
-            new = list({each for row in rows for each in _dependencies_of(row)} - found)
+            new = list({id_ for row in rows for id_ in _dependencies_of(row)} - found)
             found.update(new)
         return sorted(found)
 
     def _deliver_graph(self, ids: list[str]) -> RequestRefused | None:
         """Repeat `deliver` while that helps. Rows of different traces may overtake each other."""
         while (delay := self.deliver(ids)) is not None:
-            untaken = [each for each in ids if each not in self._delivered]
-            left = sorted(row.id for batch in batches(untaken) for row in self._store.read(batch))
+            undelivered = [id_ for id_ in ids if id_ not in self._delivered]
+            left = sorted(
+                row.id for batch in batches(undelivered) for row in self._store.read(batch)
+            )
             if len(left) == len(ids):
                 break
             ids = left
@@ -119,7 +121,7 @@ class Courier:
         A task with an id of the application's choice may be in any older row. The table is read
         before the last try, because another courier may have delivered the dependency meanwhile.
         """
-        older = [each for each in self._store.waiting(after="", limit=1) if each < task.row.id]
+        older = [id_ for id_ in self._store.waiting(after="", limit=1) if id_ < task.row.id]
         if older or any(map(self._store.read, batches(task.body["depends_on"]))):
             self._delays[task.row.id] = error
             return error
@@ -142,12 +144,12 @@ class Courier:
         delays, self._delays = self._delays.copy(), {}
         if len(self._stored_delays) > _DELAYS_MAX:
             self._stored_delays.clear()
-        news: dict[tuple[str, str], list[str]] = {}
+        changes: dict[tuple[str, str], list[str]] = {}
         for row_id, error in delays.items():
             kind = error.code if isinstance(error, RequestRefused) else type(error).__name__
             if self._stored_delays.get(row_id) != kind:
-                news.setdefault((kind, _reason(error)), []).append(row_id)
-        for (kind, reason), ids in news.items():
+                changes.setdefault((kind, _reason(error)), []).append(row_id)
+        for (kind, reason), ids in changes.items():
             for batch in batches(sorted(ids)):
                 self._store.explain(batch, f"{kind}: {reason}")
                 self._stored_delays.update(dict.fromkeys(batch, kind))
@@ -216,14 +218,14 @@ class _Sending:
         error = await self._refusal_of(tasks, headers)
         if error is None:
             self.delivered += (task.row.id for task in tasks)
-        elif isinstance(error, QuorateError) and _is_of_cluster(error):
+        elif isinstance(error, QuorateError) and _is_cluster_wide(error):
             self.failure = error
             self.delays.update((task.row.id, error) for task in tasks)
         elif len(tasks) > 1:
             await self._submit(tasks[: len(tasks) // 2], headers)
             await self._submit(tasks[len(tasks) // 2 :], headers)
         else:
-            self._judge(tasks[0], error)
+            self._record_refusal(tasks[0], error)
 
     def _without_delayed(self, tasks: list[_Task]) -> list[_Task]:
         for task in tasks:
@@ -244,7 +246,7 @@ class _Sending:
             return error
         return None
 
-    def _judge(self, task: _Task, error: Exception) -> None:
+    def _record_refusal(self, task: _Task, error: Exception) -> None:
         """Record the outcome of a single task that the cluster did not take."""
         row_id = task.row.id
         if not isinstance(error, RequestRefused):
@@ -257,7 +259,7 @@ class _Sending:
             self.refused[row_id] = _reason(error)
         else:
             self.delay = self.delays[row_id] = error
-            if error.code in _OF_QUEUE:
+            if error.code in _QUEUE_WIDE:
                 self._closed_queues[task.queue] = error
 
 
@@ -280,7 +282,7 @@ def _body_of(row: Row) -> dict[str, Any]:
 def _dependencies_of(row: Row) -> list[str]:
     with contextlib.suppress(TypeError, ValueError):  # The row is refused when it is sent.
         ids = _body_of(row).get("depends_on") or ()
-        return [str(each).lower() for each in ids]
+        return [str(task_id).lower() for task_id in ids]
     return []
 
 
@@ -288,8 +290,8 @@ def _reason(error: QuorateError) -> str:
     return str(error).replace("tasks[0].", "")
 
 
-def _is_of_cluster(error: QuorateError) -> bool:
-    return not isinstance(error, RequestRefused) or error.code in _OF_CLUSTER
+def _is_cluster_wide(error: QuorateError) -> bool:
+    return not isinstance(error, RequestRefused) or error.code in _CLUSTER_WIDE
 
 
 def _proves_delivery(task: _Task, error: RequestRefused) -> bool:

@@ -100,11 +100,11 @@ class Relay:
             return self._problem is None
 
         def is_over() -> bool:
-            was_tried = self._rounds_ended >= wanted or self._follower is None
+            was_tried = self._rounds_ended >= last_round or self._follower is None
             return was_tried and not (with_retries and self._problem)
 
         with self._changed:
-            wanted = self._rounds_begun + bool(self._expected)
+            last_round = self._rounds_begun + bool(self._expected)
             return self._changed.wait_for(is_over, timeout) and self._problem is None
 
     @contextlib.contextmanager

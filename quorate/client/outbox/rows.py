@@ -66,7 +66,7 @@ def groups_to_write(ids: Sequence[str], *, is_mysql: bool) -> list[Sequence[str]
 
     For several keys MySQL may scan the table, and then waits for each row of an open transaction.
     """
-    return [[each] for each in sorted(ids)] if is_mysql else [ids]
+    return [[row_id] for row_id in sorted(ids)] if is_mysql else [ids]
 
 
 def new_row(submission: Submission[Any], client: Client) -> tuple[str, Row]:
@@ -120,7 +120,7 @@ def _check(body: dict[str, Any], *, characters: int) -> None:
         # Check again as the node will see it, with lists for tuples and strings for UUIDs.
         errors = SUBMISSION.read(plain(body)).errors
         if errors:
-            raise ValueError(f"{body['type']}: {', '.join(' '.join(each) for each in errors)}")
+            raise ValueError(f"{body['type']}: {', '.join(' '.join(error) for error in errors)}")
     # A float may take 4 characters here and 9 bytes in the cluster.
     if characters * 3 > PAYLOAD_BYTES_MAX:
         size = len(pack(plain(body["data"])))

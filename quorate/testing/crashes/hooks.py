@@ -63,7 +63,7 @@ class _Unreported:
 
 
 _PLAN = pytest.StashKey[_Plan]()
-_OWN_RUN = pytest.StashKey[ExitStack]()
+_REPORTED_RUN = pytest.StashKey[ExitStack]()
 _HAS_FAILED = pytest.StashKey[bool]()  # Whether a subtest of the reported run has failed.
 
 
@@ -75,7 +75,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
         return (yield)
     item.stash[_PLAN] = _plan(item, marker)
     try:
-        with item.stash.setdefault(_OWN_RUN, ExitStack()):
+        with item.stash.setdefault(_REPORTED_RUN, ExitStack()):
             return (yield)
     finally:
         del item.stash[_PLAN]
@@ -86,8 +86,8 @@ def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
     """Begin a new trial for each run that pytest or one of its plugins makes."""
     if (plan := item.stash.get(_PLAN, None)) is not None:
         item.stash[_HAS_FAILED] = False
-        item.stash[_OWN_RUN].close()
-        item.stash[_OWN_RUN].enter_context(Trial(plan.scope, plan.point))
+        item.stash[_REPORTED_RUN].close()
+        item.stash[_REPORTED_RUN].enter_context(Trial(plan.scope, plan.point))
     return (yield)
 
 
@@ -138,33 +138,33 @@ def _fail(text: str, error: BaseException | None = None) -> NoReturn:
 
 def _plan(item: pytest.Item, marker: pytest.Mark) -> _Plan:
     try:
-        scope, points_max = _read(item, marker)
+        scope, points_max = _read_marker(item, marker)
     except ValueError as error:
         return _Plan(Scope(Sources(item.path, item.config.rootpath)), f"{CRASHES}: {error}")
     if (name := item.config.getoption("quorate_crash")) is not None:
         return _Plan(scope, point=Point.named(name))
     try:
-        return _try_all(item, scope, points_max)
+        return _run_trials(item, scope, points_max)
     except pytest.fail.Exception as error:
         text = f"{error}\n\nThe limit applies to all runs of a crash test together."
         return _Plan(scope, text, is_out_of_time=True)
 
 
-def _try_all(item: pytest.Item, scope: Scope, points_max: int) -> _Plan:
+def _run_trials(item: pytest.Item, scope: Scope, points_max: int) -> _Plan:
     first = Trial(scope)
-    if (error_text := _try(item, first)) is not None:
+    if (error_text := _run_trial(item, first)) is not None:
         return _Plan(scope, f"{_NOT_REPEATABLE}\n\n{error_text}", is_first_failure=True)
     report = Report.planned(first.visits, points_max)
     report.dead_letter, report.untried = first.dead_letter, first.untried
     for point in report.points:
         trial = Trial(scope, point)
-        error_text = _try(item, trial)
+        error_text = _run_trial(item, trial)
         report.untried |= trial.untried
         if error_text is None and trial.dead and trial.dead_letter and not first.dead_letter:
             error_text = f"a task has become a dead letter: {trial.dead_letter!r}"
         if error_text is not None:
             # Before the first failure is blamed on a fault, the test must pass again without one.
-            is_to_blame = trial.fault and (report.broken or _try(item, Trial(scope)) is None)
+            is_to_blame = trial.fault and (report.broken or _run_trial(item, Trial(scope)) is None)
             if trial.fault is None or not is_to_blame:
                 return _Plan(scope, f"{_NOT_REPEATABLE}\n\n{error_text}")
             report.broken.append(Broken(point, trial.fault, error_text))
@@ -177,29 +177,29 @@ def _try_all(item: pytest.Item, scope: Scope, points_max: int) -> _Plan:
     return _Plan(scope, report.failure(test), report.broken[0].point)
 
 
-def _read(item: pytest.Item, marker: pytest.Mark) -> tuple[Scope, int]:
-    given = marker.kwargs
-    if unknown := [*marker.args, *(given.keys() - set(_ARGUMENTS))]:
+def _read_marker(item: pytest.Item, marker: pytest.Mark) -> tuple[Scope, int]:
+    options = marker.kwargs
+    if unknown := [*marker.args, *(options.keys() - set(_ARGUMENTS))]:
         raise ValueError(f"unknown argument {unknown[0]!r}: it takes {'=, '.join(_ARGUMENTS)}=")
-    points_max = given.get("points_max", POINTS_MAX)
+    points_max = options.get("points_max", POINTS_MAX)
     if type(points_max) is not int or points_max < 1:
         raise ValueError(f"points_max must be a whole number from 1 up, not {points_max!r}")
-    switches = {name: given.get(name, False) for name in _SWITCHES}
+    switches = {name: options.get(name, False) for name in _SWITCHES}
     for name, value in switches.items():
         if type(value) is not bool:
             raise ValueError(f"{name} must be True or False, not {value!r}")
-    modules, exclude = (_modules(name, given.get(name, ())) for name in ("modules", "exclude"))
+    modules, exclude = (_modules(name, options.get(name, ())) for name in ("modules", "exclude"))
     return Scope(Sources(item.path, item.config.rootpath, modules, exclude), **switches), points_max
 
 
-def _modules(argument: str, given: Any) -> list[ModuleType | str]:
-    modules = list(given) if isinstance(given, list | tuple | set) else [given]
+def _modules(argument: str, value: Any) -> list[ModuleType | str]:
+    modules = list(value) if isinstance(value, list | tuple | set) else [value]
     if not all(isinstance(module, str | ModuleType) for module in modules):
-        raise ValueError(f"{argument} must be a list of modules or their names, not {given!r}")
+        raise ValueError(f"{argument} must be a list of modules or their names, not {value!r}")
     return modules
 
 
-def _try(item: pytest.Item, trial: Trial) -> str | None:
+def _run_trial(item: pytest.Item, trial: Trial) -> str | None:
     """Run the test with new function-scoped fixtures. Returns its error, but raises a timeout."""
     properties = list(item.user_properties)
     subtests: list[pytest.TestReport] = []

@@ -16,8 +16,8 @@ from itertools import groupby
 from typing import NamedTuple
 
 POINTS_MAX = 100
-_NAMES_SHOWN = 8
-_LINES_SHOWN = 6
+_NAMES_MAX = 8
+_LINES_MAX = 6
 _KINDS = ("step", "task", "checkpoint", "cancel", "lost")  # Other places begin with a file.
 
 
@@ -52,11 +52,11 @@ class Line(NamedTuple):
     """A line of the handlers' source. *shown* is the short form of its *path*."""
 
     path: str
-    shown: str
+    short_path: str
     number: int
 
     def __str__(self) -> str:
-        return f"{self.shown}:{self.number}"
+        return f"{self.short_path}:{self.number}"
 
     def quoted(self, mark: str = " ") -> str:
         """The line with its number, as the report shows it."""
@@ -99,9 +99,9 @@ class Fault(NamedTuple):
             return self.what if line is None else f"{self.what}\n\n{line}\n{line.quoted('>')}"
         if after.path != before.path:
             return f"{self.what}\n\n{after}\n{after.quoted()}\n{before}\n{before.quoted('>')}"
-        is_near = 0 < before.number - after.number < _LINES_SHOWN
+        is_near = 0 < before.number - after.number < _LINES_MAX
         numbers = range(after.number, before.number) if is_near else [after.number]
-        lines = [after._replace(number=each).quoted() for each in numbers]
+        lines = [after._replace(number=number).quoted() for number in numbers]
         if before.number < after.number:
             lines.append("        and from there back to")
         return "\n".join([self.what, "", *lines, before.quoted(">")])
@@ -133,15 +133,17 @@ class Report:
 
         The choice does not depend on that order, which varies if tasks run side by side.
         """
-        found = [
+        candidates = [
             Point(place, number)
             for place, count in visits.items()
             for number in sorted({1, min(2, count), count})
         ]
-        by_worth = _by_worth(found)
-        chosen = set(by_worth[:points_max])
-        repeated = [point for point in found if point.number > 3]
-        return cls([each for each in found if each in chosen], by_worth[points_max:], repeated)
+        ranked = _by_priority(candidates)
+        chosen = set(ranked[:points_max])
+        repeated = [point for point in candidates if point.number > 3]
+        return cls(
+            [point for point in candidates if point in chosen], ranked[points_max:], repeated
+        )
 
     def summary(self) -> str:
         """What was tried, with a further line for each kind of thing that was not."""
@@ -186,7 +188,7 @@ class Report:
         return len(self.points) - len(self.unreached)
 
 
-def _by_worth(points: Iterable[Point]) -> list[Point]:
+def _by_priority(points: Iterable[Point]) -> list[Point]:
     """Sort *points* so that those most likely to find a bug come first.
 
     First visits come before later ones. Among each, the ends of steps and tasks come first, then
@@ -209,7 +211,7 @@ def _by_worth(points: Iterable[Point]) -> list[Point]:
 
 def _named(points: Sequence[Point]) -> str:
     """Name a few *points* exactly, and many by their lines."""
-    if len(points) <= _NAMES_SHOWN:
+    if len(points) <= _NAMES_MAX:
         return _listed(points)
     first = _places([point for point in points if point.number == 1])
     later = _places([point for point in points if point.number > 1])
@@ -230,5 +232,5 @@ def _crashes(count: int) -> str:
 
 
 def _listed(points: Sequence[Point]) -> str:
-    more = len(points) - _NAMES_SHOWN
-    return ", ".join(map(str, points[:_NAMES_SHOWN])) + (f" and {more} more" if more > 0 else "")
+    more = len(points) - _NAMES_MAX
+    return ", ".join(map(str, points[:_NAMES_MAX])) + (f" and {more} more" if more > 0 else "")

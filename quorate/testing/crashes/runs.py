@@ -39,11 +39,11 @@ if TYPE_CHECKING:
     from quorate.testing.crashes.trial import Trial
 
 UNWIND_SECONDS = 2.0  # After this time, a crashed async handler that has not ended is cancelled.
-LOOKS_MAX = 3  # A run that asks this often for a key of the store is polling it.
+POLLS_MAX = 3  # A run that asks this often for a key of the store is polling it.
 POLLING_SECONDS = 2.0  # If it only reads the key, it must also have gone on for this long.
 
 is_paused: ContextVar[bool] = ContextVar("quorate.is_paused", default=False)
-_run: ContextVar[Run | None] = ContextVar("quorate.crash_test_run", default=None)
+_run: ContextVar[WatchedRun | None] = ContextVar("quorate.crash_test_run", default=None)
 _called: ContextVar[Single | None] = ContextVar("quorate.called_step", default=None)
 _last_line: ContextVar[Line | None] = ContextVar("quorate.last_line", default=None)
 
@@ -58,7 +58,7 @@ class AnswerLost(ConnectionError):
 
 def watch(trial: Trial, node: Node, context: Context) -> Iterator[None]:
     """The middleware of a crash test. It must be outside the program's, which may commit."""
-    run = Run(trial, node, context)
+    run = WatchedRun(trial, node, context)
     trial.runs[context.task_id] = run
     _run.set(None)  # After the block the worker logs, which may call the project's code.
     try:
@@ -78,8 +78,8 @@ def watch(trial: Trial, node: Node, context: Context) -> Iterator[None]:
 
 def on_line(trial: Trial, path: str, number: int, moment: Moment) -> None:
     """The project's code comes to a statement, or to the start or the end of a block."""
-    if (run := current(trial)) is not None and (shown := run.trial.sources.shown(path)):
-        run.on_line(Line(path, shown, number), moment)
+    if (run := current(trial)) is not None and (short_path := run.trial.sources.short_path(path)):
+        run.on_line(Line(path, short_path, number), moment)
 
 
 def on_commit(trial: Trial, moment: Moment) -> None:
@@ -90,8 +90,8 @@ def on_commit(trial: Trial, moment: Moment) -> None:
     for frame, number in traceback.walk_stack(sys._getframe()):
         path = frame.f_code.co_filename
         is_of_test = path == sources.test_file and OBSERVER not in frame.f_code.co_names
-        if (shown := sources.shown(path)) and not is_of_test:
-            line = Line(path, shown, number)
+        if (short_path := sources.short_path(path)) and not is_of_test:
+            line = Line(path, short_path, number)
             break
         if is_of_test or path in sources.fakes:
             return
@@ -105,14 +105,14 @@ def check_call(trial: Trial, name: str, body: Mapping[str, Any]) -> None:
         run.on_call(name, body)
 
 
-def current(trial: Trial) -> Run | None:
+def current(trial: Trial) -> WatchedRun | None:
     """The caller's run. A job of a thread pool has no context variables, but knows its task."""
     if is_paused.get():
         return None
     return _run.get() or trial.runs.get((pooled_origin.get() or {}).get("origin", ""))
 
 
-class Run:
+class WatchedRun:
     """One run of a handler, with all threads and asyncio tasks that have its context variables."""
 
     def __init__(self, trial: Trial, node: Node, context: Context) -> None:
@@ -125,7 +125,9 @@ class Run:
         self._root = asyncio.current_task() if asyncio._get_running_loop() else None
         # For each bucket and key, the ids of the run's puts that have a ttl.
         self._puts: dict[tuple[str, str], list[str]] = defaultdict(list)
-        self._looks: dict[tuple[str, str], list[float]] = defaultdict(list)  # When it polled them.
+        self._poll_times: dict[tuple[str, str], list[float]] = defaultdict(
+            list
+        )  # When it polled them.
         self._unsaved: Fault | None = None  # The crash that is due, because a checkpoint was lost.
         context.on_checkpoint = partial(self._on_checkpoint, context.on_checkpoint)
 
@@ -156,7 +158,7 @@ class Run:
         if self._context.is_replaying:  # An earlier run has had this point.
             return
         if self.trial.is_at(f"{line}{moment.suffix}"):
-            inside = f"task {self._context.type!r}" if step is None else _named(step)
+            inside = f"task {self._context.type!r}" if step is None else _describe(step)
             self._die(Fault(f"the worker died in the {inside}, {moment.words} {line}", last, line))
 
     def _on_line_after_crash(self, line: Line, moment: Moment) -> None:
@@ -185,9 +187,9 @@ class Run:
                 self._node.expire(*held, dead._puts[held])
 
     def _is_polling(self, key: tuple[str, str], *, is_put: bool) -> bool:
-        times = self._looks[key]
+        times = self._poll_times[key]
         times.append(monotonic_seconds())
-        return len(times) >= LOOKS_MAX and (is_put or times[-1] - times[0] >= POLLING_SECONDS)
+        return len(times) >= POLLS_MAX and (is_put or times[-1] - times[0] >= POLLING_SECONDS)
 
     def _on_checkpoint(self, save: Callable[[Any], None], value: Any) -> None:
         """A checkpoint is saved in the background, so the work after it may run without it."""
@@ -209,7 +211,7 @@ class Run:
                 continue
             is_new = self.trial.cancels and self.trial.is_new(task_id, step.name)
             if is_new and self.trial.is_at(f"cancel:{base_of(step.name)}"):
-                what = f"the workflow was cancelled before the {_named(step)}"
+                what = f"the workflow was cancelled before the {_describe(step)}"
                 self._cancel(Fault(what, waiter.variables.get(_last_line)))
                 cast("Engine", self._context._engine).notify("cancel")
 
@@ -240,27 +242,29 @@ class Run:
         if self.is_dead or context.cancelled.reason not in (None, "cancelled"):
             return
         name = context.type if step is None else base_of(step.name)
-        named = f"task {name!r}" if step is None else _named(step)
+        description = f"task {name!r}" if step is None else _describe(step)
         if trial.is_at(f"task:{name}" if step is None else f"step:{name}"):
-            what = f"the worker died after the {named} had ended, before that was saved"
+            what = f"the worker died after the {description} had ended, before that was saved"
             self._stop_steps()
             self._die(Fault(what, last))
         is_plain_child = context.parent is not None and context._workflow is None
         if not has_returned or (step is None and not is_plain_child):
             return
         if trial.cancels and trial.is_at(f"cancel:{name}:end"):
-            self._cancel(Fault(f"the workflow was cancelled while the {named} ran", last))
+            self._cancel(Fault(f"the workflow was cancelled while the {description} ran", last))
         # Nothing can undo a compensation, so no handler could pass if one failed for good.
         undoes = context.parent in trial.compensating or (step is not None and step.compensates)
         if trial.lost_answers and not undoes:
-            self._lose_answer((context.task_id, None if step is None else step.name), name, named)
+            self._drop_result(
+                (context.task_id, None if step is None else step.name), name, description
+            )
 
-    def _lose_answer(self, attempts: object, name: str, named: str) -> None:
+    def _drop_result(self, attempts: object, name: str, description: str) -> None:
         if self.trial.is_at(f"lost:{name}"):
-            what = f"the {named} had its effect and then raised, in every attempt"
+            what = f"the {description} had its effect and then raised, in every attempt"
             self.trial.fault, self.trial.losing = Fault(what, _last_line.get()), attempts
         if self.trial.losing == attempts:
-            raise AnswerLost(f"a crash test has dropped the answer of the {named}")
+            raise AnswerLost(f"a crash test has dropped the answer of the {description}")
 
     def _cancel(self, fault: Fault) -> None:
         self.trial.fault = fault
@@ -291,7 +295,7 @@ class Run:
 
 
 class WatchedReplay(Replay):
-    """A replay that reports a workflow's waits and step functions to its `Run`."""
+    """A replay that reports a workflow's waits and step functions to its `WatchedRun`."""
 
     def start(self, wait: Wait) -> None:
         """Start the steps of a wait, unless the workflow is cancelled here."""
@@ -311,7 +315,7 @@ class WatchedReplay(Replay):
         super().run_next()
 
 
-def _watched(run: Run, step: Single, function: Callable[..., Any]) -> Callable[..., Any]:
+def _watched(run: WatchedRun, step: Single, function: Callable[..., Any]) -> Callable[..., Any]:
     async def finish(start: Callable[[], Awaitable[Any]]) -> Any:
         with run.calling(step):
             result = await start()
@@ -344,6 +348,6 @@ def setting(variable: ContextVar[Any], value: object) -> Iterator[None]:
             variable.reset(token)
 
 
-def _named(step: Any) -> str:
+def _describe(step: Any) -> str:
     name = base_of(step.name)
     return f"step {name!r}" if isinstance(step, Single) else f"wait for the signal {step.signal!r}"

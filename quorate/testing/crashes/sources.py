@@ -40,7 +40,7 @@ class Sources:
         self._chosen: dict[str, bool] = {}  # Whether a named module or package has points.
         self._handler_files: set[str] = set()
         self._handler_packages: set[str] = set()
-        self._shown: dict[str, str | None] = {}  # None for a file without points.
+        self._short_paths: dict[str, str | None] = {}  # None for a file without points.
         self._functions: dict[tuple[str, str], set[weakref.ref[FunctionType]]] = defaultdict(set)
 
     def find_all_functions(self) -> None:
@@ -51,7 +51,7 @@ class Sources:
 
     def find_new_functions(self) -> None:
         """Add the functions made since `gc.freeze`. Only `gc` finds those in every registry."""
-        for function in [found for found in gc.get_objects() if type(found) is FunctionType]:
+        for function in [value for value in gc.get_objects() if type(value) is FunctionType]:
             home = function.__code__.co_filename, _module_of(function)
             self._functions[home].add(weakref.ref(function))
 
@@ -66,7 +66,7 @@ class Sources:
         files = {
             function.__code__.co_filename: _module_of(function)
             for handler in handlers
-            for function in _written_by_user(handler)
+            for function in _user_functions(handler)
         }
         modules_of = {path: name for path, name in files.items() if path != self.test_file}
         # If some handlers are in a working tree, the installed ones belong to libraries.
@@ -75,25 +75,28 @@ class Sources:
         if not (files.keys() <= self._handler_files and packages <= self._handler_packages):
             self._handler_files |= files.keys()
             self._handler_packages |= packages
-            self._shown = {path: name for path, name in self._shown.items() if name}
+            self._short_paths = {path: name for path, name in self._short_paths.items() if name}
 
     def functions(self) -> Iterator[tuple[str, list[FunctionType]]]:
         """Yield each file that has points, with its functions."""
         for (path, module), references in list(self._functions.items()):
-            if path not in self._shown:
-                self._shown[path] = self._name_in_points(path, module)
-            if self._shown[path] is not None:
-                yield path, [function for found in list(references) if (function := found())]
+            if path not in self._short_paths:
+                self._short_paths[path] = self._name_in_points(path, module)
+            if self._short_paths[path] is not None:
+                yield (
+                    path,
+                    [function for reference in list(references) if (function := reference())],
+                )
 
-    def shown(self, path: str) -> str | None:
+    def short_path(self, path: str) -> str | None:
         """The name that a file has in points, or None if it has none."""
-        return self._shown.get(path)
+        return self._short_paths.get(path)
 
     def _name_in_points(self, path: str, module: str) -> str | None:
         chosen = [other for other in self._chosen if f"{module}.".startswith(f"{other}.")]
-        is_own = path in self._handler_files
-        is_named = is_own or chosen or module.partition(".")[0] in self._handler_packages
-        is_source = is_own or path.endswith(".py")
+        has_handler = path in self._handler_files
+        is_named = has_handler or chosen or module.partition(".")[0] in self._handler_packages
+        is_source = has_handler or path.endswith(".py")
         if _is_ours(module) or not is_source or (not is_named and _is_library(path)):
             return None
         file = Path(os.path.realpath(path))
@@ -103,7 +106,7 @@ class Sources:
         name = file.relative_to(self._root) if is_in_root else Path(*Path(path).parts[-depth:])
         nearest = max(chosen, key=len, default=None)
         is_excluded = nearest is not None and not self._chosen[nearest]
-        if not is_excluded and (nearest == module or is_own):
+        if not is_excluded and (nearest == module or has_handler):
             return name.as_posix()
         if not (is_in_root or is_named):
             return None
@@ -117,13 +120,13 @@ class Sources:
         return _is_library(str(file)) or any((path / "pyvenv.cfg").exists() for path in folders)
 
 
-def _written_by_user(handler: Callable[..., Any]) -> Iterator[FunctionType]:
+def _user_functions(handler: Callable[..., Any]) -> Iterator[FunctionType]:
     """Yield the user's functions behind *handler*, through decorators and Quorate's wrappers."""
     seen: dict[int, int] = {}  # The greatest depth with which each object was visited.
     # The objects to visit, each with a depth: how many more objects may lie before a function.
-    found: list[tuple[Any, int]] = [(handler, 2)]
-    while found:
-        value, depth = found.pop()
+    pending: list[tuple[Any, int]] = [(handler, 2)]
+    while pending:
+        value, depth = pending.pop()
         kind = type(value)  # `isinstance` would evaluate lazy objects.
         if seen.get(id(value), -1) >= depth or issubclass(kind, ModuleType | type):
             continue
@@ -131,13 +134,13 @@ def _written_by_user(handler: Callable[..., Any]) -> Iterator[FunctionType]:
         if kind is not FunctionType:
             if kind is CellType or depth:
                 rest = depth - (kind is not CellType)
-                found += [(inner, rest) for inner in gc.get_referents(value)]
+                pending += [(inner, rest) for inner in gc.get_referents(value)]
         elif "__wrapped__" in vars(value):
-            found.append((value.__wrapped__, 2))
+            pending.append((value.__wrapped__, 2))
         elif _is_users(value):
             yield value
         else:
-            found += [(cell, depth) for cell in value.__closure__ or ()]
+            pending += [(cell, depth) for cell in value.__closure__ or ()]
 
 
 def _is_users(function: FunctionType) -> bool:

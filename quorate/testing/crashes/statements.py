@@ -117,7 +117,7 @@ def _compiled(path: str, source: str, *, has_fakes: bool) -> dict[tuple[str, int
         flags = ast.PyCF_ALLOW_TOP_LEVEL_AWAIT  # As in a notebook.
         codes = [compile(tree, path, "exec", flags, dont_inherit=True)]
     for code in codes:
-        codes += [each for each in code.co_consts if isinstance(each, CodeType)]
+        codes += [const for const in code.co_consts if isinstance(const, CodeType)]
     # Several lambdas may share a line, and none has statements.
     named = [code for code in codes if not code.co_name.startswith("<")]
     return {(code.co_qualname, code.co_firstlineno): code for code in named}
@@ -203,7 +203,7 @@ def _observe_rounds(
 ) -> None:
     """Announce each round, as in a `for` loop, unless no round calls or awaits anything."""
     once = set(ast.walk(node.generators[0].iter))
-    if any(isinstance(each, ast.Call | ast.Await) for each in set(ast.walk(node)) - once):
+    if any(isinstance(part, ast.Call | ast.Await) for part in set(ast.walk(node)) - once):
         for loop in node.generators:
             call = _call("at", path, node, moment.name).value  # It returns None.
             loop.ifs.insert(0, _placed(ast.UnaryOp(ast.Not(), call), node))

@@ -49,8 +49,8 @@ class Trial:
         self.sources, self.cancels, self.lost_answers, self.skip_cleanup = scope
         self.visits: Counter[str] = Counter()
         self.fault: Fault | None = None  # Set once the fault has been injected.
-        self.runs: dict[str, runs.Run] = {}  # The newest run of each task.
-        self.dead: runs.Run | None = None  # The run that has crashed.
+        self.runs: dict[str, runs.WatchedRun] = {}  # The newest run of each task.
+        self.dead: runs.WatchedRun | None = None  # The run that has crashed.
         self.untried: set[tuple[Untried, Line]] = set()  # Where a real kill may differ.
         self.dead_letter: Exception | None = None  # A task's error that the test has not seen.
         self.losing: object = None  # The step or the child whose results are dropped.

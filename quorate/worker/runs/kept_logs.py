@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from typing import Any
 
-from quorate.client.current_run import Run, current_run
+from quorate.client.current_run import HandlerRun, current_run
 from quorate.conversion.scrubbing import scrubbed
 from quorate.logs import extra_text
 from quorate.protocol.wire import timestamps
@@ -52,7 +52,7 @@ class _Collector(logging.Handler):
             self.handleError(record)
         return True
 
-    def _line_of(self, record: logging.LogRecord, run: Run) -> dict[str, Any]:
+    def _line_of(self, record: logging.LogRecord, run: HandlerRun) -> dict[str, Any]:
         message = scrubbed(self.format(record).removeprefix(f"task {run.task_id}: "))
         if len(message) > MESSAGE_CHARACTERS_MAX:
             half = MESSAGE_CHARACTERS_MAX // 2  # The end of a traceback matters most.

@@ -14,7 +14,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from typing import Any, Protocol
 
-from quorate.client.connection import Answer, Connection, Unreachable
+from quorate.client.connection import Connection, Reply, Unreachable
 from quorate.client.credentials import Credentials
 from quorate.client.known_cluster import known_cluster
 from quorate.client.leader_search import (
@@ -235,7 +235,7 @@ class WorkerConnection:
             return
         answered.add_done_callback(partial(self._on_answer, ask))
 
-    def _on_answer(self, ask: Ask, answered: asyncio.Future[Answer]) -> None:
+    def _on_answer(self, ask: Ask, answered: asyncio.Future[Reply]) -> None:
         error = answered.exception()
         if error is None:
             status, value = answered.result()[:2]
@@ -298,7 +298,7 @@ class RepeatedCall:
             connection, number = self._sent
             connection.give_up(number)
 
-    def _on_done(self, answered: asyncio.Future[Answer]) -> None:
+    def _on_done(self, answered: asyncio.Future[Reply]) -> None:
         assert self._sent is not None, "only a call that was sent is answered"
         (connection, _), self._sent = self._sent, None
         if answered.exception() is None:  # Otherwise the connection has ended.

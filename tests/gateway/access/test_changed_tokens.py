@@ -8,7 +8,7 @@ import os
 import aiohttp
 import pytest
 
-from quorate.client.connection import AnswerLost, Connection
+from quorate.client.connection import Connection, ReplyLost
 from quorate.client.credentials import Credentials
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.new_task import NewTask
@@ -175,7 +175,7 @@ async def test_a_connection_ends_with_its_calls_and_its_offer(guarded, web, repl
 
     lose(guarded, token)
 
-    with pytest.raises(AnswerLost, match="revoked or changed"):
+    with pytest.raises(ReplyLost, match="revoked or changed"):
         await asyncio.wait_for(waiting, END_SECONDS)
     await offering(replica, worker_id, is_open=False)
     await connection.close()
