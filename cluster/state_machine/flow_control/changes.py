@@ -195,10 +195,8 @@ def limit_queue(state: State, queue: Queue) -> None:
     settings = queue.settings
     former = queue.limiter
     former_of_tenants = queue.tenant_limiters or {}
-    if former is not None:
-        state.flow.retire([former, *former_of_tenants.values()])
-    else:
-        state.flow.retire(former_of_tenants.values())
+    retired = [] if former is None else [former]
+    state.flow.retire([*retired, *former_of_tenants.values()])
     queue.limiter = queue.tenant_limiters = None
     if settings.max_concurrency is not None or settings.rate is not None:
         key = ("queue", queue.name, "")

@@ -150,7 +150,10 @@ def reopen_postponed(state: State) -> None:
 
 
 def _close(state: State, limiter: Limiter) -> None:
-    """Like `reopen`, but only close. `Limiter.largest` differs by node, so not all call this."""
+    """Close a limiter for the waiters that no longer fit.
+
+    It must open nothing: `Limiter.largest` differs between nodes, so not all nodes get here.
+    """
     too_large = [
         each for each in limiter.unsorted if not limiter.has_room(limiter.waiters[each][0])
     ]

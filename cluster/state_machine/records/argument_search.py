@@ -1,10 +1,11 @@
 """Whether the data of a task has an argument with a certain value.
 
-The name is that of a field at any depth, or a path such as `order.id`. A list has a value if one of
-its items has it. The wanted value is a text: it equals the same string, or the number, boolean or
-null that it spells. Encrypted values equal nothing.
+The name is that of a field at any depth, or a path such as `order.id`. A list matches if one of its
+items matches. The value is given as a text: it equals the same string, or the number, boolean or
+null that it spells. Encrypted values match nothing.
 
-Only queries compare arguments. An action gets the leader's results (`operations/text_matches.py`).
+Only queries compare arguments. A bulk action gets the matches that the leader has found
+(`operations/text_matches.py`).
 """
 
 from __future__ import annotations
@@ -20,13 +21,13 @@ import msgspec
 from quorate.cluster.state_machine.payloads import JSON, MSGPACK
 
 _BY_NAME: Final = "*"  # The `TaskSpec.argument` of data that has the arguments by name.
-_ENCRYPTED: Final = "$encrypted"  # Both fields of `conversion/encryption/envelopes.py` begin so.
+_ENCRYPTED: Final = "$encrypted"  # The prefix of the fields of an encrypted value (`envelopes.py`).
 _NUMBER: Final = re.compile(r"-?(?:0|[1-9]\d{0,19})(\.\d+)?([eE][-+]?\d+)?", re.ASCII)
 _WORD: Final = re.compile(r"[\w .@:-]*", re.ASCII)  # JSON never escapes these.
 _CONSTANTS: Final = {
     "true": True, "false": False, "null": None, "True": True, "False": False, "None": None,
 }  # fmt: skip
-_PLAIN_FROM, _EXACT_BELOW = 1e-4, 1e15  # Such floats have no exponent in JSON.
+_PLAIN_FROM, _EXACT_BELOW = 1e-4, 1e15  # JSON writes the floats in this range without an exponent.
 _UNREADABLE: Final = object()
 
 
@@ -36,7 +37,7 @@ class Argument:
     def __init__(self, name: str, text: str) -> None:
         self._suffix = f".{name}"
         self._values = [(type(each), each) for each in (text, *_meanings(text))]
-        # Data that matches contains one of these.
+        # Encoded data that matches contains at least one of these byte strings.
         self.needles = list(dict.fromkeys([n for _, each in self._values for n in _needles(each)]))
 
     def may_be_in(self, content: bytes) -> bool:
@@ -44,7 +45,10 @@ class Argument:
         return any(needle in content for needle in self.needles)
 
     def is_in(self, data: Any, parameter: str | None, *, takes_unnamed: bool) -> bool:
-        """*parameter* is the task's `argument`. An only argument without a name may be any."""
+        """Whether the decoded *data* matches. *parameter* is the task's `TaskSpec.argument`.
+
+        With *takes_unnamed*, a single argument that has no name is compared under any name.
+        """
         if parameter not in (None, _BY_NAME):
             return self._is_below(data, f".{parameter}")
         if self._is_below(data, ""):
@@ -55,7 +59,8 @@ class Argument:
         return takes_unnamed and any(map(self._equals, data if type(data) is list else [data]))
 
     def _is_below(self, data: Any, path: str) -> bool:
-        length, left = len(self._suffix), [(data, path)]
+        length = len(self._suffix)
+        left = [(data, path)]
         while left:
             value, path = left.pop()
             if type(value) is dict:
@@ -94,7 +99,8 @@ def _meanings(text: str) -> Iterator[object]:
         if number.is_integer() and abs(number) < _EXACT_BELOW:
             yield from (int(number), number)
         else:
-            yield number if found[1] or found[2] else int(text)
+            fraction, exponent = found.groups()
+            yield number if fraction or exponent else int(text)
 
 
 def _needles(value: object) -> Iterator[bytes]:

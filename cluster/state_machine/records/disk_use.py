@@ -1,4 +1,4 @@
-"""The members' disk quotas, and the bytes of the bodies that tasks keep on disk.
+"""The nodes' disk quotas, and the size of the *bodies* (large values) that tasks keep on disk.
 
 These counts only decide what is refused and evicted. No file is deleted because of them. A body
 that several tasks refer to counts with each, except in a `SharedOutcome`.
@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.sorted_records import Ordered
 RESERVED_BYTES: Final = 512 << 20
 
 
-HistoryKey = tuple[bool, str]  # Whether it has the dead letters, and the queue.
+HistoryKey = tuple[bool, str]  # Whether the history is that of dead letters, and its queue.
 
 
 class History:
@@ -34,11 +34,11 @@ class History:
         self.key = key
         self.tasks: Ordered[Task] = Ordered(by_sort_key)  # In the order in which they ended.
         self.count = 0
-        self.size = 0  # Of their bodies.
+        self.size = 0  # The bytes of their stored bodies.
 
 
 class DiskUse:
-    """Only `quotas` is stored in snapshots. The rest is derived."""
+    """The disk quotas and their use. Only `quotas` is stored in snapshots; the rest is derived."""
 
     __slots__ = (
         "bytes_ended",
@@ -54,12 +54,12 @@ class DiskUse:
     def __init__(self) -> None:
         self.quotas: dict[str, int] = {}  # Each member's `disk_bytes_max`.
         self.room = UNBOUNDED_BYTES  # The part of the smallest quota that tasks may take.
-        self.bytes_used = 0  # Of all stored bodies.
+        self.bytes_used = 0  # The size of all stored bodies.
         self.bytes_ended = 0  # The part of `bytes_used` that ended tasks take.
         self.histories: dict[HistoryKey, History] = {}
-        self.ranking: Ordered[History] = Ordered(rank_of)
-        self.history_bytes = 0  # These are the sums of all histories.
-        self.history_tasks = 0
+        self.ranking: Ordered[History] = Ordered(rank_of)  # All histories, in order of eviction.
+        self.history_bytes = 0  # The sum of their `size`.
+        self.history_tasks = 0  # The sum of their `count`.
 
     def set_quota(self, node: str, bytes_max: int | None) -> None:
         """Record a member's quota, or remove it."""
@@ -142,7 +142,7 @@ def rank_of(history: History) -> tuple[bool, int, str]:
 
 
 def task_bytes(task: Task) -> int:
-    """The size of a task's stored bodies. The functions below give the same for its parts."""
+    """The size of a task's stored bodies."""
     size = payloads.stored_size(task.payload)
     run = task.run
     if run is None:
@@ -158,20 +158,20 @@ def task_bytes(task: Task) -> int:
 
 
 def exceptions_bytes(exceptions: tuple[KeptException, ...]) -> int:
-    """Of the exceptions of failed attempts."""
+    """The stored size of the exceptions of failed attempts."""
     return sum([payloads.stored_size(description) for _, _, description, _ in exceptions])
 
 
 def stream_bytes(stream: Stream | None) -> int:
-    """Of output or logs."""
+    """The stored size of a task's output or logs."""
     return 0 if stream is None else stream.stored
 
 
 def step_bytes(step: Step) -> int:
-    """Of a step, without an outcome that it shares."""
+    """The stored size of a step's outcome; 0 if the outcome is shared."""
     return 0 if step.outcome is None or step.shared else outcome_bytes(step.outcome)
 
 
 def outcome_bytes(outcome: StepOutcome) -> int:
-    """Of what a step has ended with."""
+    """The stored size of a step's result and exception."""
     return payloads.stored_size(outcome.result) + payloads.stored_size(outcome.exception)

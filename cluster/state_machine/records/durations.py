@@ -2,7 +2,7 @@
 
 The counts are part of the state, so they are the same on every node and continue after a restart.
 Up to `TYPES_MAX` task types are counted separately, and all further types are counted together. If
-all places are taken, a type that has not run for a day gives up its own.
+that limit is reached, a type that has not run for a day is removed.
 """
 
 from __future__ import annotations
@@ -67,7 +67,8 @@ class TypeDurations:
         self.waited = Durations()
         self.ran = Durations()  # Run times of attempts that completed or failed.
         self.failed_ever = 0
-        self.seen = (0, 0)  # A sum of its counts, and since which wall time it has had that sum.
+        # The number of durations when `drop_quiet` last saw a change, and the wall time of that.
+        self.seen = (0, 0)
 
 
 class DurationsByType:
@@ -87,14 +88,18 @@ class DurationsByType:
         return self.by_type.get(name) or self.by_type.setdefault(name, TypeDurations())
 
     def drop_quiet(self, now_ms: int) -> None:
-        """Call this regularly. It notices which types have run, so that no run has to note that."""
+        """If the table is full, remove the types that have not run for `QUIET_MS`.
+
+        Call this regularly. It compares counts, so that a run does not have to record its time.
+        """
         if not self._is_full():
             return
         for name, found in list(self.by_type.items()):
             count = sum(found.waited.counts) + sum(found.ran.counts)
-            if count != found.seen[0]:
+            seen_count, seen_ms = found.seen
+            if count != seen_count:
                 found.seen = count, now_ms
-            elif found.seen[1] + QUIET_MS <= now_ms and name != OTHER:
+            elif seen_ms + QUIET_MS <= now_ms and name != OTHER:
                 del self.by_type[name]
 
     def _is_full(self) -> bool:

@@ -1,7 +1,7 @@
-"""Groups of errors in two levels. Both follow from the first line of one error alone.
+"""Classifies an error by its first line, on two levels: a group and a variant.
 
 The *group* is the error's pattern (`error_patterns.py`), with mail addresses and URLs masked too.
-The *variant* is what the pattern hides although it tells causes apart: a status code, and the
+The *variant* is the masked text that still distinguishes causes: a status code, and the
 quoted name of a key, an attribute or a constraint. So `the bank answered HTTP 503` has the group
 `the bank answered HTTP …`, and the variant `503`.
 
@@ -65,7 +65,8 @@ def cause_of(error: str | None) -> Cause:
     if "@" in group or "/" in group:
         group = _ADDRESS.sub("…", group)
     name = _NAME.search(line)
-    parts = _code_in(_URL.sub("", line) if "/" in line else line), name and name[2]
+    code = _code_in(_URL.sub("", line) if "/" in line else line)
+    parts = code, None if name is None else name[2]
     return Cause(shortened(group), " ".join([each for each in parts if each]) or NO_VARIANT)
 
 
@@ -86,19 +87,20 @@ def step_label(name: str) -> str:
 
 
 def step_in(error: str | None) -> str | None:
-    """The label of the step that *error* names. One in a child has a path, as `order/charge`."""
+    """The label of the step that *error* names. A child's step has a path, like `order/charge`."""
     return "/".join(map(step_label, StepFailure.steps_in(first_line(error)))) or None
 
 
 def _code_in(line: str) -> str | None:
+    """The first number in *line* that the text around it marks as a status or an error code."""
     for _, found in zip(range(_NUMBERS_MAX), _NUMBER.finditer(line), strict=False):
-        number, (start, end) = found[0], found.span()
+        number = found[0]
+        start, end = found.span()
         before = line[max(0, start - _LEAD_CHARACTERS_MAX) : start]
         lead = before.rstrip(_PUNCTUATION).encode("ascii", "replace").decode().lower()
         if lead.endswith(_BEFORE_CODE) or (before.endswith("(") and _MESSAGE.match(line, end)):
             return number
-        if 300 <= int(number) <= 599 and (
-            lead.endswith(_BEFORE_STATUS) or _REASON.match(line, end)
-        ):
+        is_http_status = 300 <= int(number) <= 599
+        if is_http_status and (lead.endswith(_BEFORE_STATUS) or _REASON.match(line, end)):
             return number
     return None

@@ -6,7 +6,8 @@ from typing import Any, Final, NamedTuple
 
 from quorate.cluster.constants import BATCH_SIZE_MAX
 
-# A worker with this many `Worker.riders` gets no more tasks, so that heartbeats can list them all.
+# All items of a batch but one are *riders*: they need no slot of their own. A worker with this many
+# riders gets no more tasks, so that its heartbeats can list all its leases.
 RIDERS_MAX: Final = 3_000
 
 
@@ -17,9 +18,9 @@ class Item(NamedTuple):
     first_token: int = 0
     size: int = 0
     failures: int = 0  # How many of the task's batches have failed as a whole.
-    size_max: int = BATCH_SIZE_MAX  # Half the size of the last of these.
+    size_max: int = BATCH_SIZE_MAX  # Half the size of the last batch that failed.
     has_gathered: bool = False  # Whether it has waited for others since its last batch.
-    until_ms: int | None = None  # While it waits for them: the wall time at which that ends.
+    until_ms: int | None = None  # While it waits for other items: the wall time when it stops.
     is_per_tenant: bool = False  # Whether it waits for items of its own tenant.
     is_ending: bool = False  # Whether the worker has begun to report the outcomes of the batch.
 

@@ -32,7 +32,7 @@ by_timer = attrgetter("timer")
 
 
 class Pause(NamedTuple):
-    """No task starts under a limit until a time. Pauses sort in the order in which they end."""
+    """A time until which no task starts under a limit. Pauses sort by their end."""
 
     until_ms: int  # Wall time.
     name: str
@@ -106,9 +106,8 @@ class FlowControl:
         # Limiters with free units whose lines the next scheduler pass opens, in the same log entry.
         self.opening: dict[Limiter, None] = {}
         self.overruns = Overruns()  # The runs that have timed out, but still use their units.
-        # The latest task that started without a limit because it does not exist, by
-        # limit and queue: its id, its type and the cluster time. This serves only for warnings. No
-        # rule reads it, and snapshots do not have it.
+        # By limit and queue, the latest task that named a limit which does not exist: its id, type
+        # and cluster time of start. Only warnings read this. It is not in snapshots.
         self.unknown_uses: dict[tuple[str, str], tuple[str, str, int]] = {}
         self.pauses: Ordered[Pause] = Ordered(_by_end)  # Of all limits.
         self.now_ms = 0  # The cluster time of the newest entry.

@@ -9,6 +9,9 @@ closed, the scheduler skips the whole group.
 
 A limiter keeps the waiters that it blocks in *lines*: one for each queue that is shared fairly,
 and one for all other queues. See `flow_control/lines.py`.
+
+A *function*, which is a step of a workflow, can have limits too. Waiting functions are not waiters.
+They form a separate line, where each gets a *turn*: a time to ask again (`tasks/step_limits.py`).
 """
 
 from __future__ import annotations
@@ -26,10 +29,10 @@ if TYPE_CHECKING:
 # Rate limits measure time in steps much shorter than 1 ms, so that intervals can be integers.
 _STEPS_PER_MS = 1 << 20
 _STEPS_MAX: Final = (1 << 64) - 1  # The most that a snapshot can hold, about 550 years.
-# A new line costs one replay for each function in it. So one part in this many may stay unused.
+# Rebuilding the line of functions costs a replay for each. So 1/_GAP_PARTS of it may stay unused.
 _GAP_PARTS: Final = 4
-# The way from a function's start to its call takes a varying time. So for functions, a period is
-# longer by this margin, but by a tenth at most: a late call then does not count in the next period.
+# The delay between a function's admission and its call varies. So for functions, a rate's period is
+# longer by this margin, but by a tenth at most. A late call then does not count in the next period.
 _MARGIN_MS: Final = 500
 
 # Identifies a limiter by scope ("limit", "queue" or "tenant"), name and tenant. The
@@ -149,9 +152,7 @@ class Limiter:
         # The sort key of the task that started last: see `savings.py`.
         self.last_sort_key: int | None = None
         self.paused_until_ms: int | None = None  # Wall time. `pauses.py` sets and clears it.
-        self.timer: tuple[int, LimiterKey] | None = (
-            None  # When the rate limit lets the limiter reopen.
-        )
+        self.timer: tuple[int, LimiterKey] | None = None  # When the rate lets the limiter reopen.
         self._interval = self._function_interval = self._slack = 0
         self.set(concurrency, rate)
 
@@ -181,7 +182,7 @@ class Limiter:
         now = now_ms * _STEPS_PER_MS
         if self.rate is not None and former.free_from > now:
             ahead = (former.free_from - now) * self._interval
-            self.free_from = min(now - -ahead // former._interval, _STEPS_MAX)
+            self.free_from = min(now - -ahead // former._interval, _STEPS_MAX)  # Rounded up.
 
     def admits(self, units: int, now_ms: int) -> bool:
         """Whether a task that needs *units* units may start now."""
@@ -190,7 +191,7 @@ class Limiter:
         return self.has_room(units) and (self.rate is None or self.opens_ms() <= now_ms)
 
     def admits_early(self, units: int, now_ms: int, early_ms: int) -> bool:
-        """Like `admits`, but lend the starts of the next *early_ms*, up to one period's in all."""
+        """Like `admits`, but borrow the starts of the next *early_ms*, up to one period's worth."""
         if self.rate is not None:
             ahead = self.free_from - now_ms * _STEPS_PER_MS
             if ahead <= (self.rate.count - units) * self._interval:
@@ -198,7 +199,7 @@ class Limiter:
         return self.admits(units, now_ms)
 
     def admitted(self, count: int, units: int, taken: int, now_ms: int) -> int:
-        """How many of *count* such tasks it `admits` in a row, after *taken* more units."""
+        """How many of *count* tasks of *units* units could start, if *taken* more were in use."""
         if self.paused_until_ms is not None:
             return 0
         if self.concurrency is not None:
@@ -260,7 +261,7 @@ class Limiter:
         return turn_ms
 
     def leave_line(self, units: int, now_ms: int) -> None:
-        """Count a turn that will not be used. A line with too many such gaps is given up."""
+        """Count a function's turn that will not be used. A line with too many gaps is reset."""
         self.line_gaps += units * self._function_interval
         if self.line_gaps * _GAP_PARTS >= self.line_until - now_ms * _STEPS_PER_MS:
             self.line_until = 0
@@ -315,15 +316,16 @@ class Limiter:
         opened: list[Waiter] = []
         for waiter in list(waiters):
             units, was_closed = self.waiters[waiter]
-            if self.admits(units, now_ms) is not was_closed:
+            is_closed = not self.admits(units, now_ms)
+            if is_closed is was_closed:
                 continue
-            self.waiters[waiter] = (units, not was_closed)
+            self.waiters[waiter] = (units, is_closed)
             change = -1 if was_closed else 1
             self.blocked_waiters += change
             waiter.closed_limiters += change
             if waiter.closed_limiters == 0:
                 opened.append(waiter)
-            if waiter.closed_limiters == (0 if was_closed else 1):
+            if waiter.closed_limiters == (0 if was_closed else 1):  # Just unblocked, or blocked.
                 waiter.refresh()
             else:
                 waiter.line_up(waiter.line_key, waiter.line_queue)

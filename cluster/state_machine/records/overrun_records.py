@@ -27,7 +27,7 @@ class Overrun:
     holds_retry: bool  # Whether the task's own next run must wait, even without a key.
     leased_at_ms: int  # Cluster time.
     until_ms: int  # The cluster time at which it ends, unless its worker reports it again.
-    origin_tenant: str | None = None  # That of its task.
+    origin_tenant: str | None = None  # The task's `Extras.origin_tenant`.
 
     @property
     def tenant(self) -> str | None:

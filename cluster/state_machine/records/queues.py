@@ -53,7 +53,7 @@ class Queue:
     def __init__(self, name: str, turns: QueueTurns) -> None:
         self.name = name
         self.settings = NO_SETTINGS
-        self.owners: tuple[str, ...] = ()  # Of the settings: see `owners.py`.
+        self.owners: tuple[str, ...] = ()  # Who declares the settings: see `owners/records.py`.
         # Enforces the queue's concurrency and rate limits. None if the queue has neither.
         self.limiter: Limiter | None = None
         # The limiters that enforce the queue's per-tenant limits, by tenant.
@@ -65,9 +65,7 @@ class Queue:
         self.held_keys: dict[str, str] = {}
         # How many runs have timed out but may go on: see `tasks/overruns.py`.
         self.overruns = 0
-        self.overrun_keys: dict[
-            str, str
-        ] = {}  # The keys that these runs keep, with their task ids.
+        self.overrun_keys: dict[str, str] = {}  # The keys that these runs keep, with the task ids.
         self.overrun_tasks: dict[str, None] = {}  # The tasks that wait for their own earlier run.
         # The state of fair scheduling between queues. All queues share it.
         self.turns = turns

@@ -54,8 +54,7 @@ UNSTARTED_BYTES: Final = 40  # Additional size of a task for each worker that co
 EXCEPTION_BYTES: Final = 180
 TYPE_OPTIONS_BYTES: Final = 700
 SCHEDULED_BYTES: Final = 150  # Additional size of a task that a schedule submitted.
-# Size of an `EntryStamp`. It is stored as long as any task
-# that the entry submitted.
+# Size of an `EntryStamp`. It is stored as long as any task that the entry submitted.
 STAMP_BYTES: Final = 187
 # Size of a `TaskSpec` record with its sub-queue, queue partition and counters.
 SPEC_BYTES: Final = 1_500
@@ -72,7 +71,7 @@ LIMITED_BYTES: Final = 2_000  # Additional size of a `TaskSpec` that has a tenan
 LEASE_BYTES: Final = 65
 OVERRUN_BYTES: Final = 600  # The record of a run that has timed out, with its index entries.
 HOLD_BYTES: Final = 300  # The record of a hold, with its index entries.
-MEMBER_BYTES: Final = 100  # One member of holds.
+MEMBER_BYTES: Final = 100  # One task that belongs to holds: see `tasks/holds.py`.
 UPLOAD_BYTES: Final = 700  # An upload, with its names and index entries but without its chunks.
 PAUSE_BYTES: Final = 300  # The pause of a limit, with its index entries.
 STREAM_BYTES: Final = 530  # The record of a task's output or logs, without the values.
@@ -247,7 +246,7 @@ def shared_bytes(shared: SharedOutcome) -> int:
 
 
 def outcome_bytes(outcome: StepOutcome) -> int:
-    """Size of what a step has ended with."""
+    """Size of a step's result, error and exception."""
     size = OUTCOME_BYTES + blob_bytes(outcome.result)
     return size + text_bytes(outcome.error) + blob_bytes(outcome.exception)
 

@@ -1,7 +1,8 @@
 """Where each value in the output of a task with steps comes from.
 
 Such a task keeps its output across runs. `tasks/step_output.py` uses these records to replace only
-the values of steps that run again.
+the values of steps that run again. A *source* is the code that has emitted a value. Each
+replacement begins a new *epoch*, and a *cut* says how many values it has left unchanged.
 """
 
 from __future__ import annotations
@@ -16,9 +17,9 @@ _NUMBER_BYTES: Final = 8
 
 
 class Source(NamedTuple):
-    """A step's function in one run, the handler itself between two steps, or a child's source."""
+    """What has emitted a value: a step in one run, the handler between two steps, or a child."""
 
-    step: str | None
+    step: str | None  # None for the handler itself.
     run: int  # The task's `deliveries`.
     # For the handler itself: how many steps had ended. For a child: the number of its source.
     position: int
@@ -44,8 +45,8 @@ class Sources:
         self.settled = 0  # The sources before this number are from before that restart.
         # Set by a retry: what the handler itself has emitted from this position on is outdated.
         self.outdated_from: int | None = None
-        self.count = 0
-        self.by_number: dict[int, Source] = {}
+        self.count = 0  # How many sources there have been, so also the next number.
+        self.by_number: dict[int, Source] = {}  # The newest `SOURCES_MAX` at most, oldest first.
         self.firsts: dict[int, int] = {}  # The number of each source's first value.
         self.of_values = array("Q")  # The source of each value that is kept.
         self._numbers: dict[Source, int] = {}
@@ -89,7 +90,9 @@ class Sources:
         self._size -= _bytes_of(source)
 
     def _add(self, number: int, source: Source, first: int) -> None:
-        self.by_number[number], self.firsts[number], self._numbers[source] = source, first, number
+        self.by_number[number] = source
+        self.firsts[number] = first
+        self._numbers[source] = number
         self._size += _bytes_of(source)
         if len(self.by_number) > SOURCES_MAX:
             self.forget(next(iter(self.by_number)))
@@ -104,8 +107,9 @@ class Sources:
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> Sources:
         """The inverse of `plain`."""
-        sources = cls(values[0])
-        _, sources.cuts, numbers, rows, of_values = values
+        epoch, cuts, numbers, rows, of_values = values
+        sources = cls(epoch)
+        sources.cuts = cuts
         sources.emitted, sources.settled, sources.outdated_from, sources.count = numbers
         for number, first, *source in rows:
             sources._add(number, Source(*source), first)

@@ -1,4 +1,7 @@
-"""The steps of a task as plain values, for snapshots and for the archive."""
+"""The steps of a task as plain values, for snapshots and for the archive.
+
+A `Steps` record is stored as one *head*, which has its own fields, and one *row* for each step.
+"""
 
 from __future__ import annotations
 
@@ -19,6 +22,7 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.step_values import StepKind, StepStatus
 
+# The stored attributes, in their stored order.
 _OF_STEPS: Final = (
     "ended", "horizon", "memory", "restarts", "readers", "cancel_token", "has_restarted_cancelled",
     "discarded", "signal_counts", "signal_ids", "former_children",
@@ -51,7 +55,7 @@ def head_of(own: Steps) -> tuple[Any, ...]:
 
 
 def of_head(head: tuple[Any, ...]) -> Steps:
-    """The inverse of `head_of`. The caller must `put` each step in."""
+    """The inverse of `head_of`. The caller must then add each step with `put`."""
     epoch, changes, wait, *values = head
     own = Steps(epoch)
     own.changes = [SUPERSEDED] * changes
@@ -69,11 +73,8 @@ def row_of(step: Step, outcome: StepOutcome | None) -> tuple[Any, ...]:
     row = step.name, step.kind, step.status, step.created_ms, outcome, order
     values = _values_of_step(step)
     if step.attempts is not None and not step.attempts.limits:
-        values = (
-            *values[:_ATTEMPTS],
-            values[_ATTEMPTS][:_OF_ATTEMPTS_V5],
-            *values[_ATTEMPTS + 1 :],
-        )
+        attempts_v5 = values[_ATTEMPTS][:_OF_ATTEMPTS_V5]
+        values = (*values[:_ATTEMPTS], attempts_v5, *values[_ATTEMPTS + 1 :])
     return *row, *without_defaults(values, _BLANK_STEP, keep=_OF_STEP_V4)
 
 
@@ -89,7 +90,8 @@ def of_row(row: tuple[Any, ...], intern: Callable[[Any], Any] = lambda value: va
         attempts = Attempts(*step.attempts)
         step.attempts = attempts._replace(backoff=attempts.backoff and Backoff(*attempts.backoff))
     if outcome is not None:
-        step.outcome = StepOutcome(outcome[0], intern(outcome[1]), *outcome[2:])
+        result, content_type, *others = outcome
+        step.outcome = StepOutcome(result, intern(content_type), *others)
     return step
 
 

@@ -1,4 +1,9 @@
-"""The steps of one task, as plain data with counts. `tasks/steps.py` has the rules."""
+"""The steps of one task (a workflow), as plain data with counts. `tasks/steps.py` has the rules.
+
+A step is a function that the handler calls, a sleep, a signal, a child task, a dependency or a
+request to cancel. It is *open* until it ends with an *outcome*. `workflows/invariants.py` checks
+the counts, the list of changes and the waits against the steps.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +39,7 @@ StepCounts = tuple[tuple[StepStatus, int], ...]
 
 
 class StepOutcome(NamedTuple):
-    """What a step has ended with."""
+    """The result of a step, or its error and exception."""
 
     result: Payload | None = None
     content_type: str | None = None
@@ -45,14 +50,15 @@ class StepOutcome(NamedTuple):
 class Attempts(NamedTuple):
     """The attempts of a function that is an open step, or was one."""
 
-    max_attempts: int = 0  # This and the next: if not set, the task's.
-    backoff: Backoff | None = None
-    failed: int = 0  # Without the attempt that ends the step.
-    token: int = 0  # The lease that has begun an attempt, until that ends.
+    max_attempts: int = 0  # If 0, the task's setting applies.
+    backoff: Backoff | None = None  # If None, the task's setting applies.
+    failed: int = 0  # The number of failed attempts, without the attempt that ends the step.
+    token: int = 0  # The lease token of the attempt in progress; 0 between attempts.
     ended_ms: int = 0  # When the newest attempt ended.
     has_counted: bool = False  # Whether that attempt is one of `failed`.
     limits: tuple[tuple[str, int], ...] = ()  # As in `TaskSpec`, since version 6.
-    # Wall time. With `token`, when the attempt may start; without, its turn: `step_limits.py`.
+    # Wall time. If `token` is set, the limits let the attempt start then. Otherwise the attempt
+    # waits for its limits, and asks them again then: see `tasks/step_limits.py`.
     turn_ms: int = 0
 
     @property
@@ -69,13 +75,14 @@ class Attempts(NamedTuple):
 NO_ATTEMPTS: Final = Attempts()
 
 # The *stake* of a child that has not completed: what would be lost if a new task replaced it.
+# The values are ordered: a higher one means a greater loss.
 NO_STAKE: Final = 0
 ID_AT_STAKE: Final = 1  # It has run, and may have used its id as a key for other systems.
-STEPS_AT_STAKE: Final = 2
-ERASURE_AT_STAKE: Final = 3  # A new task would make an erased descendant anew.
-ERASED: Final = 4
+STEPS_AT_STAKE: Final = 2  # It has steps whose effects a new task might repeat.
+ERASURE_AT_STAKE: Final = 3  # A new task would create an erased descendant again.
+ERASED: Final = 4  # The child itself was erased.
 
-# The *fate* of a child, since version 7.
+# The *fate* of a child: what has happened to it, apart from its own runs. Since version 7.
 NO_FATE: Final = 0
 ABANDONED: Final = 1  # Its parent has cancelled it.
 WITHDRAWN: Final = 2  # Somebody else has cancelled or deleted it.
@@ -85,17 +92,20 @@ STRANDED: Final = 5  # Its dependency has not completed. Before version 9, this 
 
 
 class Resumable(NamedTuple):
-    """A child from before a retry. It waits for a replay to add its step again: `resuming.py`."""
+    """A child whose step a retry has discarded. The child resumes if a replay adds the step again.
+
+    `workflows/resuming.py` has the rules.
+    """
 
     task_id: str
-    inputs: str | None = None
+    inputs: str | None = None  # As in `Step`.
     stake: int = STEPS_AT_STAKE
     place: int = 0  # How many of the remaining steps, signals aside, were added before its step.
-    stop: tuple[str, str] | None = None  # It or a descendant cannot go on: the id, and the reason.
+    stop: tuple[str, str] | None = None  # If it or a descendant cannot resume: its id, and why.
 
 
 def outcome_size(outcome: StepOutcome | None) -> int:
-    """How much of `STEPS_BYTES_MAX` an outcome takes before version 5, and of a page."""
+    """How much of `STEPS_BYTES_MAX` an outcome takes before version 5, and of a `StepPage`."""
     if outcome is None:
         return 0
     if payloads.is_large(outcome.result):
@@ -111,7 +121,7 @@ def outcome_weight(outcome: StepOutcome) -> int:
 
 
 def body_weight(size: int) -> int:
-    """A body outside the memory counts with a part of its size, but no less than a smaller one."""
+    """An inline body counts in full; a stored one by a fraction, but no less than an inline one."""
     return min(size, max(payloads.INLINE_BYTES_MAX, size // LARGE_DIVISOR))
 
 
@@ -122,8 +132,9 @@ class SharedOutcome:
 
     def __init__(self, outcome: StepOutcome) -> None:
         self.outcome = outcome
-        self.users = 0
-        self.unfinished = 0  # While this is 0, the outcome counts as memory of ended tasks.
+        self.users = 0  # The number of steps whose `shared` refers to this outcome.
+        # How many of those belong to unfinished tasks. At 0, this counts as memory of ended tasks.
+        self.unfinished = 0
 
 
 @mypyc_attr(acyclic=True)
@@ -159,28 +170,28 @@ class Step:
         self.name = name
         self.kind = kind
         self.created_ms = created_ms
-        self.finished_ms: int | None = None
+        self.finished_ms: int | None = None  # None while the step is open.
         self.status = OPEN
         self.outcome: StepOutcome | None = None
-        self.shared = 0  # The outcome's key in `Workflows.shared`, if other tasks have it too.
-        # The step's first and last place in `Steps.changes`, from 1.
+        self.shared = 0  # The outcome's key in `Workflows.shared`; 0 if the outcome is not shared.
+        # The step's first and last place in `Steps.changes`, from 1. So `added <= changed`.
         self.added = 0
         self.changed = 0
-        self.position = 0  # The order of ending, from 1.
-        self.task_id: str | None = None  # The child or the dependency.
+        self.position = 0  # The order in which the task's steps ended, from 1; 0 while open.
+        self.task_id: str | None = None  # The id of the child or of the dependency.
         self.code_version: str | None = None
-        # A unique number that sorts dependencies by age. For a sleep, or a function in its backoff,
-        # a `due_key` with the end. For a signal, see `later_signals.py`.
+        # For a dependency, a unique number that sorts by age. For a sleep, or a function in its
+        # backoff, a `due_key` with the end time. For a signal, see `tasks/later_signals.py`.
         self.order = 0
         self.is_dated = False  # Whether the end of a sleep is calendar time.
-        self.owner: Task | None = None  # Set while an index of `Workflows` has the step.
-        self.inputs: str | None = None  # A digest, which only workers understand.
+        self.owner: Task | None = None  # Its task, only while an index of `Workflows` has the step.
+        self.inputs: str | None = None  # A digest of the inputs, which only workers interpret.
         self.compensates: str | None = None  # `AFTER_FAILURE`, `AFTER_EXCEPTION` or `CLEANUP`.
-        self.attempts: Attempts | None = None
-        self.stake = NO_STAKE  # That of its child.
+        self.attempts: Attempts | None = None  # Only for a function.
+        self.stake = NO_STAKE  # This and `fate` describe the step's child: see the constants above.
         self.fate = NO_FATE
         self.is_uncertain = False  # Whether an attempt that has failed may have had its effect.
-        self.is_message = False  # Whether it is a message, until a completion has named it as read.
+        self.is_message = False  # Whether it is a message that no completion has reported as read.
 
     @property
     def needs_worker(self) -> bool:
@@ -207,12 +218,15 @@ def children_of(steps: Iterable[Step]) -> list[str]:
 
 @mypyc_attr(acyclic=True)
 class Wait:
-    """What a blocked task waits for: all steps of one of several lists."""
+    """What a blocked task waits for: several lists of steps. It wakes when one list has ended.
+
+    While the task is blocked, each list has at least one step that has not ended.
+    """
 
     __slots__ = ("_lists", "_missing", "_only", "memory")
 
     def __init__(self, lists: dict[str, tuple[int, ...]], missing: list[int], memory: int) -> None:
-        self.memory = memory
+        self.memory = memory  # The estimated size of this record, in bytes.
         self._store(lists, missing)
 
     def _store(self, lists: dict[str, tuple[int, ...]], missing: list[int]) -> None:
@@ -300,53 +314,69 @@ class Steps:
     )
 
     def __init__(self, epoch: int) -> None:
-        self.epoch = epoch  # See `StepCursor`.
-        self.by_name: dict[str, Step] = {}  # In the order of adding.
-        self.changes: list[Step] = []  # A step that was open is listed again when it changes.
+        # Only increases. A `StepCursor` points into `changes`, and is valid only in its epoch.
+        self.epoch = epoch
+        self.by_name: dict[str, Step] = {}  # All steps, in the order in which they were added.
+        # Each step is at the indexes `added - 1` and `changed - 1`. All others have `SUPERSEDED`.
+        self.changes: list[Step] = []
         self.ended = 0  # The highest `Step.position` so far.
-        self.horizon = 0  # The value of `ended` when the handler last decided on a step.
+        # The value of `ended` when the handler last decided on a step. The handler may have reacted
+        # to the failures up to this position, so a plain retry keeps them.
+        self.horizon = 0
+
+        # `count` keeps these equal to the sums over `by_name`. So subtract a step before you change
+        # its name, status or outcome, and add it again afterwards.
         self.open = 0
         self.failed = 0
         self.cancelled = 0
         self.children = self.children_open = self.children_failed = self.children_cancelled = 0
         self.shared = 0  # How many steps have a shared outcome.
-        self.size = 0  # What `STEPS_BYTES_MAX` limits before version 5.
-        self.weight = 0  # What it limits since then.
-        self.memory = 0  # As `sizes.steps_bytes` estimates it.
-        self.stored = 0  # The size of the stored bodies, without those of shared outcomes.
-        self.wait: Wait | None = None
-        self.restarts = 0
-        self.discarded: dict[str, int] | None = None  # See `StepPage`.
+        self.size = 0  # The bytes that `STEPS_BYTES_MAX` limits before version 5.
+        self.weight = 0  # The bytes that `STEPS_BYTES_MAX` limits since version 5.
+
+        self.memory = 0  # Equals `sizes.steps_bytes` of this record.
+        self.stored = 0  # Equals the sum of `disk_use.step_bytes` over all steps.
+        self.wait: Wait | None = None  # Set if and only if the task is blocked.
+        self.restarts = 0  # How often the handler has started over from a checkpoint.
+        # How often each function step was discarded since the last restart, by name.
+        self.discarded: dict[str, int] | None = None
         # The children of discarded steps that were unfinished then. `force` must still find them.
         self.former_children: tuple[str, ...] = ()
-        self.signal_counts: dict[str, int] | None = None  # By the signal's name.
-        self.signal_ids: dict[str, str] | None = None  # The name of each one's step, oldest first.
-        # The workers that keep a copy of the steps: the id of each, and its `StepCursor.change`.
+        self.signal_counts: dict[str, int] | None = None  # The number of signals of each name.
+        # The step name for each recent signal id, oldest first. At most `SIGNAL_IDS_MAX`.
+        self.signal_ids: dict[str, str] | None = None
+        # The workers that keep a copy of the steps: the id of each, and its `StepCursor.change` in
+        # the current epoch. At most `READERS_MAX`.
         self.readers: tuple[tuple[str, int], ...] = ()
         # The lease during which the cancellation was requested. That run may not know of it.
         self.cancel_token = 0
+        # Whether it has restarted after a request to cancel. Another restart then cancels it.
         self.has_restarted_cancelled = False
-        self.warnings: tuple[str, ...] = ()
-        self.seen: int | None = None  # See `StepPage`.
+        self.warnings: tuple[str, ...] = ()  # Distinct texts, at most `WARNINGS_MAX`.
+        self.seen: int | None = None  # The last position that any run is known to have reacted to.
         self.failed_token = 0  # The newest lease that has failed because of a function.
         # Whether a timeout or a crash has ended the last run, and no step was known to be running.
         self.was_cut_off = False
         self.resumable: dict[str, Resumable] | None = None  # By the names of their steps.
         self.resumed_at: int | None = None  # The value of `ended` when its parent resumed it.
-        # The options of retries, which apply to all descendants. See `Retry`.
+
+        # The options of retries, which apply to all descendants: see the same fields of `Retry`.
         self.anew: tuple[str, ...] = ()
         self.keeps_keys = False
         self.is_resume = False
         self.visible: tuple[str, ...] | None = None
+
         self.is_alone = False  # Whether it is a child that was retried without its parent.
         self.is_withdrawn = False  # Whether it is a child that has had the fate `WITHDRAWN`.
         self.hand_overs = 0  # How many next tasks its messages may still cause: see `messages/`.
         self.next_task: str | None = None  # The task that has got its unread messages.
-        self.source = 0  # That of `Resubmit`, until the task is whole.
-        self.dormant_at: int | None = None  # The value of `ended` in a backup: see `dormancy.py`.
+        self.source = 0  # `Resubmit.source` while the task is being imported from a backup; else 0.
+        # Set while a task that was unfinished in a backup waits to be revived: the value of `ended`
+        # in that backup. See `tasks/dormancy.py`.
+        self.dormant_at: int | None = None
 
     def list_again(self, step: Step) -> None:
-        """Let readers learn of a change of *step*."""
+        """Append *step* to `changes`, so that readers get its new state."""
         if step.changed != step.added:
             self.changes[step.changed - 1] = SUPERSEDED
         self.changes.append(step)
@@ -393,7 +423,7 @@ class Steps:
         return self.by_name.get(first) or self.beginning_of(name) or self.beginning_of(first)
 
     def beginning_of(self, name: str) -> Step | None:
-        """What a retry has left of the step *name*. A worker's own steps have an outcome."""
+        """The marker that a retry has left of the step *name*. A worker's steps have outcomes."""
         step = self.by_name.get(BEGUN_PREFIX + name)
         is_left = step is not None and step.status is _COMPLETED and step.outcome is None
         return step if step is not None and (step.compensates or is_left) else None

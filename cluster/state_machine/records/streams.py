@@ -29,12 +29,12 @@ class Span(NamedTuple):
 
 
 class Stretch(NamedTuple):
-    """Consecutive values of a stream, which can be moved without a look at each."""
+    """Consecutive values of a stream, which can be moved as one block."""
 
     spans: list[Span]
-    content: bytes  # What follows them.
-    begin: int  # Where it began in the stream, and where each value ended.
-    ends: array[int]
+    content: bytes  # The bytes from the buffer, which follow the spans.
+    begin: int  # The byte offset in the stream at which the first value began.
+    ends: array[int]  # The offset at which each value ended.
 
 
 class Stream:
@@ -101,11 +101,13 @@ class Stream:
             self._ends.append(begin + len(self._content))
 
     def stretch(self, number: int, count: int) -> Stretch:
-        """At least one value from this *number* on, for `put_back` after `truncate`."""
-        at, offset = number - self.dropped, self._buffer_begin
+        """Copy *count* values (at least one) from *number* on, for `put_back` after `truncate`."""
+        at = number - self.dropped
+        offset = self._buffer_begin
         ends = self._ends[at : at + count]
         begin = position = self._ends[at - 1] if at else self._base
-        spans, index = [], bisect_right(self._span_ends, begin)
+        spans = []
+        index = bisect_right(self._span_ends, begin)
         while position < min(ends[-1], offset):
             end = min(ends[-1], self._span_ends[index])
             spans.append(self._part(index, position, end))
@@ -157,7 +159,7 @@ class Stream:
         base = self._base + freed
         del self._content[: max(0, base - self._buffer_begin)]
         gone = bisect_right(self._span_ends, base)
-        if gone:  # The first span that stays may keep a body of those that go.
+        if gone:  # The first remaining span may share its body with a removed span.
             self.stored -= bodies_size(self.spans[: gone + 1])
             self.stored += bodies_size(self.spans[gone : gone + 1])
         del self._ends[:count], self.spans[:gone], self._span_ends[:gone]
@@ -203,7 +205,7 @@ class Stream:
         return tuple(values)
 
     def _part(self, at: int, begin: int, end: int) -> Span:
-        """The part of the span with the index *at* between two places in the stream."""
+        """The part of the span with the index *at* between two byte offsets in the stream."""
         span = self.spans[at]
         shift = span.end - self._span_ends[at]
         return Span(span.body, begin + shift, end + shift)

@@ -19,7 +19,7 @@ by_number: Final = attrgetter("number")
 
 
 class Tables:
-    """The records that every task passes through."""
+    """All tasks, queues and workers, with their indexes and counters."""
 
     __slots__ = (
         "dead",
@@ -37,7 +37,7 @@ class Tables:
         self.tasks: Table[Task] = Table()
         self.workers: dict[str, Worker] = {}
         self.roster: Ordered[Worker] = Ordered(by_number)  # In the order of registration.
-        self.listing = Listing()
+        self.listing = Listing()  # All tasks, in the order of submission.
         self.queues = Queues()
         self.dead = DeadLetters()
         # Ended tasks except dead letters, in the order in which they ended.

@@ -13,7 +13,7 @@ Pair = tuple[str, str]
 
 _FIRST_FIELDS = 10  # The fields of `TaskFilter` before `error`, which are always packed.
 _FIELDS_V3 = 15  # The number of fields that state machine version 3 has.
-_FIELDS_V7 = 20
+_FIELDS_V7 = 20  # The same for version 7.
 
 
 class TaskFilter(NamedTuple):
@@ -44,8 +44,8 @@ class TaskFilter(NamedTuple):
     parent: str | None = None
     signal: str | None = None  # The name of a signal on which the task is blocked.
     needs_limit: str | None = None  # A limit that the task lists, if it has not ended.
-    # Whether no member has one of the task's bodies. Only a `Search` with these bodies finds such
-    # tasks; for `select`, none matches.
+    # Whether one of the task's bodies is lost on all nodes. Only a `Search` that is given these
+    # bodies finds such tasks. `select` finds none.
     is_damaged: bool = False
     arguments: tuple[Pair, ...] = ()  # Names and values: see `argument_search.py`.
     error_group: str | None = None  # For this and the next, see `error_groups.py`.
@@ -90,7 +90,7 @@ class TaskFilter(NamedTuple):
 
     @property
     def is_of_incidents(self) -> bool:
-        """Whether an action with this filter needs the rules of `INCIDENTS_FROM`."""
+        """Whether the filter sets a field that bulk actions support only since `INCIDENTS_FROM`."""
         return len(self.plain) > _FIELDS_V7
 
     @property

@@ -176,7 +176,7 @@ class Listing:
                     self.failed_children[task.number] = task
 
     def insert(self, task: Task) -> list[Task]:
-        """Add a task at its place, and return the tasks before and after it."""
+        """Add a task in order of number. Return its neighbours, on its page and the next pages."""
         self.extend([task])
         page = self._pages[task.number >> PAGE_BITS]
         page.tasks.pop()

@@ -116,8 +116,7 @@ class SharedSpec:
         # The list (`SubQueue` or `Lane`) in which these tasks wait while they are pending. The
         # reference is valid only while at least one of them waits there.
         self.task_list: TaskList | None = None
-        # A cache of the limiters that apply to these tasks. It is
-        # valid while `limiters_version` equals `FlowControl.version`.
+        # A cache of `FlowControl.limiters_of`, valid while `limiters_version` is the current one.
         self.limiters: tuple[tuple[Limiter, int], ...] = ()
         self.limiters_version = 0
 
@@ -240,15 +239,15 @@ class Run:
     suspects_max: int = 0
     # How many workers were lost while they ran the task on trial, and other tasks beside it.
     killed_in_company: int = 0
-    witness_of: str | None = None  # The task on trial beside which this one lost its last worker.
+    witness_of: str | None = None  # The task on trial that ran on this task's last lost worker.
     # What the handler has emitted. It is outdated if a newer lease exists: see `output/`.
     output: Stream | None = None
     logs: Stream | None = None
     stepped_at_ms: int = 0  # The cluster time of the newest step, if the task has a timeout.
-    is_kept: bool = False  # Whether a child is kept without an end: see `kept_children.py`.
+    is_kept: bool = False  # Whether a child is kept indefinitely: see `kept_children.py`.
     item: Item | None = None  # For an unfinished task that runs in batches.
-    # Whether a run was cut off since the newest step, and is not known to have had this run's code.
-    # It may have begun a function of which nothing is saved.
+    # Whether a run was cut off since the newest step, perhaps with another version of the code than
+    # this run has. That run may have begun a function of which nothing is saved.
     other_code_was_cut_off: bool = False
     kept_until_ms: int = 0  # For a child: when the retention of its parent ends.
     # The `Worker.number` of the last workers on which an unfinished task has failed, oldest first.
@@ -349,12 +348,12 @@ def batch_of(task: Task) -> Item | None:
 
 
 def is_dead_letter(task: Task) -> bool:
-    """Whether *task* has failed and waits for a person. A failed child is its parent's business."""
+    """Whether *task* has failed and waits for a person. A failed child is left to its parent."""
     return task.status is FAILED and not task.spec.is_child
 
 
 def removal_ms(task: Task) -> int | None:
-    """The wall time at which *task* is removed. None if it is unfinished, or kept without end."""
+    """The wall time at which *task* is removed. None if it is unfinished, or kept indefinitely."""
     run = task.run
     if run is None or run.finished_at_ms is None or run.is_kept or is_dead_letter(task):
         return None

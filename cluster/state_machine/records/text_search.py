@@ -34,7 +34,7 @@ def with_content(looks: Iterator[Look], wanted: TaskFilter, read: Read) -> Itera
 
 
 def searched(look: Look, text: str, read: Read) -> Look:
-    """*look* with the cost of searching its task, and without the task unless it has *text*."""
+    """Add the cost of searching the task of *look*, and drop the task unless it has *text*."""
     task = look.task
     if task is None:
         return look
@@ -47,7 +47,8 @@ def _with_arguments(look: Look, arguments: list[Argument], wanted: TaskFilter, r
     task = look.task
     if task is None:
         return look
-    content, spec, is_typed = read(task.payload), task.spec, wanted.type is not None
+    content, spec = read(task.payload), task.spec
+    is_typed = wanted.type is not None
     work = look.examined + WORK_MIN + payloads.read_size(task.payload) // BYTES_A_LOOK
     is_found = all(each.may_be_in(content) for each in arguments)
     if is_found:
@@ -60,7 +61,7 @@ def _with_arguments(look: Look, arguments: list[Argument], wanted: TaskFilter, r
 
 
 def search_payloads(task: Task, text: str, read: Read) -> tuple[bool, int, int]:
-    """Whether *text* is in the data or the result, and the task's two costs: see `Look`."""
+    """Whether *text* is in the data or the result, the work, and the surcharge: see `Look`."""
     content = read(task.payload)
     is_found = payloads.contains(content, task.spec.content_type, text)
     size = payloads.read_size(task.payload)

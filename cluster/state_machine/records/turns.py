@@ -36,7 +36,7 @@ class Tenant:
     def __init__(self, served: int, since: int) -> None:
         # The lists (`SubQueue` or `Lane`) that hold the tenant's pending tasks.
         self.lists: dict[TaskList, None] = {}
-        # What is sorted by the current `rank`: such lists, or a `TenantGroup` for many of them.
+        # The lists and `TenantGroup`s that are sorted by the current `rank`, with their partitions.
         self.ranked: dict[Waiter, QueuePartition] = {}
         self.set(served, since)
 
@@ -53,9 +53,7 @@ class Tenant:
         """Set the tenant's counter to *served*.
 
         *since* breaks ties between equal counters. It is the value that `Tenants.starts` had when
-        the tenant's latest task started.
-
-        For a new tenant, it is the value when its first task arrived.
+        the tenant's latest task started, or for a new tenant, when its first task arrived.
         """
         self.served = served
         self.since = since
@@ -71,8 +69,7 @@ class Tenants:
 
     def __init__(self, weights: Mapping[str, int]) -> None:
         self.weights = weights
-        # The virtual time: the highest counter that any tenant has had when one of its tasks
-        # started.
+        # The virtual time: the highest counter with which any tenant has started a task.
         self.clock = 0
         self.starts = 0  # How many tasks have started, and how many tenants have joined.
         self.by_name: dict[str | None, Tenant] = {}

@@ -61,9 +61,9 @@ class Worker:
     ahead: tuple[tuple[str, int], ...] = ()
     has_child_processes: bool = False  # Whether all handlers run in child processes.
     reserved_at_ms: int = 0  # The cluster time at which the newest reservation began.
-    runs_steps: bool = False  # Other workers would run a task's saved steps again.
-    takes_large: bool = False  # Other workers would run a task without its large data.
-    replay: int = FIRST_REPLAY  # The newest version by which it can replay.
+    runs_steps: bool = False  # Whether it replays saved steps, instead of running them again.
+    takes_large: bool = False  # Whether it fetches large data. Others would run a task without.
+    replay: int = FIRST_REPLAY  # The newest version of the replay rules that it supports.
     is_round_robin: bool = False  # Whether its queues take turns.
     batching: dict[str, Batching] = field(default_factory=dict)  # By type: see `Offer`.
     is_stopping: bool = False  # If true, its loss counts against no task: see `Drain`.

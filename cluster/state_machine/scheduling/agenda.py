@@ -1,9 +1,10 @@
 """Finds the next task to lease, as `docs/internals/scheduler.md` defines it. It leases nothing.
 
-A task that can start is in one of the *sources* that have changed since the last pass
-(`WorkerGroups.fresh`), or in a line of a limit that has free units. The agenda keeps these in
-heaps, within each of which `TaskList.order` alone decides. A lease only ever moves a source back in
-its heap, so a key is corrected when it comes to the top. `precedence.py` chooses between the heaps.
+A *source* is a sub-queue, or a pool of workers with the tasks that it serves. A task that can start
+is in a source that has changed since the last pass (`WorkerGroups.fresh`), or in a line of a limit
+that has free units. The *agenda* keeps these sources and lines in heaps, each sorted by
+`TaskList.order`. A lease only ever moves a source back in its heap, so an outdated key is corrected
+when it comes to the top. `precedence.py` chooses between the heaps.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ class Agenda:
         self._hidden = HiddenLists(state)
         self._items: list[Source | LimitLine] = []
         self._positions: dict[Source | LimitLine, int] = {}
-        self._orders: list[int | None] = []  # For each item, that of its one valid entry in a heap.
+        self._orders: list[int | None] = []  # Each item's order. Other heap entries are outdated.
         self._heaps: dict[_Subject, _Heap] = {}
         for line in usage.begin_opening(state):
             self._list_line(line)
@@ -103,7 +104,7 @@ class Agenda:
         return None
 
     def _yields(self, sub_queue: SubQueue) -> bool:
-        """If the sub-queue's next task must wait all the same, hide it."""
+        """If the next task must wait despite free slots and units, hide it and return True."""
         task = sub_queue.next_task()
         assert task is not None, "a sub-queue that is ready to be served must have a task"
         chosen = with_room(self._state, task)

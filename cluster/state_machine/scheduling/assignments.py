@@ -1,4 +1,4 @@
-"""Chooses the worker for a task that is next, and leases it. It does not choose the task."""
+"""Chooses the worker for the task that the scheduler has picked, and leases the task to it."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def _least_loaded_other(sub_queue: SubQueue, but: tuple[int, ...]) -> Worker | N
 
 
 def _first_other(group: WorkerGroup, but: tuple[int, ...]) -> Worker | None:
-    """The least loaded worker of a group. Workers whose number is in *but* are skipped."""
+    """The least loaded worker of a group whose number is not in *but*."""
     for worker in group.available:
         if worker.number not in but:
             return worker

@@ -31,11 +31,11 @@ from quorate.cluster.state_machine.records.workers import Worker, ability_tags
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
 
-BYTES_MAX = 16 << 20  # Of the data of a batch with several items.
+BYTES_MAX = 16 << 20  # The most data that a batch with several items may have.
 # The items of a batch return one by one, so each waits at least this long for the others.
 REGATHER_MS: Final = 100
 
-Suits = Callable[[State, Task], bool]
+Suits = Callable[[State, Task], bool]  # A further condition for a task to join a batch.
 
 
 def serve(state: State, task: Task, worker: Worker, batching: Batching) -> bool:
@@ -96,7 +96,8 @@ def lease(
     own = savings.list_of(first)
     leases.grant(state, first, worker)
     token, tasks = state.newest_token, [first]
-    size, bytes_left = _size_for(first, batching), BYTES_MAX - payloads.size_of(first.payload)
+    size = _size_for(first, batching)
+    bytes_left = BYTES_MAX - payloads.size_of(first.payload)
     for task_list in _lists(state, first, own, batching):
         while (task := task_list.tasks.first) is not None:
             smaller = min(size, item_of(task).size_max)
@@ -106,7 +107,8 @@ def lease(
                 break
             leases.grant(state, task, worker, is_rider=True)
             tasks.append(task)
-            size, bytes_left = smaller, bytes_left - payloads.size_of(task.payload)
+            size = smaller
+            bytes_left -= payloads.size_of(task.payload)
         if len(tasks) == size:
             break
     usual = Item(token, len(tasks))
@@ -183,7 +185,7 @@ def _end_gathering(state: State, group: Iterable[Task]) -> None:
 
 
 def _lists(state: State, first: Task, own: TaskList, batching: Batching) -> Iterator[TaskList]:
-    """The lists that fill the batch of *first*: its *own*, its tenant's, and the others in turn."""
+    """The lists that fill the batch of *first*: its list, its tenant's lists, then the rest."""
     yield own
     spec, partition = first.spec, state.ready.partitions[first.spec.partition_key]
     limited = partition.limited.get(spec.type, {}).values()
@@ -222,7 +224,7 @@ def _may_ride(state: State, task: Task, batching: Batching) -> bool:
         return False
     if not task.spec.has_limiters:
         return True
-    # A rate allows one start at a time, so a batch takes those of its wait in advance.
+    # A rate allows one start at a time, so a batch borrows the starts of the next `wait_ms`.
     for limiter, units in state.flow.limiters_of(task.spec):
         if not limiter.admits_early(units, state.flow.now_ms, batching.wait_ms):
             return False

@@ -49,7 +49,7 @@ class Register(Command[Registered | Refused]):
     runs_steps: bool = field(default=False, metadata={"since": 4})
     # Whether the worker fetches large data. It can be turned on in the same way.
     takes_large: bool = field(default=False, metadata={"since": 4})
-    # The newest version by which it can replay. It can be raised in the same way.
+    # The newest version of the replay rules that it supports. It can be raised in the same way.
     replay: int = field(default=FIRST_REPLAY, metadata={"since": 5})
     # Whether its queues take turns while it is active.
     is_round_robin: bool = field(default=False, metadata={"since": 5})
@@ -58,7 +58,8 @@ class Register(Command[Registered | Refused]):
 class Offered(NamedTuple):
     """The reply to an `Offer`: the leases that the worker got with this offer and still holds."""
 
-    # Whole leases only before version 4, whose hash covers them. `WorkerLeases` gives the bodies.
+    # Before version 4, these are whole leases, because the state's hash covers them. Since then,
+    # the query `WorkerLeases` gives the bodies.
     leases: tuple[HeldLease | Lease, ...]
 
 

@@ -25,7 +25,7 @@ _ERROR: Final = (
 
 
 def revoke(state: State, worker: Worker, named: Mapping[int, None], *, was_silent: bool) -> None:
-    """End the leases of *worker* that its heartbeat has not *named*, unless they are too young."""
+    """End the leases of *worker* whose tokens are not in *named*, unless they are too recent."""
     tasks = state.tables.tasks
     omitted = [
         (place, tasks[task_id])
@@ -38,6 +38,7 @@ def revoke(state: State, worker: Worker, named: Mapping[int, None], *, was_silen
     is_stalled = was_silent or worker.blocked_slots >= worker.slots
     is_working = worker.status is WorkerStatus.ACTIVE and not is_stalled
     counts = is_working and state.machine_version >= DROPPED_LEASES_FROM
+    # Prefetched leases come last, and are not counted as dropped.
     with_slots = leases.running_count(state, worker) if counts else 0
     for place, task in omitted:
         _revoke(state, task, counts=place < with_slots)
@@ -47,9 +48,10 @@ def _revoke(state: State, task: Task, *, counts: bool) -> None:
     run = transitions.run_of(state, task)
     assert run.leased_at_ms is not None, "a running task must have a lease start time"
     drops = _drops_before(run) if counts else 0
-    # A younger lease may still be on its way. After a drop it gets longer, because a worker that
+    # A recent lease may still be on its way. After a drop it gets more time, because a worker that
     # stalls again and again sends each heartbeat before it reads the lease that has been waiting.
-    if run.leased_at_ms + (state.lease_ms if drops else state.heartbeat_ms) > state.now.cluster_ms:
+    grace_ms = state.lease_ms if drops else state.heartbeat_ms
+    if run.leased_at_ms + grace_ms > state.now.cluster_ms:
         return
     if drops + 1 == DROPS_MAX and not ends_cancelled(task, run):
         worker = leases.take_back(state, task)

@@ -96,18 +96,15 @@ def isolate(state: State) -> None:
             stuck.append(groups)
         elif sub_queues[at].tasks.first is not None:
             heappush(sort_keys, (_first_sort_key(sub_queues[at]), at))
-    _release_others(
-        state, [groups for groups in stuck + limited if _may_run_another(state, groups)]
-    )
+    awaiting = [groups for groups in stuck + limited if _may_run_another(state, groups)]
+    _release_others(state, awaiting)
 
 
 def free_worker(state: State, groups: list[WorkerGroup]) -> Worker | None:
     """Choose an idle worker to run the next suspect task.
 
-    Returns None if no worker is free, or if the maximum number of workers are already running
-    suspects.
-
-    Reserved workers go first, then those that have gone longest without a new task.
+    Reserved workers go first, then those that have gone longest without a new task. Returns None if
+    no worker is free, or if the maximum number of workers are already running suspects.
     """
     if not _may_run_another(state, groups):
         return None
@@ -163,9 +160,8 @@ def _release_others(state: State, awaiting: list[list[WorkerGroup]]) -> None:
     reserved = state.groups.reserved
     for number in sorted(reserved):
         group = state.groups.of_worker[number]
-        if not any(group in groups for groups in awaiting) and not _runs_one(
-            state, reserved[number]
-        ):
+        is_awaited = any(group in groups for groups in awaiting)
+        if not is_awaited and not _runs_one(state, reserved[number]):
             state.groups.release(reserved[number])
 
 

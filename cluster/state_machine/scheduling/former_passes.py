@@ -1,8 +1,9 @@
-"""The scheduler's passes before `ONE_ORDER_FROM`. Released rules never change.
+"""The scheduler's passes in the rule versions before `ONE_ORDER_FROM`. Released rules never change.
 
-Their order depends on which sources have changed, and on the thresholds of the indexes. The task
-with the lowest sort key goes first. But of a queue with tenants, only the task whose turn it is
-takes part. A worker group chooses among its own queues.
+A *source* is a sub-queue, a worker group or a pool that may have a task to lease. The order of
+leases depends on which sources have changed, and on the thresholds of the indexes. The task with
+the lowest sort key goes first. But in a queue with tenants, only the task of the tenant whose turn
+it is competes. A worker group chooses among its own queues.
 """
 
 from __future__ import annotations
@@ -111,7 +112,7 @@ class _Agenda:
         self._items: list[Source | LimitLine | _Turns] = []
         self._heap: _Heap = []
         self._turns: dict[Queue, _Turns] = {}
-        self._taken = 0
+        self._taken = 0  # The position in `_items` of the source that was taken last.
         self._add(lines)
         self._add(sources)
 
@@ -150,7 +151,7 @@ class _Agenda:
         return sub_queue
 
     def _could_start(self, sub_queue: SubQueue) -> bool:
-        """Only then may the other tenants wait for its task, which would else keep its turn."""
+        """Whether the next task could start. If not, other tenants must not wait behind it."""
         task = sub_queue.next_task()
         assert task is not None, "a sub-queue that is ready to be served must have a task"
         return savings.has_worker(sub_queue, with_slot=True) and not (
@@ -192,21 +193,15 @@ class _Agenda:
             self._push(self._key_of(sub_queue), at, sub_queue.queue, sub_queue.sort_key or 0)
 
     def _key_of(self, sub_queue: SubQueue) -> int | None:
-        return (
-            sub_queue.order
-            if self._state.machine_version >= TENANT_TURNS_FROM
-            else sub_queue.sort_key
-        )
+        has_turns = self._state.machine_version >= TENANT_TURNS_FROM
+        return sub_queue.order if has_turns else sub_queue.sort_key
 
     def _push(self, key: int | None, at: int, queue: Queue | None, sort_key: int) -> None:
-        """List an item. If it waits for its turn, its queue is looked at by *sort_key*."""
+        """Add an item to the heap, or to the `_Turns` of its queue, which sort by *sort_key*."""
         if key is None:
             return
-        if (
-            queue is None
-            or queue.tenants is None
-            or self._state.machine_version < TENANT_TURNS_FROM
-        ):
+        has_turns = self._state.machine_version >= TENANT_TURNS_FROM
+        if queue is None or queue.tenants is None or not has_turns:
             heappush(self._heap, (key, at))
             return
         turns = self._turns.get(queue)

@@ -1,8 +1,8 @@
-"""Hides task lists whose first task must wait although it has a worker and its limits have room.
+"""Hides task lists whose first task must wait, although it has a free worker and free units.
 
-Such a task yields to a saving (`flow_control/savings.py`), or waits for room for its notification
-or for the outcomes of a batch. Almost any command can end that, so lists are hidden only within a
-scheduler pass.
+Such a task *yields* to an earlier task for which the units are saved (`flow_control/savings.py`).
+Or it waits for space for its notification, or for the outcomes of a batch. Almost any command can
+end such a wait, so lists are hidden only within a scheduler pass.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.state import State
 
 
 class _Yielding:
-    """The lists that yield to one saver with equal claims, and its place when the first did."""
+    """The lists with equal claims that yield to one saver, and the saver's place at that time."""
 
     __slots__ = ("claim", "lists", "place", "saver")
 
@@ -33,7 +33,7 @@ class _Yielding:
         self.lists: list[TaskList] = []
 
     def goes_on(self, state: State) -> bool:
-        """Whether all must still wait. A lease never moves them forward, but may move the saver."""
+        """Whether the lists must still wait. A lease may move the saver, but not them forward."""
         saver = self.saver
         is_there = saver.status is PENDING and _place_of(saver) == self.place
         return is_there and saver_search.still_saves(state, saver, self.claim)
@@ -47,11 +47,11 @@ class HiddenLists:
     def __init__(self, state: State) -> None:
         self._state = state
         self._yielding: dict[tuple[Task, Limiter, int, int], _Yielding] = {}
-        self._others: list[TaskList] = []  # Those whose reason has no quick check.
+        self._others: list[TaskList] = []  # The hidden lists whose reason has no quick check.
         self.findings = Findings()
 
     def hide_for_notifications(self, task: Task) -> None:
-        """Hide the list of a task whose notification has no room."""
+        """Hide the list of a task whose notification would not fit."""
         _hide(list_of(task), self._others)
 
     def hide_for_reports(self, task: Task) -> None:
@@ -109,9 +109,9 @@ class HiddenLists:
 
 
 def with_room(state: State, task: Task) -> Task | None:
-    """*task*, unless its notification has no room.
+    """The task to lease when *task* is next: *task* itself, unless its notification would not fit.
 
-    Then it is the notification for which *task* waits, if that is behind it in the same list.
+    In that case, return the notification that *task* waits for if it is in the same list, or None.
     """
     if task.spec.notify is None or not notification_room.holds_back(state, task):
         return task

@@ -84,9 +84,7 @@ def _partitions(state: State) -> Iterator[str]:
         yield from _pools(partition)
         for (type_, *_), apart in partition.suspects.items():
             yield from _tasks(partition, apart, type_, is_apart=True)
-    if sum(len(partitions) for partitions in state.ready.by_queue.values()) != len(
-        state.ready.partitions
-    ):
+    if sum(map(len, state.ready.by_queue.values())) != len(state.ready.partitions):
         yield "the index by queue contains a removed queue partition"
 
 
@@ -144,9 +142,8 @@ def _pools(partition: QueuePartition) -> Iterator[str]:
         yield f"queue partition {partition.key}: its pools do not match its worker groups"
     for pool in partition.pools.values():
         teams = dict.fromkeys(pool.groups.values())
-        if teams.keys() != pool.teams.places.keys() or pool.groups != {
-            group: team for team in teams for group in team.places
-        }:
+        team_by_group = {group: team for team in teams for group in team.places}
+        if teams.keys() != pool.teams.places.keys() or pool.groups != team_by_group:
             yield f"queue partition {partition.key}: its teams do not match its worker groups"
         places = [place for each in (pool.teams, *teams) for place in each.places.values()]
         for place in places:
@@ -176,9 +173,8 @@ def _sub_queues(partition: QueuePartition) -> Iterator[str]:
 def _lanes(partition: QueuePartition, sub_queue: LimitedSubQueue, type_: str) -> Iterator[str]:
     name = f"sub-queue {type_} of {partition.key}"
     lanes = [lane for lane in sub_queue.lanes.values() if lane not in sub_queue.grouped]
-    if sorted([lane for lane in lanes if lane.sort_key is not None], key=by_order) != list(
-        sub_queue.in_order
-    ):
+    open_lanes = [lane for lane in lanes if lane.sort_key is not None]
+    if sorted(open_lanes, key=by_order) != list(sub_queue.in_order):
         yield f"{name}: its order does not match its lanes"
     if dict.fromkeys([lane for lane in lanes if lane.sort_key is None]) != sub_queue.closed:
         yield f"{name}: its closed lanes are not those that it lists"
@@ -200,18 +196,14 @@ def _tasks(
     """The tasks in a `SubQueue` or `Lane` are sorted, and no task is in the wrong list."""
     name = f"sub-queue {type_} of {partition.key}"
     tasks = list(task_list.tasks)
-    is_ranked = task_list not in partition.outdated and not (
-        isinstance(task_list, Lane) and task_list.group
-    )
+    is_grouped = isinstance(task_list, Lane) and task_list.group is not None
+    is_ranked = task_list not in partition.outdated and not is_grouped
     sort_keys = [task.sort_key for task in tasks]
     if sort_keys != sorted(sort_keys):
         yield f"{name} is not sorted by sort key"
-    is_hidden = is_apart or (
-        isinstance(task_list, Lane) and task_list.group is None and task_list.is_hidden
-    )
-    if not tasks or task_list.sort_key != (
-        None if is_hidden or task_list.closed_limiters else sort_keys[0]
-    ):
+    is_hidden = is_apart or (isinstance(task_list, Lane) and not is_grouped and task_list.is_hidden)
+    is_closed = is_hidden or task_list.closed_limiters != 0
+    if not tasks or task_list.sort_key != (None if is_closed else sort_keys[0]):
         yield f"{name}: its sort key differs from its first task's"
     elif (
         task_list.sort_key is not None
@@ -260,10 +252,11 @@ def _groups(state: State) -> Iterator[str]:
             yield f"worker group {profile} has the wrong number of blocked slots"
         if sorted(available[profile], key=by_load) != list(group.available):
             yield f"worker group {profile}: wrong list of available members"
+        queues, _, tags, _ = profile
         served = [
             partition.key
             for partition in state.ready.partitions.values()
-            if partition.key[0] in profile[0] and all(tag in profile[2] for tag in partition.key[1])
+            if partition.key[0] in queues and all(tag in tags for tag in partition.key[1])
         ]
         if sorted(served) != sorted(partition.key for partition in group.partitions):
             yield f"worker group {profile} has the wrong queue partitions"
@@ -275,8 +268,9 @@ def _nodes(state: State) -> Iterator[str]:
     """Each `WorkerNode` lists exactly the worker groups connected to it, and is never empty."""
     groups_of: defaultdict[str, dict[Profile, WorkerGroup]] = defaultdict(dict)
     for profile, group in state.groups.by_profile.items():
-        groups_of[profile[3]][profile] = group
-        if state.groups.nodes.get(profile[3]) is not group.node or group.node.id != profile[3]:
+        *_, node_id = profile
+        groups_of[node_id][profile] = group
+        if state.groups.nodes.get(node_id) is not group.node or group.node.id != node_id:
             yield f"worker group {profile} has the wrong node"
     for id_, node in state.groups.nodes.items():
         if node.groups != groups_of[id_] or not node.groups:

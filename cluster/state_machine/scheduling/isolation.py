@@ -5,8 +5,9 @@ It blames no task: `tasks/suspects.py` does.
 A suspect runs beside ordinary tasks, and competes with them for slots in the usual order. It needs
 a worker on which its own `Run.suspects_max`, and that of each suspect there, allow one more.
 
-A task on trial needs a worker without suspects. That worker is *reserved*: it gets no other tasks
-for `RESERVED_MS`. If no worker is idle, a busy one is reserved, and the trial begins when its tasks
+A task that was the only suspect on a lost worker is *on trial*, and its `suspects_max` is 0. It
+needs a worker without suspects. That worker is *reserved*: it gets no other tasks for
+`RESERVED_MS`. If no worker is idle, a busy one is reserved, and the trial begins when its tasks
 have ended, or beside them after `DRAIN_MS`. Of the workers that can run a task, only one is
 reserved at a time. When a reservation ends, ordinary tasks get the worker's slots first.
 """

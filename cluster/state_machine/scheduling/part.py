@@ -69,7 +69,9 @@ QUEUES = Part(
     bytes_used=None,
 )
 
-_QUEUES_UNCOUNTED = 64  # Released versions allow no more, and their snapshots stay as they are.
+# `_worker_bytes` ignores this many queues of a worker. Released versions allow no more, so their
+# snapshots are still split into the same batches.
+_QUEUES_UNCOUNTED = 64
 _WORKERS = Layout(
     Worker,
     last={2: "newest_token", 3: "ahead", 4: "takes_large", 8: "batching", 9: "is_stopping"},
@@ -87,11 +89,11 @@ def _worker_bytes(worker: Worker) -> int:
     """About the size of the fields that may be large."""
     names = worker.types + worker.queues[_QUEUES_UNCOUNTED:]
     offered = len(worker.ahead) + len(worker.batching)
+    # A lease's token and task id take about 50 bytes. Each offered type is counted with 255.
     return 50 * len(worker.leases) + 255 * offered + sum(map(len, names))
 
 
 def _dump_workers(state: State, tables: Tables) -> Contents:
-    # A token and a UUID take about 50 bytes.
     for some in batches(tables.roster, _worker_bytes):
         yield _WORKERS.columns(
             state,

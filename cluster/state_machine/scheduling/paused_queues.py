@@ -11,8 +11,7 @@ from quorate.cluster.state_machine.scope import (
 )
 from quorate.cluster.state_machine.state import State
 
-# The maximum number of paused queues. A limit is needed because a paused queue takes
-# memory even if it has no tasks.
+# The number of paused queues is limited, because each takes memory even if it has no tasks.
 PAUSED_MAX = 10_000
 
 
@@ -48,10 +47,9 @@ def resume(state: State, command: ResumeQueue) -> PauseChanged | Refused:
     if queue is None or not queue.is_paused:
         return PauseChanged(command.queue, is_paused=False, is_duplicate=True)
 
-    key = queue.name
     queues.set_paused(queue, is_paused=False)
-    state.ready.set_paused(key, is_paused=False)
-    state.groups.look_again(state.groups.by_queue.get(key, ()))
+    state.ready.set_paused(queue.name, is_paused=False)
+    state.groups.look_again(state.groups.by_queue.get(queue.name, ()))
     state.emit_cluster_event("queue_resumed", queue=queue.name)
     queues.close_if_idle(queue)
     return PauseChanged(command.queue, is_paused=False, is_duplicate=False)

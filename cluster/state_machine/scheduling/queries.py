@@ -1,4 +1,4 @@
-"""Queries about workers and queues, and their answers."""
+"""Queries about workers and queues, and their results."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ class WorkerView(NamedTuple):
     takes_large: bool = False
     replay: int = FIRST_REPLAY
     is_round_robin: bool = False
-    slots_used: int = 0  # A batch uses one.
+    slots_used: int = 0  # A batch uses one slot.
 
     @property
     def current_tasks(self) -> tuple[str, ...]:
@@ -148,7 +148,7 @@ def held_leases(state: State, query: HeldLeases) -> tuple[HeldLease, ...]:
 class WorkerLeases(Query[tuple[Lease, ...]]):
     """Like `HeldLeases`, with all that the worker needs to run the tasks.
 
-    The answer ends with the lease that takes the stored bodies beyond *bytes_max*.
+    The result ends with the first lease at which the stored bodies exceed *bytes_max* in total.
     """
 
     worker_id: str
@@ -165,7 +165,7 @@ def worker_leases(state: State, query: WorkerLeases) -> tuple[Lease, ...]:
         return ()
     wanted = leases.newer(worker, query.above)
     if (skips := query.skips) is not None:
-        wanted = [each for each in wanted if not skips(each[0])]
+        wanted = [(token, task_id) for token, task_id in wanted if not skips(token)]
     return leases.with_bodies(state, worker, wanted, query.bytes_max)
 
 
@@ -253,9 +253,8 @@ def list_live_queues(state: State, query: ListLiveQueues) -> tuple[QueueView, ..
         is_used = queue.is_paused or any(counts[status] for status in WAITING)
         return not (is_served or has_work), not (has_work or is_used), queue.name
 
-    return tuple(
-        [_queue(state, each) for each in nsmallest(query.limit, state.tables.queues, rank)]
-    )
+    queues = nsmallest(query.limit, state.tables.queues, rank)
+    return tuple([_queue(state, queue) for queue in queues])
 
 
 def _running(state: State, task: Task) -> RunningTask:

@@ -7,7 +7,7 @@ from quorate.cluster.state_machine.state import State
 
 
 def count(state: State, worker: Worker, change: int) -> None:
-    """*change* is 1 when a worker becomes active, and -1 when it stops being so."""
+    """Count a worker that becomes active (*change* is 1) or stops being active (-1)."""
     if not worker.is_round_robin:
         return
     counts = state.tables.queues.turns.round_robin
@@ -20,7 +20,7 @@ def count(state: State, worker: Worker, change: int) -> None:
 
 
 def _line_up_anew(state: State, queue: str) -> None:
-    """A queue that takes turns has a line of its own at a limiter."""
+    """Re-sort the queue's waiters. A limiter has a separate line for a queue that takes turns."""
     for partition in state.ready.by_queue.get(queue, ()):
         for waiter in (partition, *partition.every()):
             waiter.keep_in_line()

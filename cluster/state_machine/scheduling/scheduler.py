@@ -75,8 +75,8 @@ def _skip_pass(state: State) -> None:
 def _serve_next(state: State, token_max: int) -> bool:
     """Do a part of the pass. Return False if it must stop.
 
-    After most commands, only one sub-queue or worker group has changed. It knows the next task,
-    unless tasks may have to wait although their limits have room.
+    After most commands, only one sub-queue or worker group has changed. It yields the next task
+    without an `Agenda`, unless tasks may have to wait despite free units (see `hidden_lists.py`).
     """
     fresh, flow = state.groups.fresh, state.flow
     if len(fresh) != 1 or flow.opening:
@@ -99,13 +99,16 @@ def _serve_next(state: State, token_max: int) -> bool:
 
 
 def _serve_agenda(state: State, token_max: int) -> bool:
-    """Lease until no task can start, an expiry or a batch. Return False if the pass must stop."""
-    agenda, units_left, may_go_on = Agenda(state), state.units_left, True
+    """Lease until no task can start, one expires, or a batch begins. False ends the pass."""
+    agenda = Agenda(state)
+    units_left = state.units_left
+    may_go_on = True
     # An expiry can make other tasks pending, of which the agenda does not know.
     while may_go_on and units_left == state.units_left and (sub_queue := agenda.next_sub_queue()):
         worker = assignments.least_loaded(sub_queue)
         assert worker is not None, "a task that can start must have a worker"
-        task, may_go_on = _next_task(state, sub_queue), state.newest_token < token_max
+        task = _next_task(state, sub_queue)
+        may_go_on = state.newest_token < token_max
         if may_go_on and _may_take_hidden(state, task, worker):
             agenda.close()
             return assignments.assign(state, task, sub_queue, worker)
@@ -115,7 +118,10 @@ def _serve_agenda(state: State, token_max: int) -> bool:
 
 
 def _may_take_hidden(state: State, task: Task, worker: Worker) -> bool:
-    """A batch takes tasks from hidden lists. So does an expiry that makes a workflow urgent."""
+    """Whether serving *task* may take tasks from hidden lists, so that these must be shown first.
+
+    A batch does that, and so does an expiry that makes a workflow urgent.
+    """
     return assignments.may_begin_batch(task, worker) or (
         state.machine_version >= URGENCY_FROM and transitions.is_expired(state, task)
     )
@@ -192,9 +198,8 @@ def _may_wait_in_worker(state: State, task: Task, takes_timeouts: bool = False) 
     if task.has_key and (state.machine_version < KEYS_AHEAD_FROM or keys.is_awaited(task)):
         return False
     run = task.run
-    # A task whose last worker was lost may have caused the crash. Do not prefetch it. Prefetched
-    # tasks are never suspected of crashing a worker, so a second crash would not be attributed to
-    # it.
+    # A task whose last worker was lost may have caused the crash. Prefetched tasks are never
+    # suspected of crashing a worker, so a second crash would not be attributed to it.
     if run is not None and (run.late_token is not None or run.unstarted_by):
         return False
     if task.expires_at_ms is not None and task.expires_at_ms <= state.now.wall_ms + AHEAD_EXPIRY_MS:

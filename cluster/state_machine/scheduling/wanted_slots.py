@@ -1,7 +1,8 @@
 """Counts the slots that a queue could use now: its running tasks, and those that lack a worker.
 
-It only reads the scheduler's indexes, and looks at no worker. Each queue is counted as if it got
-all free units of its limits. An autoscaler stops the last worker at 0, so a doubt counts as 1.
+The count only reads the scheduler's indexes, and examines no worker. Each queue is counted as if it
+got all free units of its limits. An autoscaler stops the last worker at 0, so if it is unclear
+whether a queue needs a slot, the count is 1.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 
-LOOKS_MAX = 5_000  # At how many lists of tasks one query looks, in all its queues together.
+LOOKS_MAX = 5_000  # How many lists of tasks one query visits, in all its queues together.
 
 T = TypeVar("T")
 
@@ -54,9 +55,9 @@ def _count_wanted_slots(state: State, query: CountWantedSlots) -> dict[str, int]
 
 @dataclass(frozen=True, slots=True)
 class CountMissingSlots(Query[dict[str, int]]):
-    """For how many more slots each of these queues had tasks after the last log entry.
+    """How many more slots each of these queues could have used right after the last log entry.
 
-    At a later time, a rate could always start a task, although a worker is free.
+    A later time is not used: by then a rate may allow a start, although no worker is missing.
     """
 
     queues: tuple[str, ...]
@@ -72,7 +73,7 @@ def _in_each(
 ) -> dict[str, int]:
     by_name = state.tables.queues.by_name
     queues = [by_name[name] for name in query.queues if name in by_name]
-    # Short queues come first, and leave the rest of their share of the looks to the long ones.
+    # Short queues come first, and leave the rest of their share of the visits to the long ones.
     queues.sort(key=lambda queue: queue.by_status[PENDING])
     slots, looks = dict.fromkeys(query.queues, 0), LOOKS_MAX
     for done, queue in enumerate(queues):
@@ -118,7 +119,7 @@ class _Count:
             yield item
 
     def _starts_in(self, waiter: Waiter) -> int:
-        """Lists that a limit blocks are in no `in_order`, so they cost nothing."""
+        """The slots that the waiter's tasks could fill. Lists that limits block are not visited."""
         parts: Iterable[Waiter]
         if isinstance(waiter, QueuePartition):
             parts = chain(waiter.in_order, waiter.suspects.values())
@@ -164,7 +165,7 @@ class _Count:
     def _waits_for_other_queues(self) -> bool:
         """Whether a task waits only for limits whose units other queues may take again and again.
 
-        Such a limit may never be seen with room, and a task without a worker never gets its turn.
+        Such a limit may never be seen with free units, and a task needs a worker to get its turn.
         """
         for task_list in self._lists_with_limits():
             limiters = self._state.flow.limiters_of(first_of(task_list).spec)

@@ -117,7 +117,7 @@ def _members(state: State) -> Iterator[str]:
 
 
 def _running_suspects(state: State) -> Iterator[str]:
-    """No worker holds more suspects than these allow. In version 3, a suspect runs alone."""
+    """No worker holds more suspects than they allow. In version 3, a suspect runs alone."""
     expected: dict[int, dict[int, int]] = {}
     for worker in state.all_workers():
         tasks = state.tables.tasks

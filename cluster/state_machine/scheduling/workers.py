@@ -179,7 +179,7 @@ def offer(state: State, command: Offer) -> Offered | Refused:
             if state.machine_version >= TIMEOUTS_PREFETCHED_FROM:
                 worker.ahead_timeouts = command.ahead_timeouts
             if state.machine_version >= BATCH_HANDLERS_FROM:
-                worker.batching = {each[0]: Batching(*each[1:]) for each in command.batching}
+                worker.batching = {row[0]: Batching(*row[1:]) for row in command.batching}
                 batches.end_unbatched(state, (worker,))
             state.bytes_used += sizes.ahead_bytes(worker)
         if command.slots > 0 and state.machine_version >= WHOLE_LEASES_FROM:
@@ -208,7 +208,8 @@ def heartbeat(state: State, command: Heartbeat) -> Renewed | Refused:
     if isinstance(worker, Refused):
         return worker
     state.groups.move(worker, command.node, state.ready)
-    worker.last_heartbeat_ms, was_silent = state.now.wall_ms, worker.is_silent
+    worker.last_heartbeat_ms = state.now.wall_ms
+    was_silent = worker.is_silent
     leases.renew(state, worker)
     if not command.names_leases:
         return Renewed((), (), drain=worker.status is WorkerStatus.DRAINING)

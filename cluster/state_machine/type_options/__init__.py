@@ -1,1 +1,1 @@
-"""The default options of task types, which workers state."""
+"""The default options of task types, which workers declare when they register."""

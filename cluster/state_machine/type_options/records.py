@@ -24,8 +24,7 @@ from quorate.cluster.state_machine.new_task import (
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import sizes
 
-# The memory limit for the options of all types together. If it is exceeded, the oldest options are
-# removed.
+# The memory limit for the options of all types together. Beyond it, the oldest are removed.
 BYTES_MAX = 8 << 20
 QUEUE_LEFT_OUT: Final = LEFT_OUT_BITS["queue"]
 NOTIFY_LEFT_OUT: Final = LEFT_OUT_BITS["notify"]
@@ -108,10 +107,10 @@ class OptionsByType:
         return self.queue_of(spec) == (own or DEFAULT_QUEUE)
 
     def hidden_option(self, spec: TaskSpec, visible: Patterns) -> str | None:
-        """The option that a submitter with the queues *visible* must not take from the type.
+        """The option of the type that a submitter who sees only *visible* queues must not inherit.
 
-        In its own queue, a type does what its options say. In any other, it must not notify a
-        hidden queue, and it keeps its `meta` to itself if its options name a hidden queue.
+        A task in the type's default queue inherits all options. In another queue, it must not
+        inherit a `notify` to a hidden queue, nor the `meta` of options that name a hidden queue.
         """
         options = self._by_type.get(spec.type)
         if options is None or not (options.notify or options.meta) or self.is_in_own_queue(spec):
@@ -151,7 +150,7 @@ def _with_options(spec: TaskSpec, options: TypeOptions) -> TaskSpec:
     values: list[Any] = list(spec)
     policy: list[Any] = list(spec.policy)
     for bit, is_in_policy, position in _PLACES:
-        value = options[bit.bit_length()]
+        value = options[bit.bit_length()]  # The bits are in the order of the fields after `type`.
         if value is not None and spec.left_out & bit:
             (policy if is_in_policy else values)[position] = value
     values[POLICY] = _new(Policy, policy)

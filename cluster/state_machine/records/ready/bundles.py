@@ -2,11 +2,11 @@
 
 Tasks with `{"shared": 1, "host-N": 1}` have a sub-queue for each host. If each of these waited for
 `shared` by itself, every lease would close and reopen all of them. Instead, they are members of one
-`Bundle`, which waits for the limits that they have in *common*. A member waits only for its others.
+`Bundle`, which waits for the limits that they have in *common*. A member waits only for the rest.
 
 A limit becomes common when `BUNDLED_MIN` sub-queues of a type name it, and stays so until none of
-them does. That depends on the past. Before `ONE_ORDER_FROM` it affects decisions, so
-snapshots of those rules store which limits are common.
+them does. So the common limits depend on earlier events. Before `ONE_ORDER_FROM` they affect
+decisions, so snapshots of those rules store them.
 """
 
 from __future__ import annotations
@@ -64,10 +64,10 @@ class Bundles:
         return common, sum([units for _, units in sub_queue.limits])
 
     def _join(self, sub_queue: LimitedSubQueue) -> None:
-        key = self.key_of(sub_queue)
-        bundle = self.by_key.get(key)
+        common, demand = self.key_of(sub_queue)
+        bundle = self.by_key.get((common, demand))
         if bundle is None:
-            bundle = self.by_key[key] = Bundle(sub_queue, key[0], key[1])
+            bundle = self.by_key[common, demand] = Bundle(sub_queue, common, demand)
             self._flow.attach(bundle, self._flow.shared_limiters(bundle.limits))
         bundle.size += 1
         sub_queue.bundle = bundle
@@ -91,7 +91,7 @@ class Bundles:
 
 
 def bundle_new(flow: FlowControl, sub_queue: LimitedSubQueue) -> list[LimitedSubQueue]:
-    """Bundle a sub-queue that is in no bundle, if its type has many. Return as `Bundles.add`."""
+    """Bundle a new sub-queue, if its type has many. Return those whose bundle has changed."""
     partition = sub_queue.partition
     bundles = partition.bundles.get(sub_queue.type)
     if bundles is not None:

@@ -1,6 +1,7 @@
-"""The pending items that wait for their batch to fill. The scheduler does not see them.
+"""The *items* (tasks that run in batches) that are *gathering*: waiting for their batch to fill.
 
-This is only an index of `Item` records. `scheduling/batches.py` decides which items wait.
+They are pending, but the scheduler does not see them. This module is only an index of `Item`
+records. `scheduling/batches.py` decides which items wait.
 """
 
 from __future__ import annotations
@@ -9,8 +10,8 @@ from quorate.cluster.state_machine.records.ready.sub_queues import PartitionKey
 from quorate.cluster.state_machine.records.tasks import Task, item_of
 from quorate.cluster.state_machine.sorted_records import Ordered
 
-GroupKey = tuple[PartitionKey, str, str | None]  # With the type and the tenant.
-TypeKey = tuple[str, str]
+GroupKey = tuple[PartitionKey, str, str | None]  # Partition, type and tenant.
+TypeKey = tuple[str, str]  # Queue and type.
 
 
 def type_of(task: Task) -> TypeKey:
@@ -31,7 +32,7 @@ class Gathering:
     def __init__(self) -> None:
         self.groups: dict[GroupKey, dict[Task, None]] = {}
         self.by_deadline: Ordered[Task] = Ordered(_deadline)
-        # By first token, for each batch that `is_ending`: the `type_of` its items, and its size.
+        # The type and size of each batch whose outcomes are arriving, by `Item.first_token`.
         self.ending: dict[int, tuple[TypeKey, int]] = {}
 
     def group_of(self, task: Task, *, is_per_tenant: bool) -> dict[Task, None]:

@@ -1,4 +1,8 @@
-"""Which of several sub-queues a worker serves next, if tenants, weights or started work count."""
+"""Which of several sub-queues a worker serves next, if tenants, weights or started work count.
+
+*Started work* is the children of workflows, and the tasks that have steps. This module implements
+steps 4 to 6 of the rule in `docs/internals/scheduler.md`.
+"""
 
 from __future__ import annotations
 
@@ -77,7 +81,7 @@ def _may_replace(started: SubQueue, chosen: SubQueue) -> bool:
 
 
 def _has_turn(sub_queue: SubQueue, found: list[SubQueue]) -> bool:
-    """Whether no other tenant comes first in its queue. Those of equal rank have equal rights."""
+    """Whether no tenant of the sub-queue's queue has a lower rank than the sub-queue's tenant."""
     return all(_rank(sub_queue) <= _rank(each) for each in found if each.queue is sub_queue.queue)
 
 
@@ -93,13 +97,14 @@ def _first_by_weight(found: list[SubQueue]) -> SubQueue:
         task = sub_queue.next_task()
         assert task is not None, "a sub-queue that is ready to be served must have a task"
         level, served, key = weighted_order(task)
+        # The first difference that is not zero decides, as in a comparison of tuples.
         if sub_queue is best or (level - best_level or served - best_served or key - best_key) < 0:
             best, best_level, best_served, best_key = sub_queue, level, served, key
     return best
 
 
 def _round_robin_order(sub_queue: SubQueue) -> tuple[int, int, int]:
-    """Counters below the clock stay apart, because other workers may advance the clock quickly."""
+    """Unlike `weighted_order`, this ignores the clock, which other workers may advance quickly."""
     task = sub_queue.next_task()
     assert task is not None, "a sub-queue that is ready to be served must have a task"
     return -task.spec.priority, sub_queue.queue.served, task.sort_key

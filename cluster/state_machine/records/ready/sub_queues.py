@@ -95,7 +95,7 @@ class SubQueue(TaskList):
         return self.queue.tenants is None and self.partition.started_priority is None
 
     def queue_of_turns(self) -> Queue | None:
-        """Its queue, if its tasks wait for turns and do not take those of other tasks."""
+        """The queue, if it is shared fairly and these tasks are not started work; else None."""
         has_turns = self.queue.is_shared_fairly and self.partition.started_priority is None
         return self.queue if has_turns else None
 
@@ -146,14 +146,12 @@ class Lane(TaskList):
     def __init__(self, sub_queue: LimitedSubQueue, tenant: str | None) -> None:
         super().__init__(sub_queue.queue, tenant)
         self.sub_queue = sub_queue
-        self.group: TenantGroup | None = (
-            None  # If set, it lists this lane in place of the sub-queue.
-        )
+        self.group: TenantGroup | None = None  # If set, the lane is sorted there instead.
         self.bundled_in: TenantBundle | None = None
 
     @property
     def is_hidden(self) -> bool:
-        """Whether its `TenantBundle` hides it. In a group, it then still has a `sort_key`."""
+        """Whether the lane's `TenantBundle` hides it. A hidden lane in a group keeps `sort_key`."""
         first = self.tasks.first
         return (
             self.bundled_in is not None
@@ -180,7 +178,10 @@ class Lane(TaskList):
         return self.sub_queue.queue_of_turns()
 
     def place(self) -> None:
-        """Sort this lane among those of its tenant or of its sub-queue, whichever has more."""
+        """Sort this lane into its sub-queue, or into a `TenantGroup` if that saves work.
+
+        A group is used in a bundle, if the tenant has more lists than the sub-queue has lanes.
+        """
         sub_queue, turn = self.sub_queue, self.turn
         if self.group is not None:
             self.group.remove(self)
@@ -244,7 +245,7 @@ class LimitedSubQueue(SubQueue):
         return self if self.bundle is None else self.bundle
 
     def best(self) -> SubQueue | None:
-        # A member does not know whether the common limits are open.
+        # A member of a bundle does not know whether the common limits are open.
         return super().best() if self.bundle is None else None
 
     def refresh(self) -> None:
@@ -300,7 +301,7 @@ class LimitedSubQueue(SubQueue):
 
 
 class TenantGroup(Waiter):
-    """Lanes of one tenant in a bundle: those of its blocked members, or those of the others.
+    """One tenant's lanes in a bundle: either those in blocked sub-queues, or all the others.
 
     A tenant's rank changes with each of its tasks that starts. That moves only the group, because
     the order of its lanes stays the same. Whether a lane is in a group affects no decision.
@@ -351,7 +352,7 @@ class TenantGroup(Waiter):
         self.turn.note_sorted(self, self.bundle.partition, self.sort_key)
 
 
-BundleEntry = LimitedSubQueue | TenantGroup  # Its `in_order` are open lanes in scheduling order.
+BundleEntry = LimitedSubQueue | TenantGroup  # Both have their open lanes in `in_order`.
 
 
 class Bundle(SubQueue):
@@ -424,7 +425,7 @@ class QueuePartition(Waiter):
         self.key = key
         self.started_priority: int | None = key[2] if key[2:] else None
         self.is_urgent: bool = len(key) > 3
-        self.is_main = key[1:] == ((),)  # Each queue has one partition of new tasks without tags.
+        self.is_main = key[1:] == ((),)  # Whether it has the new tasks that require no tags.
         self.is_paused = is_paused  # Whether the queue is paused, so that no task is leased.
         self.sub_queues: dict[str, SubQueue] = {}  # By type.
         self.limited: dict[str, dict[Limits, LimitedSubQueue]] = {}  # By type and limits.

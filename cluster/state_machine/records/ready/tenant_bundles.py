@@ -1,8 +1,9 @@
 """Lets the lanes of one tenant in a bundle wait together for the limits of that tenant.
 
-A tenant with tasks for many hosts has a lane for each host. If each lane waited for the tenant's
-limiter by itself, that limiter would close and reopen all of them. Instead, one `TenantBundle`
-waits for the queue's per-tenant limits and for the bundle's. A lane waits only for its other ones.
+If tasks name one limit for each host (see `bundles.py`), a tenant has a lane for each host. If each
+lane waited for the tenant's limiter by itself, that limiter would close and reopen all of them.
+Instead, one `TenantBundle` waits for the per-tenant limits of the queue and of the bundle. A lane
+waits only for its remaining per-tenant limits.
 """
 
 from __future__ import annotations
@@ -27,13 +28,13 @@ class TenantBundle(TaskList):
         self.bundle = bundle
         self.size = 0  # The number of its lanes.
         self.loose: dict[Lane, None] = {}  # Its lanes that are in no group.
-        self.yields_from = 0  # While it yields, the lanes before this sort key stay visible.
+        self.yields_from = 0  # While `is_yielding`, the lanes before this sort key stay visible.
 
     def offered_in(self) -> SubQueue:
         return self.bundle
 
     def hides(self, sort_key: int) -> bool:
-        """Whether it keeps the lane with this next task from the scheduler."""
+        """Whether a lane whose next task has this *sort_key* is hidden from the scheduler."""
         return self.closed_limiters > 0 or (self.is_yielding and sort_key >= self.yields_from)
 
     def note_placed(self, lane: Lane) -> None:
@@ -53,8 +54,9 @@ class TenantBundle(TaskList):
         return [group for group in found if group is not None]
 
     def refresh(self) -> None:
-        for group in self.groups() if self.size > len(self.loose) else []:
-            group.refresh()
+        if self.size > len(self.loose):
+            for group in self.groups():
+                group.refresh()
         for lane in list(self.loose):
             lane.refresh()
 
@@ -65,7 +67,7 @@ def attach_lane(flow: FlowControl, lane: Lane) -> None:
     former, joined = lane.bundled_in, _bundle_for(flow, lane)
     limiters = flow.tenant_limiters(lane.queue, lane.tenant, sub_queue.limits)
     if joined is not None:
-        limiters = tuple([each for each in limiters if joined not in each[0].waiters])
+        limiters = tuple([pair for pair in limiters if joined not in pair[0].waiters])
     flow.attach(lane, limiters)
     if joined is former:
         return

@@ -82,9 +82,9 @@ class Walk:
         self._order = order
         self._changes = order.changes
         self._tenants: Iterator[Tenant] = iter(order.tenants.records if only is None else [only])
-        # For each tenant that was reached: its next list's order, that list, and its later lists.
+        # For each tenant visited so far: its next list's order, that list, and its later lists.
         self._heap: list[tuple[int, TaskList, Iterator[TaskList]]] = []
-        self._newest: Tenant | None = None
+        self._newest: Tenant | None = None  # The tenant that was added to the heap last.
         self._reach_tenant()
 
     @property

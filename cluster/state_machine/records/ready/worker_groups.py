@@ -69,11 +69,12 @@ class WorkerGroup(Ranked):
         super().__init__()
         self.profile = profile
         self.node = node
-        self.types: dict[str, None] = dict.fromkeys(profile[1])
-        self.tags = profile[2]
+        _, types, tags, node_id = profile
+        self.types: dict[str, None] = dict.fromkeys(types)
+        self.tags = tags
         # The queue partitions that this group serves.
         self.partitions: list[QueuePartition] = []
-        self.pool_key: PoolKey = (profile[1], profile[3])
+        self.pool_key: PoolKey = (types, node_id)
         self.members: dict[int, Worker] = {}  # By worker number.
         self.available: Ordered[Worker] = Ordered(by_load)  # The members with free slots.
 
@@ -140,7 +141,7 @@ class WorkerGroups:
         self.nodes: dict[str, WorkerNode] = {}
         self.teams: dict[TeamKey, Ranking] = {}
         self.of_worker: dict[int, WorkerGroup] = {}  # By worker number.
-        self.blocked_slots: dict[WorkerGroup, int] = {}  # Of the groups that have any.
+        self.blocked_slots: dict[WorkerGroup, int] = {}  # Only the groups with blocked slots.
         # The workers that are reserved to run a task alone, by worker number.
         self.reserved: dict[int, Worker] = {}
         # For each worker that was given suspects (tasks that may have crashed a worker): their
@@ -157,19 +158,13 @@ class WorkerGroups:
 
     def enlist(self, worker: Worker, ready: Ready) -> None:
         """Add an active worker. It has no free slots until it sends its first `Offer`."""
+        abilities = ability_tags(
+            steps=worker.runs_steps, large=worker.takes_large, replay=worker.replay
+        )
         profile = (
             tuple(sorted(dict.fromkeys(worker.queues))),
             tuple(sorted(dict.fromkeys(worker.types))),
-            tuple(
-                sorted(
-                    dict.fromkeys(
-                        worker.tags
-                        + ability_tags(
-                            steps=worker.runs_steps, large=worker.takes_large, replay=worker.replay
-                        )
-                    )
-                )
-            ),
+            tuple(sorted(dict.fromkeys(worker.tags + abilities))),
             worker.node,
         )
         group = self.by_profile.get(profile) or self._found(profile, ready)
@@ -216,7 +211,7 @@ class WorkerGroups:
             self.fresh[group] = None
 
     def look_later(self, groups: Iterable[WorkerGroup]) -> None:
-        """Like `look_again`, but cause no log entry."""
+        """Like `look_again`, but the leader proposes no log entry just to run that pass."""
         for group in sorted(groups, key=_by_profile):
             self.yielded[group] = None
 
@@ -244,7 +239,7 @@ class WorkerGroups:
             self.fresh[group] = None
 
     def block(self, worker: Worker, slots: int) -> None:
-        """Set how many slots of a worker cannot take tasks. Call `load_key` afterwards."""
+        """Set how many slots of a worker cannot take tasks. Call `set_free_slots` afterwards."""
         group = self.of_worker.get(worker.number)
         if group is not None:
             self._count_blocked(group, slots - worker.blocked_slots)
@@ -337,11 +332,12 @@ class WorkerGroups:
         return partition
 
     def _found(self, profile: Profile, ready: Ready) -> WorkerGroup:
-        node = self.nodes.get(profile[3])
+        queues, _, _, node_id = profile
+        node = self.nodes.get(node_id)
         if node is None:
-            node = self.nodes[profile[3]] = WorkerNode(profile[3])
+            node = self.nodes[node_id] = WorkerNode(node_id)
         group = self.by_profile[profile] = node.groups[profile] = WorkerGroup(profile, node)
-        for queue in profile[0]:
+        for queue in queues:
             self.by_queue.setdefault(queue, []).append(group)
             for partition in ready.by_queue.get(queue, ()):
                 self._attend(group, partition)
@@ -368,6 +364,7 @@ class WorkerGroups:
             ready.close_if_idle(partition)
 
     def _attend(self, group: WorkerGroup, partition: QueuePartition) -> None:
+        """Let *group* serve *partition*, if the group has all required tags."""
         if all(tag in group.tags for tag in partition.key[1]):
             group.partitions.append(partition)
             partition.groups.append(group)

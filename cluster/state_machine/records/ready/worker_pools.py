@@ -7,7 +7,7 @@ Those of them that also serve the same queues form a *team*, which the pools of 
 share. A team sorts its groups and a pool sorts its teams, so a group is not sorted for each queue.
 
 Both sort a changed member only when they are next asked for a worker. So a lease costs nothing in
-the worker's other queues while they have no tasks. The answers do not depend on when that happens.
+the worker's other queues while they have no tasks. The results do not depend on when that happens.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class Place:
     def __init__(self, ranking: Ranking, member: Ranked) -> None:
         self.ranking = ranking
         self.member = member
-        # Those of the member's least loaded worker, at the time when the place was sorted.
+        # The group and the key of the member's least loaded worker when the place was last sorted.
         self.group: WorkerGroup | None = None
         self.load_key: tuple[int, int, int] | None = None
 
@@ -130,7 +130,7 @@ class Pool:
         self.groups: dict[WorkerGroup, Ranking] = {}  # Each with its team.
         self.only: WorkerGroup | None = None  # The group, if there is just one.
         self.teams = Ranking()
-        self._top: Ranked = self.teams  # Or the team, if there is just one.
+        self._top: Ranked = self.teams  # `teams`, or the only team if there is just one.
 
     def add(self, group: WorkerGroup, team: Ranking) -> None:
         """Add a group, also to its *team*."""
