@@ -363,9 +363,9 @@ class Simulation:
             self.world.run(min(moment, look_at))
             if self.world.now >= look_at:
                 self.judge.look()
-                self.cluster.sizes.look(self.cluster.nodes)
+                self.cluster.sizes.check(self.cluster.nodes)
                 for node in self.cluster.nodes if self.plan.body_bytes else ():
-                    self.cluster.bodies.look(node, self.world.now)
+                    self.cluster.bodies.check_memory(node, self.world.now)
 
     def _report(self) -> Report:
         judge = self.judge

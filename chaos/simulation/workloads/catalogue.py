@@ -8,8 +8,8 @@ from pkgutil import iter_modules
 from quorate.chaos.simulation import workloads
 from quorate.chaos.simulation.workloads.workload import Workload
 
-# The runs of seeds and saved plans depend on the order in which clients start. New workloads need
-# no entry: they follow these.
+# Seeds and saved plans replay only if clients start in the same order, so the order of these is
+# fixed. New workloads need no entry: they start after these.
 _FIRST = (
     "schedules", "flow_control", "owners", "maintenance", "erasure", "debounce", "audit", "topics",
     "output", "workflows", "uploads", "store", "batches", "crowds", "archive", "bodies", "sizes",

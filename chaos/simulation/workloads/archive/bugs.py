@@ -30,11 +30,8 @@ _FULL = "full-archive"
 )
 def _stale_rows_accepted(stack: ExitStack) -> None:
     def carried(state: State, name: str) -> list[Any]:
-        return (
-            list(state.of(Archive).looked_up[name].rows)
-            if name in state.of(Archive).looked_up
-            else []
-        )
+        looked_up = state.of(Archive).looked_up
+        return list(looked_up[name].rows) if name in looked_up else []
 
     replace(stack, lookups, "carried_rows", lambda _original: carried)
 
@@ -178,6 +175,6 @@ def _complete_without_manifests(stack: ExitStack, *, in_transfers: bool) -> None
 
 
 def _without_manifests(live: LiveList) -> LiveList:
-    blind = copy(live)
-    blind.archived = ManifestIndex(())
-    return blind
+    stripped = copy(live)
+    stripped.archived = ManifestIndex(())
+    return stripped

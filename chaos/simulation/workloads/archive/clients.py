@@ -32,7 +32,7 @@ from quorate.cluster.state_machine.tasks.commands import (
 _RETENTIONS_MS = (1_500, 4_000, 600_000, 86_400_000)
 _LABELS = tuple((("customer", name),) for name in "abcde")
 _STATUSES = (None, None, TaskStatus.COMPLETED, TaskStatus.FAILED, TaskStatus.CANCELLED)
-_ID_OFFSETS_MS = (0, 0, -60_000, 60_000)  # The errors of the clocks that make UUIDv7.
+_ID_OFFSETS_MS = (0, 0, -60_000, 60_000)  # The clock errors of clients that create UUIDv7 ids.
 _RECENT_ENTRIES = 50
 
 
@@ -46,7 +46,7 @@ class Historian(Submitter):
         super().__init__(*given)
         self._old: list[NewTask] = []
         self._rows: dict[str, tuple[Found, ...]] = {}  # As they were last read, by task.
-        self._archived: set[str] = set()  # The tasks that had a row then.
+        self._archived: set[str] = set()  # The tasks for which a read has found a row.
         self._operations = count(1)
 
     async def run(self) -> None:
@@ -95,8 +95,9 @@ class Historian(Submitter):
         if self.rng.random() < 0.4:
             return random_id
         times = [node.replica.machine.wall_time_ms for node in self.nodes if node.replica]
-        time = f"{abs(max(times, default=0) + self.rng.choice(_ID_OFFSETS_MS)):012x}"
-        return f"{time[:8]}-{time[8:]}-7{random_id[15:]}"
+        now_ms = max(times, default=0) + self.rng.choice(_ID_OFFSETS_MS)
+        time = f"{abs(now_ms):012x}"
+        return f"{time[:8]}-{time[8:]}-7{random_id[15:]}"  # A UUIDv7.
 
     async def _revisit(self) -> None:
         archived = [task for task in self._old if task.id in self._archived]

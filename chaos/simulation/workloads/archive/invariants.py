@@ -1,7 +1,7 @@
 """Checks that commands, reads and searches treat archived tasks like any other.
 
-Its model is a dict that follows the events, and knows nothing of blocks or indexes. `queues.py` and
-`disk_quota.py` check why tasks are removed, `duplicates.py` the keys, and `bodies.py` the files.
+The model is a dict that follows the events, and knows nothing of blocks or indexes. Other checkers
+cover why tasks are removed (`queues.py`, `disk_quota/`), keys (`duplicates.py`), files (`bodies/`).
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class _Task(NamedTuple):
 
 
 class ArchivePromises:
-    """Follows all tasks. From the machine, it takes only the options of new ones."""
+    """Tracks all tasks by their events. Only the options of new tasks are read from the state."""
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
@@ -74,13 +74,13 @@ class ArchivePromises:
                 yield from self._follow(event.task_id, event)
 
     def read(self, read: Attempt) -> Iterator[Finding]:
-        """Check an answer that a client got after the newest entry."""
+        """Check a query result that a client got after the newest entry."""
         if not (read.may_skip_tasks or self._agrees(read.asked, read.value)):
             rule = EXISTS if isinstance(read.asked, GetTask) else SEARCH
             yield rule, f"{read.process} at {read.index} on {read.node}: {read.asked}"
 
     def finished(self) -> Iterator[Finding]:
-        """Look for every task that has ever existed."""
+        """After the last entry, check the status of every task that has ever existed."""
         for task_id in (*self._tasks, *sorted(self._removed)):
             view = self._machine.answer(GetStatus(task_id))
             if not self._agrees(GetTask(task_id), view):
@@ -130,7 +130,7 @@ class ArchivePromises:
 
 
 def _claims(command: Command[Any], reply: Any) -> Iterator[tuple[str, bool]]:
-    """The tasks of which *reply* says that they exist, or that they do not."""
+    """Yield `(task_id, exists)` for each task whose existence *reply* confirms or denies."""
     refusal = reply.refusal if isinstance(reply, Refused) else None
     is_telling = refusal in (None, Refusal.TASK_UNKNOWN)
     if isinstance(command, Cancel | Retry | RemoveDead | DeleteTask) and is_telling:

@@ -16,7 +16,9 @@ from quorate.cluster.state_machine.rule_versions import AUDIT_FROM, MESSAGES_FRO
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 
 NAMES = ("audited-a", "audited-b")  # Of limits and types that no other client uses.
-FLOOD = 900  # Three commands with this many records fill the room of their action.
+FLOOD = (
+    900  # Three commands with this many records fill the space that the trail has for one action.
+)
 
 
 class Auditor(Client):

@@ -1,7 +1,7 @@
 """Checks the audit trail, and the dates of events.
 
-It works out from the commands alone which of them change something, and then requires a reason for
-each record that is gone.
+The checker derives from the commands alone which of them change something, and so need a record.
+It also requires a reason for each record that disappears.
 """
 
 from __future__ import annotations
@@ -68,13 +68,15 @@ class AuditPromises:
             case DeleteLimit(name):
                 return self._set(("limit", name), None)
             case SetTypeOptions(_, options):
-                return self._set(("type", target), [o for o in options if o.type == target])
+                return self._set(("type", target), [new for new in options if new.type == target])
             case SetAuditRetention(retention_ms):
                 return self._set("retention", retention_ms)
         return True
 
     def _set(self, key: object, value: object) -> bool:
-        before, self._settings[key] = self._settings.get(key), value
+        """Store a setting, and return whether its value has changed."""
+        before = self._settings.get(key)
+        self._settings[key] = value
         return before != value
 
     def _removals(self, before: dict[int, Record], new: list[Record]) -> Iterator[Finding]:

@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.rule_versions import BATCH_HANDLERS_FROM
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.tasks.commands import Fail
 
+# Each has a task type, the batch size, the wait in ms, and whether a batch has only one tenant.
 BATCHING = ((TYPES[0], 4, 1_500, False), (TYPES[1], 3, 600, True))
 POISON = "7"  # An item whose id ends in this makes its batch raise.
 CRASHES = 0.02  # The share of batches that kill their worker.
@@ -31,7 +32,7 @@ class ItemSubmitter(Submitter):
 
 
 class BatchWorker(Worker):
-    """Runs each batch in one step, and reports its items side by side."""
+    """Runs each batch in one step, and reports the outcomes of its items concurrently."""
 
     def _offer(self, worker_id: str, epoch: int, _tag: str) -> Offer:
         offer = super()._offer(worker_id, epoch, _tag)

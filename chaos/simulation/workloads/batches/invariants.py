@@ -20,23 +20,23 @@ from quorate.cluster.state_machine.tasks.commands import Fail
 
 
 def slot_of(machine: StateMachine, task_id: str) -> int | str:
-    """A value that a leased task shares only with the others of its batch."""
+    """Identify the worker slot of a leased task. The tasks of one batch share a slot."""
     task = machine.state.task(task_id)
     item = None if task is None else batch_of(task)
     return task_id if item is None else item.first_token
 
 
 class BatchPromises:
-    """Follows the tasks of batch workers. All of these batch a type in the same way."""
+    """Tracks the tasks of batch workers, which all use the same batch options for a type."""
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
         self._batching: dict[str, Batching] = {}  # By type.
         self._workers: set[str] = set()
         self._sizes: dict[str, int] = {}  # Of each task's newest batch.
-        self._sizes_max: dict[str, int] = {}
+        self._sizes_max: dict[str, int] = {}  # Of each task's next batch, after one has failed.
         self._attempts: dict[str, int | None] = {}  # Of the tasks whose batch has just failed.
-        self._gathering_ms: dict[str, int] = {}  # The wall time since which each task gathers.
+        self._gathering_ms: dict[str, int] = {}  # When each task began to wait for a batch.
 
     def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
@@ -51,9 +51,8 @@ class BatchPromises:
         }
         batches: dict[int | str, list[Task]] = defaultdict(list)
         for event in events:
-            yield from self._happened(
-                event, is_shared=event.lease_token in shared or event.error == "timeout"
-            )
+            is_shared = event.lease_token in shared or event.error == "timeout"
+            yield from self._happened(event, is_shared=is_shared)
             task = self._machine.state.task(event.task_id or "")
             is_new = event.kind == "leased" and event.worker_id in self._workers
             if is_new and task and task.run and task.run.lease_token == event.lease_token:
@@ -70,7 +69,8 @@ class BatchPromises:
             if self._attempts.pop(task, event.attempt) != event.attempt:
                 yield "a failed batch uses no attempt", f"{task} is in attempt {event.attempt}"
         elif event.kind in ("retrying", "failed") and is_shared and self._sizes.get(task, 1) > 1:
-            self._sizes_max[task], self._attempts[task] = ceil(self._sizes[task] / 2), event.attempt
+            self._sizes_max[task] = ceil(self._sizes[task] / 2)
+            self._attempts[task] = event.attempt
             if event.kind == "failed":
                 yield "an item dies only by its own failure", f"{task} failed with its batch"
         elif event.kind in ("completed", "failed", "cancelled", "expired", "removed"):
@@ -85,21 +85,16 @@ class BatchPromises:
         if len(ids) > min(self._sizes_max.get(each, inf) for each in ids):
             yield "a failed batch is halved", f"{ids} are one batch"
         specs = [task.spec for task in tasks]
-        if (
-            len({(each.queue, each.type, batching.is_per_tenant and each.tenant) for each in specs})
-            > 1
-        ):
+        groups = {(spec.queue, spec.type, batching.is_per_tenant and spec.tenant) for spec in specs}
+        if len(groups) > 1:
             yield "a batch has one queue, type and, if asked, tenant", f"{ids} are one batch"
 
     def _check_haste(self, tasks: list[Task], events: Sequence[Event]) -> Iterator[Finding]:
         """A new item that has no others of its type and queue must not start at once."""
         first = tasks[0]
         is_new = [each.kind for each in events] == ["submitted", "leased"]
-        if (
-            is_new
-            and first.id == events[0].task_id
-            and not first.spec.queue_record.by_status[PENDING]
-        ):
+        is_immediate = is_new and first.id == events[0].task_id
+        if is_immediate and not first.spec.queue_record.by_status[PENDING]:
             yield "an item waits for its batch to fill", f"{first.id} has started at once"
 
     def _check_waits(self, events: Sequence[Event]) -> Iterator[Finding]:

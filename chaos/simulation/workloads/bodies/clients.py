@@ -22,7 +22,7 @@ STALLS_SECONDS = (0.0, 0.5, 2.0)
 
 
 class Archivist(Client):
-    """Does both again and again, through random nodes."""
+    """Keeps reading earlier tasks and taking backups, through random nodes."""
 
     async def run(self) -> None:
         await asyncio.gather(self._read_tasks(), self._take_backups())
@@ -42,7 +42,7 @@ class Archivist(Client):
                 await self.back_up(self.pick(), stall_seconds=self.rng.choice(STALLS_SECONDS))
 
     async def back_up(self, node: SimulatedNode, *, stall_seconds: float = 0.0) -> None:
-        """Take a backup from *node*, and have it checked. Raises as `ask`."""
+        """Take a backup from *node*, and have it checked. Raises the same errors as `ask`."""
 
         async def copy_of(replica: Replica) -> bytes:
             async with replica.copy() as copy:

@@ -1,7 +1,8 @@
 """Checks where the contents of large bodies are: on the disks, in backups, and in memory.
 
-It looks for a body's bytes in a file's bytes, so it relies neither on the format of packs nor on
-what a node believes that it has.
+The checker searches the files for the bytes of each body, so it relies neither on the format of
+packs nor on a node's own bookkeeping. A body is *unwritten* while it is in memory but in no pack,
+and *dead* once the state no longer refers to it.
 """
 
 from __future__ import annotations
@@ -80,13 +81,13 @@ class BodyPromises:
         self._holdings: dict[str, _Holdings] = {}
         self._disks: dict[str, Disk] = {}
         self.deprived: set[str] = set()  # The nodes that have lacked a body because of a fault.
-        self._given_up: set[tuple[str, Stored]] = set()  # What nodes have deleted to make room.
-        self._blocks: dict[Stored, list[Stored]] = {}  # Each block ever, and its rows' bodies.
+        self._given_up: set[tuple[str, Stored]] = set()  # What nodes have deleted to free space.
+        self._blocks: dict[Stored, list[Stored]] = {}  # The rows' bodies, for every block so far.
         self._manifests: dict[Stored, list[Stored]] = {}  # The same, by the block's manifest.
-        # Since when each process has had too many unwritten bodies, and no hope to write them.
+        # Since when each process has had too many unwritten bodies, while its disk refuses packs.
         self._overfull_since: dict[tuple[str, int], float] = {}
 
-    def look(self, node: SimulatedNode, now: float) -> None:
+    def check_memory(self, node: SimulatedNode, now: float) -> None:
         """Check the memory of *node*."""
         self._catch_up()
         unwritten, cached = self._in_memory(node)
@@ -102,8 +103,8 @@ class BodyPromises:
     def disk_changed(self, node: SimulatedNode) -> None:
         """Check that the node would lose no body if it lost its power now.
 
-        It may lack one that a fault has damaged, also on the node that sent it a snapshot. To make
-        room for a newer snapshot, a node with a full disk may also delete those that are dead.
+        The node may lack a body that a fault has damaged, here or on the sender of its snapshot. A
+        node with a full disk may also delete dead bodies, to free space for a newer snapshot.
         """
         self._disks[node.name] = node.host.disk
         for stored in self._lacking(node.name, node.host.disk):
@@ -129,7 +130,7 @@ class BodyPromises:
                 for stored, content in body_frames.unpack_bodies(frame):
                     bodies.add(stored, content)
         needed = self._with_archived(_references(frames))
-        lacking = [s for s in needed if bodies.get(s) != self._bodies.contents[s]]
+        lacking = [body for body in needed if bodies.get(body) != self._bodies.contents[body]]
         owed = sum(map(body_frames.owed_bodies, frames))
         if owed and lacking and all(map(self._was_damaged, lacking)):
             return  # The peers may have deleted these since, and the backup says so.
@@ -167,8 +168,9 @@ class BodyPromises:
         }
 
     def unsettled(self, node: SimulatedNode, dead: Sequence[Stored]) -> Iterator[Finding]:
-        """What *node* has yet to write, to repair, and to erase of the bodies *dead*."""
-        if (unwritten := self._in_memory(node)[0]) >= self._plan.pack_bytes:
+        """Report the bodies that *node* has yet to write or repair, or of *dead*, to erase."""
+        unwritten, _ = self._in_memory(node)
+        if unwritten >= self._plan.pack_bytes:
             yield BOUNDED, f"{node.name} has not written {unwritten} bytes"
         self._holdings.pop(node.name, None)
         for stored in self._lacking(node.name, node.host.disk):
@@ -260,8 +262,8 @@ def _newest_snapshot(disk: Disk) -> str | None:
 def judge_reads(attempts: Sequence[Attempt], *, intact: Container[str]) -> Iterator[Finding]:
     """Compare the tasks and leases that clients got with what clients sent, and not with a state.
 
-    `output.py`, `workflows/`, `debounce.py` and `uploads.py` do the same for their bodies. No
-    fault has damaged the disks of the nodes *intact*.
+    `output/`, `workflows/`, `debounce/` and `uploads/` do the same for their bodies. *intact* names
+    the nodes whose disks no fault has damaged.
     """
     asked = [each.asked for each in attempts]
     news = [new for each in asked if isinstance(each, Submit) for new in each.tasks]
@@ -277,13 +279,12 @@ def judge_reads(attempts: Sequence[Attempt], *, intact: Container[str]) -> Itera
             yield READ, f"{attempt.node} lacked a body for {attempt.asked}"
             return
         for got in attempt.value if type(attempt.value) is tuple else (attempt.value,):
-            if not isinstance(got, TaskView | Lease):
+            if isinstance(got, Lease):
+                task_id, result = got.task_id, None
+            elif isinstance(got, TaskView):
+                task_id, result = got.id, None if got.result_bytes else got.result
+            else:
                 continue
-            task_id, result = (
-                (got.task_id, None)
-                if isinstance(got, Lease)
-                else (got.id, None if got.result_bytes else got.result)
-            )
             if (
                 (not got.payload_bytes and got.payload != payloads.get(task_id, got.payload))
                 or (result is not None and (task_id, result) not in results)

@@ -41,11 +41,8 @@ def _old_lease_lists(stack: ExitStack) -> None:
 @planted("bundles-unlimited", removes="a bundle waits for its common limits", profile=PROFILE)
 def _bundles_unlimited(stack: ExitStack) -> None:
     def next_sort_key(self: Bundle) -> int | None:
-        return (
-            None
-            if self.in_order.first is None or self.is_yielding
-            else self.in_order.first.sort_key
-        )
+        first = self.in_order.first
+        return None if first is None or self.is_yielding else first.sort_key
 
     replace(stack, Bundle, "next_sort_key", lambda _: next_sort_key)
 

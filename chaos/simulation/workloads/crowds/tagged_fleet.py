@@ -11,7 +11,7 @@ from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.settings import QueueSettings
-from quorate.cluster.state_machine.rule_versions import ROUND_ROBIN_FROM
+from quorate.cluster.state_machine.rule_versions import ROUND_ROBIN_FROM, TENANT_TURNS_FROM
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
@@ -25,11 +25,11 @@ ROUND_ROBIN_QUEUES = ("turn1", "turn2", "turn3")
 class TaggedFleet(Client):
     """Submits a burst of tasks for one tenant at a time, and has a worker for each tag.
 
-    The tenants need different workers, but share the one place of their queue.
+    The tenants need different workers, but share a queue that runs one task at a time.
     """
 
     async def run(self) -> None:
-        while not self.knows(4):
+        while not self.knows(TENANT_TURNS_FROM):
             await self.rest(1.0)
         await self.write_until_known(lambda _: SetQueue(QUEUE, QueueSettings(max_concurrency=1)))
         await asyncio.gather(self._submit(TAGS), *map(self._keep_worker, TAGS))

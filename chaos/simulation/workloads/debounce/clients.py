@@ -15,7 +15,10 @@ RECENT = 6  # How many of its last edits and tasks it comes back to.
 
 
 class Editor(Client):
-    """It edits two pages. One goes by its clock; the other has versions, and a wrong clock."""
+    """Edits two pages. Timestamps order the edits of one page, and versions those of the other.
+
+    The timestamps of the versioned page run backwards, so that only its versions give the order.
+    """
 
     async def run(self) -> None:
         tasks: list[str] = []
@@ -32,10 +35,12 @@ class Editor(Client):
                 await self._steer(tasks)
 
     async def _submit(self, edit: int) -> str | None:
-        page, version, made_us = "timed", None, FAR_FUTURE_US if edit % 20 == 0 else edit
+        page, version = "timed", None
+        made_us = FAR_FUTURE_US if edit % 20 == 0 else edit
         if edit % 2:
             page, version, made_us = "versioned", edit, -edit
-        key, debounce = f"{self.name}-{page}", Debounce(WAIT_MS, WAIT_MS_MAX, version, made_us)
+        key = f"{self.name}-{page}"
+        debounce = Debounce(WAIT_MS, WAIT_MS_MAX, version, made_us)
         name = f"{key}-{edit}"
         new = NewTask.of(
             name, "echo", self.body(name), "text/plain", delay_ms=WAIT_MS, policy=Policy(1)

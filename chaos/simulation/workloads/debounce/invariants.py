@@ -1,7 +1,7 @@
 """Checks debounced tasks.
 
-The id of each submission ends with its number in the true order of edits. So this compares neither
-times nor versions, and does not read what the state machine remembers of a key.
+The id of each submission ends with its number in the true order of edits. So the checker compares
+neither times nor versions, and does not read what the state machine remembers of a key.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ FAR_FUTURE_US = 1 << 60
 
 @dataclass(slots=True)
 class _Edit:
-    """The newest submission with which a task was answered."""
+    """The newest submission whose reply named a task, and when that task must be due."""
 
     new: NewTask
     number: int
@@ -46,11 +46,11 @@ class DebouncePromises:
         self._machine = machine
         self._edits: dict[str, _Edit] = {}  # By task.
         self._leased: set[str] = set()
-        # These are by key.
-        self._newest: dict[str, int] = {}
-        self._newest_run: dict[str, int] = {}
-        self._waiting: dict[str, str] = {}
-        self._running: dict[str, str] = {}
+        # These are by debounce key.
+        self._newest: dict[str, int] = {}  # The number of the newest accepted edit.
+        self._newest_run: dict[str, int] = {}  # The number of the edit that was leased last.
+        self._waiting: dict[str, str] = {}  # The task that has not started yet.
+        self._running: dict[str, str] = {}  # The task that is leased.
 
     def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
@@ -72,7 +72,8 @@ class DebouncePromises:
         if debounce.made_us == FAR_FUTURE_US:
             yield FUTURE, f"{new.id} was accepted"
         if int(number) > self._newest.get(key, 0):
-            self._newest[key], now_ms = int(number), self._machine.wall_time_ms
+            self._newest[key] = int(number)
+            now_ms = self._machine.wall_time_ms
             first_ms = self._edits[task_id].first_ms if task_id in self._edits else now_ms
             due_ms = min(now_ms + debounce.wait_ms, first_ms + (debounce.max_ms or now_ms))
             self._edits[task_id] = _Edit(new, int(number), first_ms, due_ms)

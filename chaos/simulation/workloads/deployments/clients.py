@@ -41,7 +41,7 @@ class DeployedWorker(Client):
 
 
 class Repeater(Client):
-    """Submits each task twice. Only it knows what it has changed, so it reports what is wrong."""
+    """Submits each task twice, with one change, and checks whether the repetition is refused."""
 
     async def run(self) -> None:
         for number in count():

@@ -23,7 +23,7 @@ _EVERYWHERE = ("*",)
 
 
 class Pruner(Client):
-    """Some of its deletions are those of a token for one queue."""
+    """Cancels and deletes workflows. Some deletions act like a token that has only one queue."""
 
     async def run(self) -> None:
         await asyncio.gather(self._prune(), self._follow_children())
@@ -33,11 +33,11 @@ class Pruner(Client):
         seen = 0
         while True:
             await self.rest(0.05)
-            asked = [each.asked for each in self.history.attempts[seen:]]
+            requests = [attempt.asked for attempt in self.history.attempts[seen:]]
             seen = len(self.history.attempts)
-            for command in [each for each in asked if isinstance(each, AddSteps) and each.tasks]:
-                if self.knows(TREES_FROM):
-                    await self._interfere(command)
+            for request in requests:
+                if isinstance(request, AddSteps) and request.tasks and self.knows(TREES_FROM):
+                    await self._interfere(request)
 
     async def _interfere(self, added: AddSteps) -> None:
         name = f"{self.name}-at-{len(self.history.attempts)}"

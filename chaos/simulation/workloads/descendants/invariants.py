@@ -1,7 +1,8 @@
 """Checks what bulk actions, deletions and retentions do to the descendants of workflows.
 
-It learns who descends from whom, and what was asked for, from the events and the commands. It reads
-the state only for the marks of steps, and for the times at which children are removed.
+The checker takes the family tree from the events, and the requested actions from the commands. It
+reads the state only for the marks of steps, and for the times at which children are removed. A
+child *follows* its parent if the deletion of the parent removes the child too.
 """
 
 from __future__ import annotations
@@ -51,12 +52,12 @@ class _Known:
     compensates: bool
     children: list[_Known] = field(default_factory=list)
     ended_ms: int | None = None  # Wall time.
-    has_ended_as_tree: bool = False  # Whether that was under the rules that keep children.
+    has_ended_as_tree: bool = False  # Whether it ended under `TREES_FROM` or later rules.
     is_cancelling: bool = False
     is_exposed: bool = False  # Whether something other than a bulk action may stop it.
     is_gone: bool = False
     may_follow: Queues = ()  # The queues of the deletions that may have reached its parent.
-    must_follow: Queues = ()  # Those of the one that certainly has.
+    must_follow: Queues = ()  # The queues of the deletion that certainly has.
 
     def lineage(self) -> Iterator[_Known]:
         """This task, and its ancestors up to the first that has ended or is gone."""
@@ -72,8 +73,8 @@ class DescendantPromises:
         self._machine = machine
         self._tasks: dict[str, _Known] = {}
         self._actions: dict[str, tuple[ActOnTasks, int]] = {}  # Unfinished, each with its start.
-        self._named: dict[str, Queues] = {}  # The deletions by id in the current entry.
-        self._following: set[str] = set()  # The children that it has removed for a deletion.
+        self._named: dict[str, Queues] = {}  # The tasks that the current entry deletes by id.
+        self._following: set[str] = set()  # The children that followed in the current entry.
         self._has_erasures = False
         self._was_quiet = False  # Whether earlier entries have left nothing that cancels a task.
 
@@ -112,18 +113,20 @@ class DescendantPromises:
         """Judge a deletion by id, if nothing else in its entry may have cancelled a child."""
         state, was_quiet = self._machine.state, self._was_quiet
         self._was_quiet = not (state.of(Workflows).cancellations or state.of(Operations).open)
-        others = [c for c, _ in answered if isinstance(c, Cancel | ActOnTasks | EraseTenant)]
-        deletions = [c for c, reply in answered if isinstance(reply, Removed)]
-        if (
-            others
-            or len(deletions) != 1
-            or not was_quiet
-            or state.machine_version < OWN_QUEUES_FROM
-        ):
+        commands = [command for command, _ in answered]
+        if not was_quiet or state.machine_version < OWN_QUEUES_FROM:
+            return
+        if any(isinstance(command, Cancel | ActOnTasks | EraseTenant) for command in commands):
+            return
+        deletions = [command for command, reply in answered if isinstance(reply, Removed)]
+        if len(deletions) != 1:
             return
         (deletion,) = deletions
         known = self._tasks.get(deletion.task_id) if isinstance(deletion, DeleteTask) else None
-        if known is None or sum(getattr(c, "task_id", "") == known.id for c, _ in answered) > 1:
+        if (
+            known is None
+            or [getattr(other, "task_id", "") for other in commands].count(known.id) > 1
+        ):
             return
         queues = cast("DeleteTask", deletion).descendants_in
         stopped = {e.task_id for e in events if e.kind in ("cancel_requested", "cancelled")}
@@ -176,17 +179,20 @@ class DescendantPromises:
         if event.kind == "removed" and any(each.descendants_in is None for each in deletions):
             return  # Such a deletion is like one that began before the upgrade.
         line = list(known.lineage())
-        if any(each.is_exposed for each in line[:-1]) or not line[1:]:
+        if len(line) == 1 or any(task.is_exposed for task in line[:-1]):
             return
-        # Below a cancelled task, the request goes on to all children but its own compensations.
-        is_passed_down = line[1].is_cancelling and not known.compensates
-        if any(each.compensates for each in line[:-1]) and not is_passed_down:
+        parent = line[1]
+        # A cancelled task passes the request on to all children but its own compensations.
+        is_passed_down = parent.is_cancelling and not known.compensates
+        if any(task.compensates for task in line[:-1]) and not is_passed_down:
             yield COMPENSATIONS_GO_ON, f"{known.id} is {event.kind}"
-        cancels = [each for each in self._actions.values() if each[0].action == "cancel"]
-        if len(cancels) == 1 and event.kind != "removed" and not line[1].is_cancelling:
-            wanted, began = cancels[0][0].filter, cancels[0][1]
-            is_selected = wanted == type(wanted)(queue=wanted.queue) and line[1].submitted < began
-            if is_selected and wanted.queue in (None, line[1].queue):
+        cancels = [
+            (bulk.filter, at) for bulk, at in self._actions.values() if bulk.action == "cancel"
+        ]
+        if len(cancels) == 1 and event.kind != "removed" and not parent.is_cancelling:
+            wanted, began = cancels[0]
+            is_selected = wanted == type(wanted)(queue=wanted.queue) and parent.submitted < began
+            if is_selected and wanted.queue in (None, parent.queue):
                 yield ANCESTORS_FIRST, f"{known.id} is {event.kind} before its parent"
 
     def _note(self, known: _Known, event: Event) -> None:
@@ -206,10 +212,10 @@ class DescendantPromises:
             known.is_exposed |= known.parent is not None
 
     def _begin(self, command: ActOnTasks) -> None:
-        """A deletion that selects a child whose parent has ended removes it after its own end."""
+        """Record a bulk action. A deletion may remove the orphans that it selects once they end."""
         self._actions[command.operation_id] = command, self._machine.applied_index
         for known in self._tasks.values():
-            is_orphan = known.parent is not None and not list(known.lineage())[1:]
+            is_orphan = known.parent is not None and len(list(known.lineage())) == 1
             if is_orphan and command.filter.queue in (None, known.queue):
                 known.may_follow += command.descendants_in or ()
 
@@ -249,7 +255,7 @@ class DescendantPromises:
         for known in self._tasks.values():
             if known.parent is None or known.ended_ms is None or not known.has_ended_as_tree:
                 continue
-            task, parent = (state.task(at.id) for at in (known, known.parent))
+            task, parent = state.task(known.id), state.task(known.parent.id)
             if task is None or parent is None:
                 continue
             expected = max(known.ended_ms + known.retention_ms, _kept_until(parent, task))
@@ -258,18 +264,20 @@ class DescendantPromises:
 
 
 class SparedPromises:
-    """Checks the tasks that have just been asked to cancel."""
+    """Checks that a cancelled workflow has a warning if one of its compensations keeps running."""
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
-        self._must_warn = False  # A warning needs the rules, and room to spare.
+        self._must_warn = False  # A warning needs `SPARED_FROM`, and free space in the quota.
 
     def after(self, _answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         state, before = self._machine.state, self._must_warn
         has_room = quota.left_for_details(state) > 1 << 20
         self._must_warn = has_room and state.machine_version >= SPARED_FROM
-        for event in events if before and has_room else ():
+        if not (before and has_room):
+            return
+        for event in events:
             task = state.task(event.task_id or "") if event.kind == "cancel_requested" else None
             own = task and steps_of(task)
             if not own or CANCEL not in own.by_name or len(own.warnings) == WARNINGS_MAX:
@@ -299,4 +307,4 @@ def _kept_until(parent: Task, child: Task) -> float:
 
 
 def _removal(task: Task) -> float:
-    return (task.status in FINAL and removal_ms(task)) or math.inf
+    return (removal_ms(task) or math.inf) if task.status in FINAL else math.inf

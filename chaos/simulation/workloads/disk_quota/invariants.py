@@ -1,6 +1,7 @@
 """Checks what the disk quota accepts, refuses and evicts.
 
-It measures the tasks by a full scan, and follows the members' quotas from the commands alone.
+The checker measures the tasks by a full scan, and takes the members' quotas from the commands. The
+*capacity* is what the smallest quota leaves for tasks, and *history* is what may be evicted.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ from quorate.cluster.state_machine.uploads.records import Uploads
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Signal
 from quorate.cluster.state_machine.workflows.records import Workflows
 
-# How many eighths of the room unfinished tasks may fill by each command.
+# Up to how many eighths of the capacity each command may fill with the data of unfinished tasks.
 _EIGHTHS: dict[type, int] = {
     KeepLogs: 4, Fail: 4, Submit: 6, AddSteps: 7, Restart: 7, Signal: 7, Emit: 7, Report: 8,
     AddChunk: 6,
@@ -78,7 +79,7 @@ class _Scan:
         self.used += state.of(Archive).task_bytes + state.of(Archive).key_bytes
         # How many characters a task may get from the options of its type.
         self.options = max((len(repr(each)) for each in state.of(OptionsByType)), default=0)
-        self.undoing = {
+        self.undoing = {  # The workflows that may have to compensate.
             task.id
             for task in state.all_tasks()
             if task.run and task.run.steps and (task.run.steps.failed or task.run.cancel_requested)
@@ -100,7 +101,7 @@ class DiskPromises:
         self._quotas: dict[str, int | None] = {}
         self._room = 0
         self._scan: _Scan | None = None
-        # The states without room since the leader last evicted. It decides in one of them.
+        # The nearly full states since the last eviction. The leader decides based on one of them.
         self._short: list[_Scan] = []
 
     def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
@@ -127,7 +128,7 @@ class DiskPromises:
         is_idle &= state.of(Maintenance).mode is None
         if after.ended and after.used > self._room // 8 * 7 and is_idle:
             yield "history makes room on the disk", f"{after.used} of {self._room} are used"
-        # In other entries, the scans do not show what the rules have seen.
+        # If a task ends within the entry, neither scan shows the state that the rules have seen.
         if not any(event.kind in FINAL for event in events):
             yield from _evictions(before, after, events)
             if len(answered) == 1:
@@ -184,7 +185,11 @@ def _growth(before: _Scan, after: _Scan, command: Any) -> int:
         return 0
     if isinstance(command, Emit | KeepLogs):
         pairs = zip(old.streams, new.streams, strict=True)
-        return sum(now[1] - was[1] for was, now in pairs if was[0] in (0, now[0]))
+        return sum(
+            size - old_size
+            for (old_token, old_size), (token, size) in pairs
+            if old_token in (0, token)
+        )
     # These may replace small values, which were in memory and so in two snapshots.
     freed = 2 * old.memory if isinstance(command, Report | Restart | Fail) else 0
     return new.size - old.size - freed

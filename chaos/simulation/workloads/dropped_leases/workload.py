@@ -1,4 +1,4 @@
-"""What the simulation runs for dropped leases: two kinds of workers, and who may fail a task."""
+"""What the simulation runs for dropped leases: two kinds of workers, and the checker."""
 
 from __future__ import annotations
 

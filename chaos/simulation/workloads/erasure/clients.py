@@ -1,4 +1,4 @@
-"""A simulated customer, who leaves marked texts, is erased, and then looks at the nodes' disks."""
+"""A simulated tenant that writes marked data, is erased, and then searches the disks for it."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ TASKS = 6
 
 
 class Customer(Client):
-    """It is a new tenant in each round, with a queue and a worker of the round's name."""
+    """Acts as a new tenant in each round, with a queue and a worker named after the round."""
 
     is_done = False
 
@@ -102,21 +102,20 @@ class Customer(Client):
             await self.rest(0.2)
 
     async def _look_at_disks(self, marker: bytes, before: int) -> None:
-        """Look at each disk as soon as its node reports, unless the marker was sent again since."""
+        """Search each node's disk for *marker* as soon as the node reports the erasure.
+
+        A match is no violation if a later log entry contains the marker again.
+        """
         waiting = list(self.nodes)
         while waiting:
             await self.rest(0.1)
-            for node in [
-                each for each in waiting if each.replica and each.replica.erased_before >= before
-            ]:
+            ready = [
+                node for node in waiting if node.replica and node.replica.erased_before >= before
+            ]
+            for node in ready:
                 waiting.remove(node)
-                later = (
-                    each.command or b""
-                    for at, each in self.judge.ledger.items()
-                    if at >= before - 1
-                )
-                names = [
-                    name for name, file in node.host.disk.files.items() if marker in file.content
-                ]
+                ledger, files = self.judge.ledger, node.host.disk.files
+                later = (entry.command or b"" for at, entry in ledger.items() if at >= before - 1)
+                names = [name for name, file in files.items() if marker in file.content]
                 if names and not any(marker in command for command in later):
                     self.judge.broken(FILES, f"{names[0]} of {node.name} has {marker.decode()}")

@@ -1,7 +1,7 @@
 """Checks erasures, and what deletions leave.
 
-It knows a customer's tasks by their ids, and its texts by a marker, so it does not rely on what the
-state machine records about tenants.
+The checker recognizes a simulated customer's tasks by their ids, and its texts by a marker, so it
+does not rely on what the state machine records about tenants.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def tenant_in(task_id: str) -> str:
 
 
 def marker_of(tenant: str) -> str:
-    """What all texts of a customer contain."""
+    """The marker that all texts of a customer contain."""
     return f"<{tenant[1:-1]}>"
 
 
@@ -43,10 +43,10 @@ class ErasurePromises:
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
-        self._open: set[str] = set()  # Tenants.
-        self._with_texts: set[str | None] = set()  # Tasks.
+        self._open: set[str] = set()  # The tenants that are being erased.
+        self._with_texts: set[str | None] = set()  # The tasks that have an event with a text.
         self._erased: set[str] = set()  # The tasks of other clients that an erasure has found.
-        self._others: set[str] = set()  # Those erasures.
+        self._others: set[str] = set()  # The ids of the erasures that other clients have started.
 
     def removes(self, task_id: str) -> bool:
         """Whether an unfinished erasure selects this task."""
@@ -86,9 +86,9 @@ class ErasurePromises:
         self._with_texts |= {each.task_id for each in events if each.error}
         removals = [each for each in events if each.kind == "removed"]
         gone = {each.task_id: each for each in removals if each.task_id in self._with_texts}
-        for event in (
-            self._machine.state.ring if gone and self._machine.version >= ERASING_FROM else ()
-        ):
+        if not gone or self._machine.version < ERASING_FROM:
+            return
+        for event in self._machine.state.ring:
             is_earlier = event.task_id in gone and event.position < gone[event.task_id].position
             if is_earlier and event.kind != "removed" and event.error not in (None, ERASED):
                 yield TEXTS, f"{event.kind} of {event.task_id} has one"

@@ -40,12 +40,12 @@ NOTICED = "a lease on a dead link is revoked after one heartbeat interval"
 
 
 class _Link:
-    """From a node to a session. It carries a message in parts, until it dies without a sign."""
+    """A slow link from a node to a session. It carries messages in parts, and dies silently."""
 
     def __init__(self, session: Session, bytes_per_second: float, dies_at: float) -> None:
         self.session = session
         self.dies_at = dies_at
-        self.part_at = -math.inf
+        self.part_at = -math.inf  # When the newest part arrived.
         self.is_closed = False
         self._part_seconds = PART_BYTES / bytes_per_second
 

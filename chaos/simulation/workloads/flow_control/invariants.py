@@ -220,10 +220,10 @@ class FlowPromises:
             self._recent[key] = new.id, now_ms
 
     def _check_savings(self, task: _Submitted) -> Iterator[Finding]:
-        """Check that a starting task leaves room for an earlier one that needs several units.
+        """Check that a starting task leaves units for an earlier task that needs several.
 
-        Only a task that differs in nothing else is certainly ahead in line and able to run. If it
-        has room already, it may be waiting for a third task, and one that needs as much may pass.
+        The earlier task is certainly first in line only if the two differ in nothing else. If it
+        has enough free units, it may be waiting for a third task, and an equal demand may pass.
         """
         spec = task.spec
         demand = sum(units for _, units in spec.limits)

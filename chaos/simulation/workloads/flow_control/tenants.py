@@ -3,7 +3,7 @@
 The check covers only queues with default settings. Tasks with keys or limits do not count as
 waiting, because the key or the limit may be what delays them. Neither does a schedule's task with a
 timeout, whose retry may wait for its own earlier run. Nor does a task with steps, which needs a
-suitable worker. Under a disk quota, a tenant that uses `notify` may wait for room instead of its
+suitable worker. Under a disk quota, a tenant that uses `notify` may wait for space instead of its
 turn. The check is valid only if every worker can run every other task.
 """
 
@@ -44,7 +44,7 @@ class TenantTurns:
         """Check one entry."""
         self._has_batches |= any(isinstance(each, Offer) and each.batching for each, _ in answered)
         if self._has_batches:
-            return  # This check takes each lease for a turn.
+            return  # This check counts each lease as a turn, so it cannot judge batches.
         # The state shows only the queues' newest settings. A task that started before the settings
         # changed may have started under other settings, such as weights, so it is not checked.
         changed = max((each.offset for each in events if each.kind == "queue_changed"), default=-1)
@@ -127,11 +127,12 @@ class QueueTurns(TenantTurns):
             self._tasks[event.task_id] = _Task("", event.queue, is_free=True)
 
     def _started(self, task: _Task) -> Iterator[Finding]:
-        for key, waiting in self._waiting.items():
-            if waiting and key[1] != task.tenant:
-                self._passed_by[key].append(task.tenant)
-                if self._passed_by[key].count(task.tenant) > 2:
-                    yield "queues take turns", f"{task.tenant} started three while {key[1]} waits"
+        for (name, tenant), waiting in self._waiting.items():
+            if waiting and tenant != task.tenant:
+                passed_by = self._passed_by[name, tenant]
+                passed_by.append(task.tenant)
+                if passed_by.count(task.tenant) > 2:
+                    yield "queues take turns", f"{task.tenant} started three while {tenant} waits"
 
 
 class TaggedTurns(TenantTurns):
@@ -146,9 +147,8 @@ class TaggedTurns(TenantTurns):
         is_staffed = {tag for each in free for tag in each.tags} >= set(tagged_fleet.TAGS)
         self._is_checked = len(answered) == 1 and is_staffed and self._was_staffed
         self._was_staffed = is_staffed
-        return super().after(
-            answered, [each for each in events if each.queue == tagged_fleet.QUEUE]
-        )
+        tagged = [event for event in events if event.queue == tagged_fleet.QUEUE]
+        return super().after(answered, tagged)
 
     def _could_any_start(self, name: str) -> bool:
         return self._is_checked and name == tagged_fleet.QUEUE

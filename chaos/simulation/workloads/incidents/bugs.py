@@ -20,9 +20,7 @@ def _variants_ignored(stack: ExitStack) -> None:
 
 @planted("error-groups-ignored", removes="an action takes only one group", profile=PROFILE)
 def _error_groups_ignored(stack: ExitStack) -> None:
-    wrap(
-        stack, task_index, "has_cause", lambda has, task, _group, variant: has(task, None, variant)
-    )
+    wrap(stack, task_index, "has_cause", lambda has, task, _, variant: has(task, None, variant))
 
 
 @planted("arguments-as-text", removes="an argument must be equal as a whole", profile=PROFILE)

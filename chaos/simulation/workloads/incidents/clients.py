@@ -1,4 +1,4 @@
-"""A simulated person on call, and the tasks that trouble them."""
+"""A simulated on-call engineer, who submits failing tasks and then acts on them in bulk."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _ORDERS = (1, 2, 12)
 
 
 class Responder(Client):
-    """Submits tasks that fail, and then deletes, retries or hastens some of them."""
+    """Submits tasks that fail, and then deletes some, retries them or ends their backoff."""
 
     async def run(self) -> None:
         for number in count(1):

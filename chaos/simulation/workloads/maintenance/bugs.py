@@ -30,7 +30,8 @@ PROFILE = "held"
 
 def _ignoring_the_mode(original: Callable[..., Any]) -> Callable[..., Any]:
     def call(state: State, *given: Any) -> Any:
-        before, state.of(Maintenance).mode = state.of(Maintenance).mode, None
+        before = state.of(Maintenance).mode
+        state.of(Maintenance).mode = None
         try:
             return original(state, *given)
         finally:

@@ -1,4 +1,4 @@
-"""A simulated operator who holds the cluster, refuses task types, and cancels operations."""
+"""A simulated operator who uses maintenance mode, refuses task types, and cancels operations."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ HELD_SECONDS = 2.0  # The mean duration of the mode, and of a type's refusal.
 
 
 class Maintainer(Client):
-    """Stops one thing at a time. When the faults have ended, it only lifts what is left."""
+    """Applies one restriction at a time. After the faults have ended, it lifts all that remain."""
 
     is_done = False
     _operations = 0
@@ -49,7 +49,9 @@ class Maintainer(Client):
             await self.rest(HELD_SECONDS / 2)
             if self.rng.random() < 0.3:
                 await self._send(self._operation())
-            elif (asked := await self.read(ListOperations())).outcome is Outcome.OK and asked.value:
+                continue
+            asked = await self.read(ListOperations())
+            if asked.outcome is Outcome.OK and asked.value:
                 await self._send(CancelOperation(self.rng.choice(asked.value).id))
 
     async def _refuse(self) -> None:

@@ -1,6 +1,7 @@
 """Checks the maintenance mode, refused types and cancelled operations.
 
-It learns what is stopped from the commands alone, and compares the events with that.
+The checker derives from the commands alone what is stopped, and compares the events with that. A
+cluster is *held* while it is in maintenance mode.
 """
 
 from __future__ import annotations
@@ -46,10 +47,10 @@ class MaintenancePromises:
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
         self._is_on = False
-        self._ended_ms: int | None = None  # Cluster time.
+        self._ended_ms: int | None = None  # The cluster time at which the mode last ended.
         self._refused: set[str] = set()
-        self._plans: list[type] = []  # Of this leader, in this period of the mode.
-        self._stopped: dict[str, int] = {}  # How many tasks each such operation had changed.
+        self._plans: list[type] = []  # The `_PLANS` of this leader since the mode began.
+        self._stopped: dict[str, int] = {}  # How many tasks each held operation had changed.
         self._was_operating = False
 
     def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
@@ -141,6 +142,6 @@ class MaintenancePromises:
         self._was_operating = self._is_operating()
 
     def _is_operating(self) -> bool:
-        """Descendants follow a deleted task in the mode too."""
+        """Whether an operation runs or descendants are being deleted, which the mode allows."""
         state = self._machine.state
         return state.of(Operations).current is not None or bool(state.of(Deletions).orphans)

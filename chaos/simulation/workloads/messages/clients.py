@@ -74,7 +74,8 @@ class ChatWorker(Worker):
 
     async def _finish(self, lease: Lease) -> None:
         await self.rest(0.1)
-        run, read = (lease.task_id, lease.token), ((NAME, self.rng.choice((0, 0, 1, 1, 3))),)
+        run = lease.task_id, lease.token
+        read = ((NAME, self.rng.choice((0, 0, 1, 1, 3))),)
         if self.rng.random() < 0.2:
             await self.write_until_known(lambda tag: Fail(*run, tag, retry=False))
         else:

@@ -43,7 +43,7 @@ class _Task:
     tenant: str | None
     is_open: bool = True  # Whether new messages may go to it.
     inbox: list[bytes] = field(default_factory=list)
-    hand_overs: int = 0
+    hand_overs: int = 0  # How many next tasks its messages may still cause.
 
 
 class MessagePromises:
@@ -77,7 +77,8 @@ class MessagePromises:
             yield from self._compare(task_id or "", event)
 
     def _send(self, command: Send, sent: Sent) -> Iterator[Finding]:
-        (new,), text = command.tasks, command.payload
+        (new,) = command.tasks
+        text = command.payload
         now_ms = self._machine.state.now.wall_ms
         may_be_forgotten = now_ms - self._sent.get(text, now_ms) >= self._remembered_ms
         if sent.is_duplicate != (text in self._sent) and not may_be_forgotten:
@@ -86,7 +87,8 @@ class MessagePromises:
             return
         self._sent[text] = now_ms
         chat = (new.extras or NO_EXTRAS).unique
-        if sent.task_id != (expected := self._newest_open(chat) or new.id):
+        expected = self._newest_open(chat) or new.id
+        if sent.task_id != expected:
             yield ONE_TASK, f"{text!r} went to {sent.task_id}, not to {expected}"
         task = self._tasks.setdefault(sent.task_id, _Task(chat, new.spec.tenant))
         if task.tenant != new.spec.tenant:
@@ -104,7 +106,9 @@ class MessagePromises:
             task.is_open = isinstance(command, Retry)
 
     def _complete(self, task_id: str, task: _Task, read: int) -> Iterator[Finding]:
-        was_cancelled, task.is_open, unread = not task.is_open, False, task.inbox[read:]
+        was_cancelled = not task.is_open
+        task.is_open = False
+        unread = task.inbox[read:]
         view = self._machine.answer(GetTask(task_id))
         next_id = None if view is None else view.next_task
         if next_id is None:

@@ -11,14 +11,14 @@ from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.output.queries import BEGINNING, GetLogs, GetOutput
 from quorate.cluster.state_machine.rule_versions import OUTPUT_FROM
 
-REPEATED = 0.2  # The share of batches that are sent again although they were answered.
+REPEATED = 0.2  # The share of batches that are sent again although they were acknowledged.
 SKIPPED = 0.1  # The share of batches that are dropped unsent, as if the handler were too fast.
 LINE_BYTES = (0, 0, 0, 0, 35_000, 35_000)  # Some lines are so long that two exceed the limit.
 POLLS_MAX = 12  # How often a reader asks for one task's output.
 
 
 class Emitter(Worker):
-    """A worker that sends a few batches before each outcome. Each value says where it belongs."""
+    """A worker that sends a few batches before each outcome. A value names its lease and offset."""
 
     async def _finish(self, lease: Lease) -> None:
         offsets = {Emit: 0, KeepLogs: 0}
@@ -28,16 +28,15 @@ class Emitter(Worker):
             kind = self.rng.choice((Emit, Emit, KeepLogs))
             first = offsets[kind]
             offsets[kind] += self.rng.randint(1, 3)
-            values = tuple(
-                self.body(f"{kind.op[0]}{lease.token}/{number}")
-                if self.plan.body_bytes
-                else (b"%d/%d" % (lease.token, number)).ljust(
-                    self.rng.choice(LINE_BYTES) if kind is KeepLogs else 0
-                )
-                for number in range(first, offsets[kind])
-            )
+            values = []
+            for number in range(first, offsets[kind]):
+                if self.plan.body_bytes:
+                    values.append(self.body(f"{kind.op[0]}{lease.token}/{number}"))
+                else:
+                    size = self.rng.choice(LINE_BYTES) if kind is KeepLogs else 0
+                    values.append((b"%d/%d" % (lease.token, number)).ljust(size))
             if self.rng.random() >= SKIPPED:
-                await self._send(kind(lease.task_id, lease.token, first, values))
+                await self._send(kind(lease.task_id, lease.token, first, tuple(values)))
         await super()._finish(lease)
 
     async def _send(self, batch: Emit | KeepLogs) -> None:
@@ -62,9 +61,8 @@ class Follower(Client):
         cursor = BEGINNING
         for _ in range(POLLS_MAX):
             query = GetOutput(task_id, cursor, self.rng.choice((1, 2, 100)))
-            read = await self.read(
-                query, kind=self.rng.choice((RequestKind.READ, RequestKind.STALE))
-            )
+            kind = self.rng.choice((RequestKind.READ, RequestKind.STALE))
+            read = await self.read(query, kind=kind)
             if read.outcome is Outcome.OK:
                 if read.value is None or read.value.status.is_final:
                     return

@@ -1,8 +1,8 @@
 """Checks the output and the logs of tasks: what is stored, and what readers get.
 
-It keeps a simple copy of both from the commands and events of the log, and asks the state machine
-nothing. It assumes that output stays below its limit, and that the cluster's memory is not full.
-`workflows/output.py` checks which values a task with steps keeps.
+The checker builds a model of both from the commands and events of the log, and never queries the
+state machine. It assumes that output stays below its limit, and that the cluster's memory is not
+full. `workflows/invariants/output.py` checks which values a task with steps keeps.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class _Task:
 def judge_output(
     answered: Mapping[int, Answered], events: Sequence[Event], reads: Sequence[Attempt]
 ) -> Iterator[Finding]:
-    """Check the entries of a log with their *events*, and the *reads* that were answered."""
+    """Check the entries of a log with their *events*, and the *reads* that succeeded."""
     events_at: dict[int, list[Event]] = defaultdict(list)
     reads_at: dict[int, list[Attempt]] = defaultdict(list)
     for event in events:
@@ -54,6 +54,8 @@ def judge_output(
 
 
 class _Copy:
+    """The expected output and logs of each task."""
+
     def __init__(self) -> None:
         self._tasks: dict[str | None, _Task] = defaultdict(_Task)
         self._received: dict[tuple[str, int], int] = defaultdict(int)  # By op and lease token.

@@ -1,6 +1,7 @@
-"""Simulated deployments: they declare and prune limits, queues and schedules, as `quorate apply`.
+"""Simulated deployments: they declare and prune limits, queues and schedules.
 
-They also change the same items by hand, and create missing limits as workers do.
+This is what `quorate apply` does. They also change the same items by hand, and create missing
+limits as workers do.
 """
 
 from __future__ import annotations
@@ -40,16 +41,12 @@ def draw_change(rng: Random) -> Command[Any]:
     """A random command for the limit, the queue or the schedule."""
     number, owners = rng.choice((1, 2)), rng.choice(OWNERS)
     spec = TaskSpec(TYPES[0], "text/plain", schedule=NAME)
-    draws: tuple[tuple[int, Command[Any]], ...] = (
+    definition = Definition(Timing(every_ms=number * 1_000), b"", spec)
+    draws: tuple[tuple[int, Command[Any]], ...] = (  # Each command with its weight.
         (6, SetLimit(NAME, LimitSettings(number), owners=owners)),
         (2, SetLimit(NAME, LimitSettings(number), only_if_missing=True)),
         (6, SetQueue(NAME, QueueSettings(number), owners=owners)),
-        (
-            6,
-            PutSchedule(
-                NAME, Definition(Timing(every_ms=number * 1_000), b"", spec), owners=owners
-            ),
-        ),
+        (6, PutSchedule(NAME, definition, owners=owners)),
         (9, Disown(rng.choice(list(Kind)), NAME, owners)),
         (1, DeleteLimit(NAME)),
         (1, SetQueue(NAME, NO_SETTINGS, owners=owners)),

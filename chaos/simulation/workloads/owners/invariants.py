@@ -1,6 +1,6 @@
 """Checks the owners of the limit, the queue and the schedule that deployments declare.
 
-It keeps a model of its own from the commands alone, and compares the state machine with it.
+The checker builds a model from the commands alone, and compares the state machine with it.
 """
 
 from __future__ import annotations
@@ -75,9 +75,8 @@ class OwnerPromises:
         item = self._items[kind]
         if owners and item.owners and item.owners.isdisjoint(owners) and settings != item.settings:
             return kind, "only an owner declares other settings"
-        self._items[kind] = (
-            _Item() if settings is None else _Item(settings, item.owners | {*owners})
-        )
+        all_owners = item.owners.union(owners)
+        self._items[kind] = _Item() if settings is None else _Item(settings, all_owners)
         return kind, _ORDINARY_RULE
 
     def _found(self, kind: Kind) -> _Item:
@@ -88,6 +87,5 @@ class OwnerPromises:
         view = answer(GetLimit(NAME)) if kind is Kind.LIMIT else answer(GetQueue(NAME))
         if view is None:
             return _Item()
-        return _Item(
-            None if view.settings == NO_SETTINGS else view.settings, frozenset(view.owners)
-        )
+        settings = None if view.settings == NO_SETTINGS else view.settings
+        return _Item(settings, frozenset(view.owners))

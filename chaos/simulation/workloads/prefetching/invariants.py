@@ -23,7 +23,7 @@ class _Lease:
     token: int | None
     leased_ms: int
     is_prefetched: bool
-    is_named: bool = False
+    is_named: bool = False  # Whether a heartbeat has listed the lease, which confirms its start.
 
 
 class TimeoutPromises:

@@ -51,9 +51,8 @@ class Prefetcher(Client):
     async def _run(self, worker_id: str, node: str, lease: HeldLease, *, hangs: bool) -> None:
         while hangs:
             beat = await self.write(lambda _tag: Heartbeat(worker_id, (lease.token,), node))
-            if beat.outcome is Outcome.OK and (
-                not isinstance(beat.value, Renewed) or beat.value.lost
-            ):
+            is_kept = isinstance(beat.value, Renewed) and not beat.value.lost
+            if beat.outcome is Outcome.OK and not is_kept:
                 return
             await asyncio.sleep(self.plan.lease_seconds / 3)
         await self.write_until_known(

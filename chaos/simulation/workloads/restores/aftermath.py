@@ -1,6 +1,7 @@
 """Restores a finished run from one of its disks, and boots its hosts with mixes of disks.
 
-The run's judge knows one log, and here there are two. So this part has its own world and checks.
+Each host has three volumes: the old cluster's, the restored cluster's, and an empty one. The run's
+judge can follow only one cluster's log, so this module has its own simulated world and checks.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ APART = "no node stays connected to another cluster"
 
 
 def aftermath(run: Simulation) -> list[Finding]:
-    """What goes wrong after a restore, if the plan has one."""
+    """Simulate a restore, if the plan has one, and return the first violation."""
     if not run.plan.knobs["reboots"]:
         return []
     site = _Site(run)
@@ -94,11 +95,12 @@ class _Site:
             node.host.disk.put_back(former.host.disk.copy())
         self._booted: list[SimulatedNode] = []
         self._writer = _Writer(self.world, self._network, "writer", self._booted, self._rng)
-        self._writer.known, self._writer.written_to = KnownCluster(), []
+        self._writer.known = KnownCluster()
+        self._writer.written_to = []
         self._new_id = self._rescue(self._rng.randrange(len(self._names)))
 
     def play(self, reboots: int) -> None:
-        """Form the new cluster. Only the last boot has empty disks, which take others' places."""
+        """Form the new cluster, then reboot with random volumes, and last with an empty one."""
         self._writer.begin()
         self._boot([NEW] * len(self._names))
         for left in reversed(range(reboots)):
@@ -170,7 +172,8 @@ class _Site:
         self._check_connections()
 
     def _check_connections(self) -> None:
-        joined = {e.name: e.replica for e in self._booted if e.replica and e.replica.cluster_id}
+        replicas = {node.name: node.replica for node in self._booted if node.replica}
+        joined = {name: replica for name, replica in replicas.items() if replica.cluster_id}
         for name, replica in joined.items():
             for member in replica.status().members:
                 peer = joined.get(member.id, replica)
@@ -194,6 +197,6 @@ class _Site:
         self.findings.append((SPARED, f"{node.name} has raised {context.get('exception')!r}"))
 
     def _ignore(self, *_facts: Any, **_named: Any) -> None:
-        """The run itself has checked these things."""
+        """Ignore the notifications that the main run has already checked."""
 
     applied = configured = moved = ended = _ignore

@@ -1,4 +1,4 @@
-"""Takes the state of a run as a backup, and brings its workflows back in an empty state machine.
+"""Treats the simulated state as a backup, and resubmits its workflows to an empty state machine.
 
 The run itself is not changed.
 """
@@ -30,7 +30,7 @@ _RECORDS_MAX = 5
 
 
 class ResubmitPromises:
-    """Now and then, tries a workflow that has just changed."""
+    """Every few entries, resubmits a workflow that has just changed, and checks the copy."""
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
@@ -80,16 +80,20 @@ def _has_large_value(part: Resubmit) -> bool:
 
 
 def _described(machine: StateMachine, task_id: str) -> Iterator[tuple[str, object]]:
-    """What replays depend on. None stands for a task that may end as soon as it is revived."""
+    """Yield, by name, what replays depend on in a task, its steps and its awaited children.
+
+    The value is None for a task that may end as soon as it is resubmitted.
+    """
     task = machine.state.answer(lookups.read_task, task_id, {})
     page = machine.answer(GetSteps(task_id))
     assert task is not None, "an open step has its child"
     assert page is not None, "a task has a page of steps"
-    own, is_cancelled = steps_of(task), bool(task.run and task.run.cancel_requested)
+    own = steps_of(task)
+    is_cancelled = bool(task.run and task.run.cancel_requested)
     retried = (own.horizon, own.resumable) if own else (0, None)
     keys = page.restarts, dict(page.discarded)
     ends = task.status.is_final or (is_cancelled and not task.spec.has_steps)
-    spec = task.spec.plain._replace(is_urgent=False)  # It is a place in line, and no option.
+    spec = task.spec.plain._replace(is_urgent=False)  # Urgency is a queue position, not an option.
     yield task_id, None if ends else (spec, is_cancelled, keys, page.seen, retried)
     for place, step in enumerate(sorted(page.steps, key=lambda each: each.added)):
         is_awaited = step.status is OPEN and step.task_id is not None
@@ -102,6 +106,6 @@ def _described(machine: StateMachine, task_id: str) -> Iterator[tuple[str, objec
 
 
 def _lasting(step: StepView) -> StepView:
-    """A function asks its limits anew."""
+    """Drop the fields that a resubmission resets: a function asks its limits again."""
     until_ms = step.until_ms if step.kind is StepKind.SLEEP else None
     return step._replace(added=0, limits=(), starts_in_ms=None, until_ms=until_ms)

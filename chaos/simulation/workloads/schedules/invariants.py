@@ -161,8 +161,7 @@ class SchedulePromises:
         """Note the commands that affect all schedules."""
         for command in commands:
             for each in self._followed.values():
-                # `SetCalendar` corrects the cluster's date, so a due time may then occur a second
-                # time.
+                # `SetCalendar` corrects the cluster's date, so a due time may then occur again.
                 if isinstance(command, SetCalendar):
                     each.is_in_order = False
                 elif isinstance(command, BeginTerm | EndMaintenance):
@@ -238,9 +237,8 @@ class SchedulePromises:
         followed.newest = number
         state = self._machine.state
         # For a date that comes again, a filter of the archive may wrongly say that its task exists.
-        is_next |= (
-            bool(state.of(Archive).newest_block and set_backs(state)) and number > followed.done
-        )
+        may_be_filtered = bool(state.of(Archive).newest_block and set_backs(state))
+        is_next |= may_be_filtered and number > followed.done
         if followed.is_in_order and not is_next:
             yield (
                 "each due time of a schedule has one task, or is counted as missed or skipped",
@@ -250,10 +248,8 @@ class SchedulePromises:
     def _unended(self, name: str) -> list[str | None]:
         """The schedule's tasks that are unfinished, or have timed out in a run that goes on."""
         leases = [going.leased for going in self._going.by_token.values()]
-        return [
-            *sorted(self._open[name]),
-            *(each.task_id for each in leases if each.schedule == name),
-        ]
+        overruns = [lease.task_id for lease in leases if lease.schedule == name]
+        return [*sorted(self._open[name]), *overruns]
 
     def _move(self, event: Event, name: str, task_id: str) -> None:
         """Add the task to the schedule's unfinished tasks, or remove it if it has ended."""

@@ -1,4 +1,4 @@
-"""Planted bugs in the bounds of what a node makes by itself, and in upkeep that fails."""
+"""Planted bugs in the size limits of blocks, entries and snapshots, and in failed upkeep."""
 
 from __future__ import annotations
 

@@ -1,11 +1,12 @@
 """A simulated client that draws each size up to the API's limit, also for the options of a type.
 
-It repeats the limits of the manual, so that it does not follow a mistake in the product.
+The limits are copied from the manual, not imported, so that a wrong limit in the product shows.
 """
 
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from itertools import count
 from random import Random
 from typing import Any
@@ -39,7 +40,7 @@ def text(rng: Random, characters_max: int, *, start: str = "") -> str:
 
 
 def meta(rng: Random) -> tuple[tuple[str, str], ...]:
-    """Metadata of up to 64 members. Half of all draws have the largest size."""
+    """Metadata of up to 64 entries. Half of all draws have the largest size."""
     if rng.random() < 0.5:
         return tuple((f"{at}".ljust(256, _WIDE), _WIDE * 1_024) for at in range(64))
     members = range(up_to(rng, 64))
@@ -106,11 +107,10 @@ class Maximizer(Submitter):
         tenants = self.rng.choice((1, 2, self.plan.burst))
         ids = [self._name() for _ in range(self.rng.randint(1, self.plan.burst))]
         self._tiny += ids
+        new = partial(NewTask.of, left_out=ALL_LEFT_OUT)
         tasks = (
-            NewTask.of(
-                each, _TYPE, b"1", "text/plain", left_out=ALL_LEFT_OUT, tenant=f"t{at % tenants}"
-            )
-            for at, each in enumerate(ids)
+            new(task_id, _TYPE, b"1", "text/plain", tenant=f"t{at % tenants}")
+            for at, task_id in enumerate(ids)
         )
         await self._send(tuple(tasks))
 
@@ -121,7 +121,7 @@ class Maximizer(Submitter):
         await self._propose(PutSchedule(self.name, Definition(timing, payload, spec)))
 
     async def _touch_some(self) -> None:
-        """Several blocks are then due for a rewrite at the same time."""
+        """Delete or retry a few tasks, so that several blocks are due for a rewrite at once."""
         acts = (DeleteTask, DeleteTask, Retry)
         chosen = self.rng.choices(self._tiny, k=4)
         await asyncio.gather(*(self._propose(self.rng.choice(acts)(each)) for each in chosen))

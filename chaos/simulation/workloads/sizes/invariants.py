@@ -1,4 +1,4 @@
-"""Checks that no frame, log entry or disk is exceeded.
+"""Checks that frames, log entries and disks stay within their size limits.
 
 It measures the bytes that nodes send and store, and takes no limit or parser from the product.
 """
@@ -31,7 +31,7 @@ _MAGIC_BYTES = 4
 
 
 class SizePromises:
-    """The limits are divided by `Plan.shrinks`, like those of the product."""
+    """Checks the sizes. The limits are divided by `Plan.shrinks`, like those of the product."""
 
     def __init__(self, judge: Judge, network: Network, plan: Plan) -> None:
         self._judge = judge
@@ -42,8 +42,8 @@ class SizePromises:
         if plan.shrinks > 1 and plan.is_upgraded and plan.former_version < _BOUNDED_FROM:
             self._frame_bytes_max = FRAME_BYTES_MAX
 
-    def look(self, nodes: Iterable[SimulatedNode]) -> None:
-        """Check all that was sent or committed since the last look."""
+    def check(self, nodes: Iterable[SimulatedNode]) -> None:
+        """Check all that was sent or committed since the last check."""
         if self._network.largest_frame > self._frame_bytes_max:
             self._judge.broken(FRAME, f"a node has sent {self._network.largest_frame:,} bytes")
         # A block travels in one frame, but only in the rare case that a node lacks it.

@@ -1,4 +1,4 @@
-"""Simulated agents: workflows that call functions under rate limits, and upload some results."""
+"""Simulated agents: workflows whose steps call rate-limited functions, and upload some results."""
 
 from __future__ import annotations
 
@@ -35,10 +35,10 @@ RATES = {
     SHARED: (Rate(2, 1_000, 1), Rate(3, 1_000, 3)),
 }
 CALLS = ("call#1", "call#2")
-DISTURBED = 0.03  # After this share of submissions each, a limit changes or an agent is cancelled.
+DISTURBED = 0.03  # The chance of a cancellation after a submission, and that of a limit's change.
 PAUSING = 0.08  # The share of calls that pause a limit.
 UPLOADED = 0.3  # The share of results that are sent in chunks.
-REPEATED = 0.15  # The share of admissions whose answer is lost, so that the worker asks again.
+REPEATED = 0.15  # The share of admissions whose reply is lost, so that the worker asks again.
 
 
 class AgentUser(Client):
@@ -72,7 +72,7 @@ class AgentUser(Client):
 
 
 class AgentWorker(Worker, Uploading):
-    """Runs its agents side by side. It sends what the real worker sends."""
+    """Runs its agents concurrently, and sends the same commands as the real worker."""
 
     runs_steps = True
     replay = THIRD_REPLAY

@@ -1,7 +1,7 @@
-"""Checks when functions with limits may start, from what the cluster answers their workers.
+"""Checks when the functions of workflow steps may start under rate limits.
 
-It keeps a list of all starts, and looks at every interval between two of them. The uploads of their
-results are checked in `uploads/`.
+The checker records each start that the cluster admits, and checks the rate over every interval
+between two starts. `uploads/` checks the uploads of the functions' results.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from quorate.cluster.state_machine.tasks.commands import Cancel, Fail
 from quorate.cluster.state_machine.workflows.commands import AddSteps
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 
-Budget = tuple[str, str | None]  # A limit, and the tenant if each has its own.
-Needs = dict[Budget, tuple[Rate, int]]  # With the units that a function needs.
+Budget = tuple[str, str | None]  # A limit's name, and the tenant if the limit is per tenant.
+Needs = dict[Budget, tuple[Rate, int]]  # Each budget's rate, and the units that a function needs.
 
 LATE_MS = 500  # An admission that is repeated later than this is a further start.
 MARGIN_MS = 500  # A period is longer by this for functions, but by a tenth at most.
@@ -40,8 +40,8 @@ class StepLimitPromises:
         self._admitted: dict[tuple[int, str], int] = {}  # The wall time, by lease and step.
         self._asked: set[tuple[str, str]] = set()  # By task and step.
         self._lines: dict[Budget, int] = {}  # The cluster time at which the newest turn is over.
-        self._pauses: dict[Budget, int] = {}  # The wall time of each end.
-        self._unsure_until_ms = 0  # Until then, a start may count that the lists lack.
+        self._pauses: dict[Budget, int] = {}  # The wall time at which each pause ends.
+        self._unsure_until_ms = 0  # Until then, the cluster may count starts that `_starts` lacks.
 
     def after(self, answered: Answered, _events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
@@ -50,9 +50,10 @@ class StepLimitPromises:
                 continue
             if isinstance(command, _CHANGES) and not getattr(reply, "is_duplicate", False):
                 self._change(command)
-            for new in command.steps if isinstance(command, AddSteps) else ():
+            if not isinstance(command, AddSteps):
+                continue
+            for new in command.steps:
                 if new.attempt is not None and new.attempt.limits and new.error is None:
-                    assert isinstance(command, AddSteps)
                     yield from self._begun(command, new.name, dict(new.attempt.limits))
 
     def _change(self, command: Command[Any]) -> None:
@@ -102,16 +103,16 @@ class StepLimitPromises:
     def _waits(self, needs: Needs, turn_ms: int, what: str) -> Iterator[Finding]:
         """Check a function that has asked for the first time, and may not start at once."""
         now_ms = self._machine.cluster_time_ms
-        has_reason = any(
-            self._is_paused(budget)
-            or any(
-                at + _duration_ms(rate, units) + 1 >= now_ms for at, units in self._starts[budget]
-            )
+        is_paused = any(self._is_paused(budget) for budget in needs)
+        has_reason = is_paused or any(
+            start_ms + _duration_ms(rate, units) + 1 >= now_ms
             for budget, (rate, _) in needs.items()
+            for start_ms, units in self._starts[budget]
         )
         if not has_reason and now_ms >= self._unsure_until_ms:
             yield "a function waits only for its own limits", f"{what} waits for {[*needs]}"
-        for budget, (rate, units) in needs.items() if len(needs) == 1 else ():
+        if len(needs) == 1:
+            ((budget, (rate, units)),) = needs.items()
             if turn_ms + 1 < self._lines.get(budget, 0):
                 yield "functions get their turns in order", f"{what} overtakes at {budget}"
             self._lines[budget] = turn_ms + _duration_ms(rate, units)

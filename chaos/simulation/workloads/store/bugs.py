@@ -131,9 +131,7 @@ def _deletions_unwatched(stack: ExitStack) -> None:
 
 @planted("deletions-unannounced", removes="each change wakes the key's readers", profile=PROFILE)
 def _deletions_unannounced(stack: ExitStack) -> None:
-    replace(
-        stack, writes, "_remove", lambda _: lambda state, item, _kind: space.remove(state, item)
-    )
+    wrap(stack, writes, "_remove", lambda _original, state, item, _kind: space.remove(state, item))
 
 
 @planted("locks-evicted", removes="only evictable values are evicted", profile=FULL)

@@ -15,17 +15,18 @@ PAUSE_SECONDS = 0.05
 
 
 class StoreUser(Client):
-    """Reads, writes on what it has read, and sends late copies of its writes."""
+    """Reads keys, writes them conditionally on the versions it has read, and repeats old writes."""
 
     async def run(self) -> None:
         self._known: dict[str, dict[str, int]] = {bucket: {} for bucket in BUCKETS}
         sent: list[Write] = []
         while True:
             await self.rest(PAUSE_SECONDS)
-            bucket, rng = self.rng.choice(BUCKETS), self.rng.random()
-            if rng < 0.35 or not self.knows(STORE_FROM):
+            bucket = self.rng.choice(BUCKETS)
+            draw = self.rng.random()
+            if draw < 0.35 or not self.knows(STORE_FROM):
                 await self._read(bucket)
-            elif rng < 0.45 and sent:
+            elif draw < 0.45 and sent:
                 await self._send(self.rng.choice(sent))
             else:
                 sent.append(self._new_write(bucket, f"{self.name}-{len(sent)}"))
@@ -55,5 +56,7 @@ class StoreUser(Client):
         is_evictable = choice((False, True))
         if rng < 0.5:  # These pile up until the quota is reached.
             return PutKey("results", write_id, value, "text/plain", write_id, None, is_evictable)
-        options = choice((None, None, 100, 1_000)), is_evictable, rng > 0.9, if_version
+        ttl_ms = choice((None, None, 100, 1_000))
+        is_final = rng > 0.9
+        options = ttl_ms, is_evictable, is_final, if_version
         return PutKey(bucket, key, value, "text/plain", write_id, *options)

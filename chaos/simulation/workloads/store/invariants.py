@@ -2,7 +2,7 @@
 
 The log gives the order of all writes, and each read has a place in it. `history.py` checks that
 this order agrees with real time, and that clients got the replies in the log. This module checks
-that a plain dict, which shares no code with the store, gives the same answers in that order.
+that a plain dict, which shares no code with the store, gives the same results in that order.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ class _Model:
     """The store as a dict. From the machine, it takes only the time and the use of the disk."""
 
     def __init__(self, machine: StateMachine) -> None:
-        self.newest = 0
+        self.newest = 0  # The highest version so far.
         self._machine = machine
         self._buckets: dict[str, dict[str, _Value]] = defaultdict(dict)
         self._replies: dict[Write, tuple[Any, int]] = {}  # With the cluster time of each.
@@ -114,7 +114,7 @@ class _Model:
         self._room = self._machine.state.disk.room
 
     def agrees(self, query: ReadKeys | ListKeys, page: KeyPage) -> bool:
-        """Whether *page* is the answer to *query* now."""
+        """Whether *page* is the correct result of *query* now."""
         bucket = self._buckets[query.bucket]
         now = {key: (each.version, each.put.payload) for key, each in bucket.items()}
         if isinstance(query, ReadKeys):
@@ -166,7 +166,8 @@ class _Model:
     def _put(self, put: PutKey, version: int) -> Iterator[Finding]:
         if version <= self.newest:
             yield VERSIONS, f"{version} follows {self.newest}"
-        self.newest, before = version, self._kept_bytes()
+        self.newest = version
+        before = self._kept_bytes()
         expires_ms = self._machine.wall_time_ms + (put.ttl_ms or inf)
         self._buckets[put.bucket][put.key] = _Value(put, version, expires_ms)
         self._changes.append(("key_stored", put.bucket, put.key))
@@ -198,12 +199,9 @@ class _Model:
         if not goes_on and any(each.expires_ms <= state.now.wall_ms for each in self._values()):
             yield EXPIRY, f"one is overdue at entry {state.now.index}"
         is_idle = due_ms is None or due_ms > state.now.cluster_ms
-        is_idle &= disk_quota.evicted_archive(state) is None  # Else the leader makes room.
-        if (
-            is_idle
-            and self._oldest_evictable()
-            and disk_quota.used(state) > state.disk.room // 8 * 7
-        ):
+        is_idle &= disk_quota.evicted_archive(state) is None  # Else the leader frees space.
+        may_evict = is_idle and self._oldest_evictable()
+        if may_evict and disk_quota.used(state) > state.disk.room // 8 * 7:
             yield EVICTION, f"none was evicted at entry {state.now.index}"
 
     def _values(self) -> list[_Value]:

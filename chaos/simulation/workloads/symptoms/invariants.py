@@ -1,4 +1,7 @@
-"""Checks the counts of symptoms against the events, and against a search of the tasks."""
+"""Checks the counts of symptoms against the events, and against a search of the tasks.
+
+Symptoms are lapses (expired tasks, and a schedule's skipped or missed runs) and failed children.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +49,9 @@ class SymptomPromises:
     def _begin(self) -> None:
         archive = self._machine.state.of(Archive)
         self._version, self._newest_block = self._machine.version, archive.newest_block
-        self._has_older_blocks = any(e.is_child and e.status is FAILED for e in archive.classes)
+        self._has_older_blocks = any(
+            kind.is_child and kind.status is FAILED for kind in archive.classes
+        )
         self._expected = self._counts()
         self._began_ms = self._machine.wall_time_ms
 
@@ -57,11 +62,9 @@ class SymptomPromises:
             kind = _KINDS[event.kind]
             self._expected[kind] += int((event.error or "").split()[0]) if kind == MISSED else 1
         for kind in _KINDS.values():
-            if counts[kind] != self._expected[kind] and now_ms < self._began_ms + _HOUR_MS:
-                yield (
-                    "a lapse counts once",
-                    f"{self._expected[kind]} {kind} count as {counts[kind]}",
-                )
+            expected = self._expected[kind]
+            if counts[kind] != expected and now_ms < self._began_ms + _HOUR_MS:
+                yield "a lapse counts once", f"{expected} {kind} count as {counts[kind]}"
 
     def _counts(self) -> Counter[str]:
         counts: Counter[str] = Counter()

@@ -15,6 +15,7 @@ from quorate.chaos.simulation.bugs.patching import (
     replace,
     replace_command,
     skip_sections,
+    wrap,
 )
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.memory import quota
@@ -37,7 +38,7 @@ def _changing(kind: type[Any], fields: Callable[[State, Any], dict[str, Any]]) -
 
 def _wrapping(owner: Any, name: str, wrapper: Callable[..., Any]) -> Patch:
     """Replace a function by *wrapper*, whose first argument is that function."""
-    return partial(replace, owner=owner, name=name, make=lambda each: partial(wrapper, each))
+    return partial(wrap, owner=owner, name=name, wrapper=wrapper)
 
 
 def _renumbered(
@@ -48,9 +49,8 @@ def _renumbered(
 
 
 def _of_any_owner(find: Any, state: State, _owner: str, ticket: bytes) -> Upload | None:
-    return next(
-        (each for each in state.of(Uploads) if find(state, each.owner, ticket) is each), None
-    )
+    matching = (found for found in state.of(Uploads) if find(state, found.owner, ticket) is found)
+    return next(matching, None)
 
 
 def _of_any_content(_find: Any, state: State, owner: str, ticket: bytes) -> Upload | None:
@@ -78,6 +78,7 @@ def _refuse_results(stack: ExitStack) -> None:
     replace(stack, changes, "_exempt_task", constant(None))
 
 
+# Each has the bug's name, the rule that it breaks, and its patch.
 _BUGS: tuple[tuple[str, str, Patch], ...] = (
     (
         "chunks-doubled",

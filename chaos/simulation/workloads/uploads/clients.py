@@ -23,17 +23,19 @@ ODD = 0.1  # The chance of each repetition and mistake.
 
 
 class Uploading(Client):
+    """A client that can send uploads."""
+
     async def upload(self, upload_id: str, result_of: str | None = None) -> bytes | None:
         """Send an upload, and return its ticket unless that has failed."""
         numbers = []
         for number in range(self.rng.randint(1, CHUNKS_MAX)):
-            numbers += [number] * self.rng.choices((1, 2, 0), (1, ODD, ODD / 2))[0]
+            (copies,) = self.rng.choices((1, 2, 0), weights=(1, ODD, ODD / 2))
+            numbers += [number] * copies
         tickets = []
         for number in numbers:
             content = self.body(f"{self.name} {upload_id} {number}")
-            reply = await self.send(
-                AddChunk(self.name, upload_id, number, content, result_of, KEPT_MS)
-            )
+            chunk = AddChunk(self.name, upload_id, number, content, result_of, KEPT_MS)
+            reply = await self.send(chunk)
             if not isinstance(reply, Uploaded):
                 return None
             tickets.append(payloads.ticket(upload_id, reply.digest))
@@ -89,9 +91,9 @@ class LargeWorker(Worker, Uploading):
     async def _finish(self, lease: Lease) -> None:
         if lease.payload_bytes:
             await self.read(GetChunk(lease.task_id, 0))
-        if self.rng.random() < 0.5 and (
-            ticket := await self.upload(f"r{lease.token}", lease.task_id)
-        ):
+        is_uploaded = self.rng.random() < 0.5
+        ticket = await self.upload(f"r{lease.token}", lease.task_id) if is_uploaded else None
+        if ticket:
             await self.send(Complete(lease.task_id, lease.token, ticket, uploaded_by=self.name))
         else:
             await super()._finish(lease)

@@ -1,6 +1,6 @@
 """Checks uploads, and the data and results that are made of them.
 
-It keeps a model of its own from the commands alone, and compares the state machine with it.
+The checker builds a model from the commands alone, and compares the state machine with it.
 """
 
 from __future__ import annotations
@@ -43,8 +43,8 @@ class UploadPromises:
         self._machine = machine
         self._uploads: dict[tuple[str, str], _Upload] = {}
         self._tickets: dict[str | None, bytes] = {}  # By the id of their task.
-        self._takers: set[str] = set()
-        self._running: set[str | None] = set()  # During the whole entry.
+        self._takers: set[str] = set()  # The workers that have registered for large data.
+        self._running: set[str | None] = set()  # The tasks that ran during the whole entry.
         self._results: Counter[str | None] = Counter()  # How many were begun for each task.
 
     def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
@@ -53,9 +53,8 @@ class UploadPromises:
         for command, reply in answered:
             yield from self._follow(command, reply)
         self._expire()
-        found = {
-            (each.owner, each.id): len(each.chunks) for each in self._machine.state.of(Uploads)
-        }
+        stored = self._machine.state.of(Uploads)
+        found = {(upload.owner, upload.id): len(upload.chunks) for upload in stored}
         if found != {name: len(each.chunks) for name, each in self._uploads.items()}:
             yield "an upload keeps each chunk once, until it is used or expires", f"{found}"
         for event in events:
@@ -133,6 +132,5 @@ class UploadPromises:
         if self._machine.state.of(Maintenance).mode is not None:
             return
         now_ms = self._machine.cluster_time_ms
-        self._uploads = {
-            name: each for name, each in self._uploads.items() if each.expires_ms > now_ms
-        }
+        uploads = self._uploads.items()
+        self._uploads = {name: upload for name, upload in uploads if upload.expires_ms > now_ms}

@@ -1,6 +1,7 @@
-"""Simulated workers with versions 2 and 3 of replays: attempts, compensations and patches.
+"""Simulated workers that implement versions 2 and 3 of the workflow replay protocol.
 
-They send what the real worker sends, but share no code with it.
+These versions add the attempts of functions, compensations and patches. The workers send the same
+commands as the real worker, but share no code with it.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ class AttemptWorker(StepWorker):
 
     def __init__(self, *given: Any) -> None:
         super().__init__(*given)
-        self._modernity = self.rng.random()
+        self._modernity = self.rng.random()  # A low draw gives it an older version.
 
     async def run(self) -> None:
         share = OUTDATED / 3 if self.plan.knobs["has_trees"] else OUTDATED
@@ -71,6 +72,8 @@ class AttemptWorker(StepWorker):
 
 
 class _AttemptRun(Run):
+    """A run under version 2: functions have attempts and backoffs of their own."""
+
     _version = SECOND_REPLAY
     _is_compensating = False
     _raised: tuple[str, NewAttempt] | None = None  # The newest failed attempt of this wait.
@@ -104,7 +107,7 @@ class _AttemptRun(Run):
         if self._is_compensating or self._is_deadly or self._rng.random() < ANNOUNCED:
             begun = [NewStep(name, attempt=self._next(name, limits)) for name in names]
             await self._add(begun, continues=continues)
-        if self._is_deadly and not self._program.emits:  # The others kill it after their steps.
+        if self._is_deadly and not self._program.emits:  # Others kill the worker after saving.
             raise Killed
         ended = [await self._attempt(name, self._next(name, limits)) for name in names]
         await self._add(ended, continues=continues)
@@ -146,7 +149,8 @@ class _AttemptRun(Run):
         )
 
     async def _send(self, make: Callable[[str], Command[Any]]) -> None:
-        warnings = (f"warning {self._rng.randrange(3)}",) * (self._rng.random() < WARNED)
+        warning = f"warning {self._rng.randrange(3)}"
+        warnings = (warning,) if self._rng.random() < WARNED else ()
         untimed_ms = self._rng.choice((0, 0, 300))
 
         def with_newer_fields(tag: str) -> Command[Any]:
@@ -169,6 +173,8 @@ class _AttemptRun(Run):
 
 
 class _TreeRun(_AttemptRun):
+    """A run under version 3: it adds patches, uncertain outcomes and resumed children."""
+
     _version = THIRD_REPLAY
 
     async def _wait(self, label: str, wait: Wait) -> bool:
@@ -190,7 +196,7 @@ class _TreeRun(_AttemptRun):
     async def _add(self, news: list[NewStep], *, continues: bool = False) -> None:
         knobs = self._worker.plan.knobs
         splits = knobs["has_trees"] and not knobs["has_mending"]
-        if splits and [new.task for new in news] == [0, 1]:  # As in two batches.
+        if splits and [new.task for new in news] == [0, 1]:  # Send two children in two batches.
             await self._add(news[:1], continues=continues)
             news, continues = [news[1]._replace(task=0)], True
         if knobs["has_mending"] and [new.task for new in news] == [0, 1] and self._may_say_more():

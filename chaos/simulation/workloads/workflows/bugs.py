@@ -1,4 +1,7 @@
-"""Planted bugs in steps, signals, dependencies, cancellation and notifications."""
+"""Planted bugs in steps, signals, dependencies, cancellation and notifications.
+
+Each helper takes what it patches, then the bug's name, and then the rule that the bug breaks.
+"""
 
 from __future__ import annotations
 
@@ -75,7 +78,7 @@ def _around(
 def _handling(
     kind: type[Any], name: str, removes: str, profile: str = PROFILE
 ) -> Callable[[_Wrapper], _Wrapper]:
-    """Like `_around`, for the handler of a *kind* of command."""
+    """Like `bug_in`, for the handler of a *kind* of command."""
 
     def enter(wrapper: _Wrapper) -> _Wrapper:
         planted(name, removes, profile=profile)(lambda stack: wrap_command(stack, kind, wrapper))
@@ -85,7 +88,7 @@ def _handling(
 
 
 def _skipped(owner: Any, function: str, name: str, removes: str, profile: str = PROFILE) -> None:
-    """Plant a bug in which a function does nothing, and returns None."""
+    """Plant a bug that skips a *function*: it does nothing, and returns None."""
     _around(owner, function, name, removes, profile)(lambda *_given, **_named: None)
 
 
@@ -166,7 +169,8 @@ def _tenants_not_inherited(original: Any, parent: Any, spec: Any) -> Any:
 @_around(Steps, "next_signal", "signals-swapped", "signals of one name are stored in order")
 def _signals_swapped(original: Any, own: Steps, name: str) -> str:
     prefix, _, number = original(own, name).rpartition("#")
-    return f"{prefix}#{(int(number) - 1 ^ 1) + 1}"
+    swapped = int(number) + 1 if int(number) % 2 else int(number) - 1  # 1 with 2, 3 with 4, ...
+    return f"{prefix}#{swapped}"
 
 
 @_around(runs, "_start_over", "unread-signals-lost", "a restart keeps the unread signals")

@@ -50,7 +50,7 @@ _RETRYABLE = (TaskStatus.FAILED, TaskStatus.FAILED, TaskStatus.CANCELLED)
 
 
 class WorkflowUser(Client):
-    """Does each of its jobs again and again, at random times."""
+    """Submits, signals, wakes, cancels and retries workflows, each in a loop with random pauses."""
 
     def __init__(self, *given: Any) -> None:
         super().__init__(*given)
@@ -129,11 +129,11 @@ class WorkflowUser(Client):
             await self._send(Cancel(task_id, force=self.rng.random() < 0.3))
 
     async def _retry(self) -> None:
-        for task_id in await (
-            self._some_root() if self.plan.knobs["has_trees"] else self._some_task(_RETRYABLE)
-        ):
+        has_trees = self.plan.knobs["has_trees"]
+        task_ids = await self._some_root() if has_trees else await self._some_task(_RETRYABLE)
+        for task_id in task_ids:
             page = (await self.read(GetSteps(task_id))).value
-            share = 0.15 if self.plan.knobs["has_trees"] else 0.4
+            share = 0.15 if has_trees else 0.4
             has_start = page is not None and page.steps and self.rng.random() < share
             start = self.rng.choice(page.steps).name if has_start else None
             discards = bool(start) and self.knows(DISCARDED_SIGNALS_FROM) and self._count % 3 > 0
@@ -143,14 +143,16 @@ class WorkflowUser(Client):
             await self._send(retry)
 
     async def _go_forward(self) -> None:
-        for task_id in await self._some_root() if self.knows(FORWARD_RESUME_FROM) else ():
+        if not self.knows(FORWARD_RESUME_FROM):
+            return
+        for task_id in await self._some_root():
             page = (await self.read(GetSteps(task_id))).value
             if page is not None and page.steps:
                 start = self.rng.choice(page.steps).name
                 await self._send(Retry.resuming(task_id, start, keeps_keys=True))
 
     async def _with_choices(self, retry: Retry) -> Retry:
-        """Follow the advice of a stopped retry, or keep the keys."""
+        """Add random options: restart the children that the task's error names, or keep keys."""
         task = (await self.read(GetTask(retry.task_id), kind=RequestKind.STALE)).value
         error = task.error if task is not None and self.rng.random() < 0.7 else None
         anew = AnewOptions.from_error(error).task_ids
@@ -188,7 +190,7 @@ class WorkflowUser(Client):
             await self._send(DeleteTask(task_id))
 
     async def _some_task(self, statuses: tuple[TaskStatus | None, ...]) -> list[str]:
-        """The id of one workflow with one of the *statuses*, or none."""
+        """A list with the id of one workflow that has one of the *statuses*, or an empty list."""
         wanted = TaskFilter(status=self.rng.choice(statuses), type=WORKFLOW)
         page = (await self.read(ListTasks(wanted, limit=10), kind=RequestKind.STALE)).value
         return [self.rng.choice(page.tasks).id] if page is not None and page.tasks else []

@@ -45,7 +45,8 @@ def _child_ids_reused(original: Any, state: Any, task: Any, own: Any, lost: Any)
 @_around(child_retries, "_reaction", "reactions-ignored", "a handled failure stays")
 def _reactions_ignored(original: Any, state: Any, relatives: Any, parent: Any, child: Any) -> Any:
     own = steps.of(state, parent)
-    horizon, own.horizon = own.horizon, 0
+    horizon = own.horizon
+    own.horizon = 0
     obstacle = original(state, relatives, parent, child)
     own.horizon = horizon
     return obstacle

@@ -71,11 +71,14 @@ def _program(rng: Rng, depth: int, family: int) -> Program:
     if family == _TREE:
         is_leaf = depth == DEPTH_MAX or rng.random() < 0.6 * depth
         stages = (_OF_SAGAS[0], _OF_SAGAS[1]) if is_leaf else (rng.choice(_OF_TREES),)
-        undoing = _OF_SAGAS[:1] * (rng.random() < (0.4 if is_leaf else 0.1))
-        return Program(depth, stages, undoing, 0, False, rng.random() < 0.4, rng.random() < 0.7)
+        compensates = rng.random() < (0.4 if is_leaf else 0.1)
+        undoing = _OF_SAGAS[:1] if compensates else ()
+        emits, forwards = rng.random() < 0.4, rng.random() < 0.7
+        return Program(depth, stages, undoing, 0, is_deadly=False, emits=emits, forwards=forwards)
     if family == _SAGA:
         waits = tuple(rng.choices(_OF_SAGAS, k=3))
-        return Program(depth, waits[:2], waits[2:], 0, rng.random() < 0.1, rng.random() < 0.3)
+        is_deadly, emits = rng.random() < 0.1, rng.random() < 0.3
+        return Program(depth, waits[:2], waits[2:], 0, is_deadly, emits)
     return Program(
         depth,
         tuple(_wait(rng, depth) for _ in range(rng.randint(1, 3) - bool(depth))),
@@ -108,13 +111,11 @@ def new_workflow(
     rng = client.rng
     seed = rng.getrandbits(32) if seed is None else seed
     has_sagas, has_trees = client.plan.knobs["has_sagas"], client.plan.knobs["has_trees"]
-    payload = client.body(f"{depth} {seed} {has_sagas + has_trees}")
+    family = has_sagas + has_trees  # 0, `_SAGA` or `_TREE`.
+    payload = client.body(f"{depth} {seed} {family}")
     if has_sagas:  # Few options, so that most of them run.
-        policy = Policy(
-            1 if has_trees else rng.randint(1, 3),
-            Backoff(initial_ms=200),
-            rng.choice((None, 400)),
-        )
+        max_attempts = 1 if has_trees else rng.randint(1, 3)
+        policy = Policy(max_attempts, Backoff(initial_ms=200), rng.choice((None, 400)))
         place: dict[str, Any] = {"queue": QUEUES[0]}
         if depth and client.plan.knobs["has_mending"]:
             place = {"queue": rng.choice(QUEUES), "tenant": rng.choice(TENANTS)}

@@ -44,7 +44,7 @@ from quorate.cluster.state_machine.workflows.queries import GetSteps
 
 CRASHED = 0.01  # The share of rounds in which a worker dies while it runs its tasks.
 DEADLY_FROM = 13.0  # A worker that dies earlier keeps its tasks until 15 s have passed.
-REPEATED = 0.15  # The share of requests that are sent again although they were answered.
+REPEATED = 0.15  # The share of requests that are sent again although they were acknowledged.
 REPEAT_SECONDS = 0.15  # By then, the task may have a newer lease.
 FAILED = 0.25  # The share of calls in which a function raises.
 RELEASED = 0.05  # The share of waits before which the task is given back, as in a drain.
@@ -82,7 +82,7 @@ class _Copy:
 
 
 class StepWorker(Worker):
-    """Runs its tasks side by side, and completes those that are no workflows at once."""
+    """Runs its tasks concurrently. It replays workflows, and completes other tasks at once."""
 
     runs_steps = True
 
@@ -120,7 +120,7 @@ class Run:
 
     def __init__(self, worker: StepWorker, lease: Lease) -> None:
         self._worker, self._rng, self._lease = worker, worker.rng, lease
-        self._run = lease.task_id, lease.token
+        self._run = lease.task_id, lease.token  # The first two arguments of its commands.
         self._program = program_of(lease.payload)
         self._copy = _Copy()
         self._read: Counter[str] = Counter()  # How many signals of each name it has read.
@@ -148,11 +148,13 @@ class Run:
 
     async def _wait(self, label: str, wait: Wait) -> bool:
         """Start the missing steps, and suspend unless the wait is over. False if it raises."""
-        copy, signal = self._copy, signal_step(wait.signal, self._read[wait.signal] + 1)
+        copy = self._copy
+        signal = signal_step(wait.signal, self._read[wait.signal] + 1)
         kinds = {
             signal if kind == "signal" else f"{label}-{kind}#{number}": kind
             for number, kind in enumerate(wait.kinds, start=1)
         }
+        # The step that ends the wait: the first to end in a race, and otherwise the last.
         deciding = partial(min if wait.is_race else max, kinds, key=copy.position)
         if copy.position(deciding()) == inf == self._cancelled_at():
             await self._start(kinds)
@@ -162,7 +164,9 @@ class Run:
             self._is_cancelled = True
             return False
         if copy.position(last) == inf:
-            await self._suspend(tuple(zip(kinds)) if wait.is_race else (tuple(kinds),))
+            await self._suspend(
+                tuple((name,) for name in kinds) if wait.is_race else (tuple(kinds),)
+            )
         if losers := self._open(kinds):
             await self._add([NewStep(name, cancel=True) for name in losers])
         self._read[wait.signal] += last == signal
@@ -202,7 +206,8 @@ class Run:
             elif kind == "date":
                 now_ms = EPOCH_MS + self._worker.world.real_ms
                 news.append(NewStep(name, until_ms=now_ms + length_ms))
-        continues, due = len(missing) < len(kinds), list(filter(self._must_call, kinds))
+        continues = len(missing) < len(kinds)
+        due = list(filter(self._must_call, kinds))
         if news:
             await self._add(news, continues=continues)
         if called := [name for name in due if kinds[name] == "function"]:
@@ -251,7 +256,8 @@ class Run:
             names.remove(None)
         if not (names and self._program.emits):
             return
-        offset, self._sent = self._sent, self._sent + len(names)
+        offset = self._sent
+        self._sent += len(names)
         labels = [f"{self._lease.token}/{each}" for each in range(offset, self._sent)]
         values = tuple(map(self._worker.body, labels))
         batch = Emit(*self._run, offset, values, steps=tuple(names) if any(names) else ())

@@ -128,7 +128,8 @@ _overridden(Retry, "keys-never-kept", "a retry can keep all keys", keeps_keys=Fa
 
 @_around(step_retries, "needs_new_key", "uncertain-keys-change", "an unknown outcome keeps its key")
 def _uncertain_keys_change(original: Any, task: Any, step: Any, **named: Any) -> Any:
-    is_uncertain, step.is_uncertain = step.is_uncertain, False
+    is_uncertain = step.is_uncertain
+    step.is_uncertain = False
     needs = original(task, step, **named)
     step.is_uncertain = is_uncertain
     return needs

@@ -1,6 +1,7 @@
 """Checks the attempts and backoffs of functions, and the runs that fail because of them.
 
-It learns from the commands alone which functions each lease has begun.
+The checker derives from the commands alone which functions each lease has begun. A function is
+*cut off* if its run ends by a timeout, a crash or a lost worker before its outcome is saved.
 """
 
 from __future__ import annotations
@@ -33,8 +34,9 @@ class AttemptPromises:
 
     def __init__(self) -> None:
         self._begun: defaultdict[int | None, dict[str, NewAttempt]] = defaultdict(dict)  # By lease.
-        self._missed: set[int | None] = set()  # The leases with news since their last beginning.
-        self._backoffs: dict[str, dict[str, int]] = {}  # The wall time of each end, by task.
+        # The leases under which another step has changed since their newest function began.
+        self._missed: set[int | None] = set()
+        self._backoffs: dict[str, dict[str, int]] = {}  # When each ends, by task and step.
         self._unexplained: set[str] = set()  # The tasks that were cut off outside a known function.
         # The tasks that are retrying because of a function, and whether they must run at once.
         self._retrying: dict[str, bool] = {}
@@ -138,14 +140,15 @@ class AttemptPromises:
                 yield "the functions of a task end with it", task.id
             if ends := {each.name: each.until_ms - offset_ms for each in steps if each.until_ms}:
                 self._backoffs[task.id] = ends
-        for task_id, ends in self._backoffs.items() if change.is_settled else ():
-            if min(ends.values()) <= change.wall_ms:
+        for task_id, ends in self._backoffs.items():
+            if change.is_settled and min(ends.values()) <= change.wall_ms:
                 yield "a backoff ends on time", f"{task_id}: {ends}"
 
 
 def _cut_off(old: TaskCopy, new: TaskCopy, begun: dict[str, NewAttempt]) -> Iterator[Finding]:
     for name, step in old.functions().items():
-        now, failed = new.steps[name], step.failed_attempts + (name in begun)
+        now = new.steps[name]
+        failed = step.failed_attempts + (name in begun)
         is_last = name in begun and failed >= _attempts_max(old, begun[name])
         if (now.status is StepStatus.FAILED, now.failed_attempts) != (is_last, failed - is_last):
             what = f"{old.id} had begun {list(begun)}: {step} became {now}"

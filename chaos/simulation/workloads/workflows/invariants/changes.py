@@ -58,7 +58,7 @@ class TaskCopy(NamedTuple):
     steps: Mapping[str, StepView]
     emitted: int | None  # As in `StepPage`, if the task has steps.
     output: OutputPage  # From the beginning.
-    # For readers that have stopped at earlier moments: all that each had read, and its next page.
+    # For each simulated reader that paused earlier: the output it had read, and its next page.
     readers: Sequence[tuple[OutputPage, OutputPage]]
     steps_bytes: int  # How much of their limit the steps take.
     warnings: tuple[str, ...]
@@ -72,10 +72,10 @@ class TaskCopy(NamedTuple):
     is_stopped: bool  # Whether it has failed because a child cannot go on.
     code_version: str | None
     was_cut_off: bool  # Whether a run has ended without a report since its last step.
-    doubts_code: bool  # Its `other_code_was_cut_off`.
+    doubts_code: bool  # Whether a run with another code version was cut off.
     is_alone: bool  # Whether it is a child that was retried without its parent.
-    # The steps of erased and of such children, which `mending.py` checks. After a resume, also
-    # those of the children that somebody else has cancelled.
+    # The steps of children that were erased or retried alone, which `mending.py` checks. After a
+    # resume, also the steps of children that somebody else has cancelled.
     lasting: frozenset[str]
 
     def functions(self) -> dict[str, StepView]:
@@ -119,7 +119,7 @@ class Change(NamedTuple):
     is_last: bool  # Whether it ends its entry.
     reply: Any = None
     erased: tuple[str, ...] = ()  # The tasks that an erasure has removed.
-    operations: tuple[str, ...] = ()  # The ids of those that have changed tasks.
+    operations: tuple[str, ...] = ()  # The ids of the operations that have changed tasks.
 
     @property
     def accepted(self) -> Command[Any] | None:
@@ -133,10 +133,14 @@ class Change(NamedTuple):
         given = self.command.steps if isinstance(self.command, AddSteps) else ()
         if isinstance(self.command, AddSteps) and self.command.has_more:
             task = self.after[self.command.task_id]
-            return [e for e in given if e.name in task.steps or e.name not in task.resumable]
+            return [
+                new for new in given if new.name in task.steps or new.name not in task.resumable
+            ]
         if not self.is_stop:
             return given
-        return [e for e in given if e.cancel or e.result or e.error or self._is_sibling(e)]
+        return [
+            new for new in given if new.cancel or new.result or new.error or self._is_sibling(new)
+        ]
 
     def _is_sibling(self, new: NewStep) -> bool:
         """Whether *new* is a child that must start, although another one stops the run."""
@@ -157,7 +161,7 @@ class Change(NamedTuple):
 
     @property
     def is_stop(self) -> bool:
-        """Whether the cluster has ended a run in place of adding its steps, for a child's sake."""
+        """Whether the cluster ended the run instead of adding steps, as a child cannot resume."""
         command = self.command
         if not isinstance(command, AddSteps) or not isinstance(self.reply, Accepted):
             return False
@@ -236,24 +240,25 @@ class _Replay:
 
     def _note(self, command: Command[Any] | None) -> None:
         machine, tasks = self._machine, self._tasks
-        events = machine.state.events[sum(len(each.events) for each in self._changes) :]
+        noted_count = sum(len(change.events) for change in self._changes)
+        events = machine.state.events[noted_count:]
         ids = [getattr(command, "task_id", None), *(event.task_id for event in events)]
         # A parent that has ended gets no event when a child ends its step.
-        ids += [tasks[each].extras.parent for each in ids if each in tasks]
+        ids += [tasks[id_].extras.parent for id_ in ids if id_ in tasks]
         if command is None:  # The end of an entry removes the output that children have replaced.
-            ids += [each for change in self._changes for each in change.receivers]
-        for each in ids:  # This loop also visits what it appends.
-            if each in tasks and tasks[each].extras.forwards_output:
-                ids.append(tasks[each].extras.parent)
-        named = dict.fromkeys(filter(None, ids))
-        before = {each: tasks.pop(each) for each in named if each in tasks}
-        after = {each: copy for each in named if (copy := self._copy(each, before.get(each)))}
+            ids += [parent for change in self._changes for parent in change.receivers]
+        for id_ in ids:  # This loop also visits what it appends.
+            if id_ in tasks and tasks[id_].extras.forwards_output:
+                ids.append(tasks[id_].extras.parent)
+        affected = dict.fromkeys(filter(None, ids))
+        before = {id_: tasks.pop(id_) for id_ in affected if id_ in tasks}
+        after = {id_: copy for id_ in affected if (copy := self._copy(id_, before.get(id_)))}
         tasks.update(after)
         date_ms = machine.wall_time_ms + machine.calendar_offset_ms
         times = machine.wall_time_ms, date_ms, machine.cluster_time_ms
         is_held = machine.state.of(Maintenance).mode is not None
         is_settled = command is None and machine.state.units_left > 0 and not is_held
-        unread = frozenset(each[:2] for each in machine.state.of(Archive).awaited)
+        unread = frozenset(awaited[:2] for awaited in machine.state.of(Archive).awaited)
         erasing = machine.state.of(Maintenance).erasing
         is_erasure = isinstance(command, ActOnFound) and command.operation_id in erasing
         self._changes.append(
@@ -268,11 +273,11 @@ class _Replay:
                 unread,
                 machine.version,
                 is_last=command is None,
-                erased=tuple(each for each in before if is_erasure and each not in after),
-                operations=tuple(each.id for each, done in self._done.items() if each.done > done),
+                erased=tuple(id_ for id_ in before if is_erasure and id_ not in after),
+                operations=tuple(op.id for op, done in self._done.items() if op.done > done),
             )
         )
-        self._done = {each: each.done for each in machine.state.of(Operations).open.values()}
+        self._done = {op: op.done for op in machine.state.of(Operations).open.values()}
 
     def _copy(self, task_id: str, old: TaskCopy | None) -> TaskCopy | None:
         task = self._machine.state.answer(read_task, task_id, {})
@@ -283,47 +288,49 @@ class _Replay:
         page = None if run.steps is None else self._machine.answer(GetSteps(task_id))
         view = self._machine.answer(GetTask(task_id))
         assert view is not None, "the task exists"
+        has_late_token = run.late_token and self._machine.version >= 9
+        lasting = frozenset(
+            step.name
+            for step in own.by_name.values()
+            if step.stake == ERASED
+            or step.fate == DETACHED
+            or (own.is_resume and step.fate == WITHDRAWN)
+        )
         return TaskCopy(
-            task_id,
-            task.spec.plain,
-            task.extras or NO_EXTRAS,
-            view.payload,
-            task.status,
-            run.lease_token if task.status is TaskStatus.PROCESSING else None,
-            run.attempts,
-            view.result,
-            view.progress,
-            run.cancel_requested,
-            run.is_suspect or bool(run.unstarted_by),
-            {} if page is None else {step.name: step for step in page.steps},
-            None if page is None else page.emitted,
-            self._read(GetOutput(task_id)),
-            [] if old is None else self._readers(old),
-            step_space.used(self._machine.state, run.steps),
-            view.warnings,
-            None if page is None else page.next,
-            {} if page is None else dict(page.discarded),
-            None if page is None else page.seen,
-            view.blocked_on,
-            frozenset(own.resumable or ()),
-            frozenset(e.name for e in own.by_name.values() if e.is_uncertain),
-            own.keeps_keys,
-            task.status is TaskStatus.FAILED and (run.error or "").startswith(STOPPED),
-            run.code_version,
-            bool(run.losses or own.was_cut_off or (run.late_token and self._machine.version >= 9)),
-            run.other_code_was_cut_off,
-            own.is_alone,
-            frozenset(
-                e.name
-                for e in own.by_name.values()
-                if e.stake == ERASED
-                or e.fate == DETACHED
-                or (own.is_resume and e.fate == WITHDRAWN)
-            ),
+            id=task_id,
+            spec=task.spec.plain,
+            extras=task.extras or NO_EXTRAS,
+            payload=view.payload,
+            status=task.status,
+            lease_token=run.lease_token if task.status is TaskStatus.PROCESSING else None,
+            attempts=run.attempts,
+            result=view.result,
+            checkpoint=view.progress,
+            cancel_requested=run.cancel_requested,
+            is_picky=run.is_suspect or bool(run.unstarted_by),
+            steps={} if page is None else {step.name: step for step in page.steps},
+            emitted=None if page is None else page.emitted,
+            output=self._read(GetOutput(task_id)),
+            readers=[] if old is None else self._readers(old),
+            steps_bytes=step_space.used(self._machine.state, run.steps),
+            warnings=view.warnings,
+            cursor=None if page is None else page.next,
+            discarded={} if page is None else dict(page.discarded),
+            seen=None if page is None else page.seen,
+            blocked_on=view.blocked_on,
+            resumable=frozenset(own.resumable or ()),
+            uncertain=frozenset(step.name for step in own.by_name.values() if step.is_uncertain),
+            keeps_keys=own.keeps_keys,
+            is_stopped=task.status is TaskStatus.FAILED and (run.error or "").startswith(STOPPED),
+            code_version=run.code_version,
+            was_cut_off=bool(run.losses or own.was_cut_off or has_late_token),
+            doubts_code=run.other_code_was_cut_off,
+            is_alone=own.is_alone,
+            lasting=lasting,
         )
 
     def _readers(self, old: TaskCopy) -> list[tuple[OutputPage, OutputPage]]:
-        """Let the readers of *old* go on, and one that has read all of its output."""
+        """Read the next page for each reader of *old*, and for one that has all of its output."""
         pages = [*(earlier for earlier, _ in old.readers), old.output]
         distinct = list({page.next: page for page in pages if page.values}.values())
         return [

@@ -1,4 +1,4 @@
-"""Checks what version 5 promises about a task and its descendants: keys, retention and room."""
+"""Checks the rules (from version 5) for a task and its descendants: keys, retention and size."""
 
 from __future__ import annotations
 
@@ -56,26 +56,20 @@ class FamilyPromises:
                     yield "a key is held until all descendants end", f"{task.id} beside {child}"
 
     def _check_end(self, change: Change, event: Event, task: TaskCopy) -> Iterator[Finding]:
-        if (
-            event.kind in ("ready", "blocked")
-            and change.before.get(task.id, task).status == "cancelled"
-        ):
+        was_cancelled = change.before.get(task.id, task).status == "cancelled"
+        if event.kind in ("ready", "blocked") and was_cancelled:
             # Its end has released the children, and a retry does not take that back.
             self._failed -= {step.task_id for step in task.steps.values()}
         elif event.kind == "failed":
             self._failed.add(task.id)
             is_aborted = getattr(change.command, "task_id", None) != task.id
-            if (
-                is_aborted
-                and task.spec.has_steps
-                and (event.error or "").startswith("cluster_full")
-            ):
+            is_full = (event.error or "").startswith("cluster_full")
+            if is_aborted and task.spec.has_steps and is_full:
                 yield "a full cluster skips no compensation", task.id
         elif event.kind == "removed" and event.error is None:
             is_by_timer = change.command is None and task.id not in self._deletable
-            if (is_by_timer or isinstance(change.command, RemoveArchived)) and self._is_needed(
-                task
-            ):
+            has_expired = is_by_timer or isinstance(change.command, RemoveArchived)
+            if has_expired and self._is_needed(task):
                 yield "a failed child stays while its workflow needs it", task.id
 
     def _is_needed(self, task: TaskCopy) -> bool:

@@ -1,4 +1,8 @@
-"""Checks that mending one child touches no other, and that no retry reaches a forbidden one."""
+"""Checks the retry of a single child ("mending"), and which children a retry may resume.
+
+Such a retry must leave the siblings alone. No retry may resume a child that was erased, that ran
+without its parent, or that is outside the queues of the caller's token.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ class MendingPromises:
 
     def __init__(self) -> None:
         self._tasks: dict[str, TaskCopy] = {}
-        self._closed: dict[_Step, str] = {}  # Those that must get no child again, with the rule.
+        self._closed: dict[_Step, str] = {}  # Steps that must get no new child, with the rule.
         self._abandoned: set[str] = set()  # The children that have outlasted their parent.
         self._inputs: dict[_Step, str | None] = {}  # Of discarded functions that keep their key.
         self._visible: dict[str, tuple[str, ...] | None] = {}  # The queues of each last retry.
@@ -59,9 +63,8 @@ class MendingPromises:
     def _check_keys(self, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
         for name in [each for each in new.steps if each not in old.steps]:
             if lost := old.steps.get(name.removeprefix(BEGUN_PREFIX)):
-                self._inputs[new.id, lost.name] = (
-                    lost.inputs if lost.name in old.uncertain else None
-                )
+                is_uncertain = lost.name in old.uncertain
+                self._inputs[new.id, lost.name] = lost.inputs if is_uncertain else None
             elif BEGUN_PREFIX + name in old.steps and new.steps[name].inputs:
                 before = self._inputs.pop((new.id, name), None)
                 is_told = any(f"{name!r} has the step_key" in each for each in new.warnings)

@@ -25,7 +25,8 @@ class Order:
         """Follow a change, after its leases were checked."""
         for old in change.before.values():
             new = change.after.get(old.id)
-            if old.cancel_requested or old.status.is_final or any(e.cancel for e in change.stored):
+            cancels_step = any(step.cancel for step in change.stored)
+            if old.cancel_requested or old.status.is_final or cancels_step:
                 self._abandoning.add(old.id)
             if new is None or new.status is not PENDING:
                 self._urgent.discard(old.id)
@@ -56,7 +57,8 @@ class Order:
 
 def _ended_kinds(old: TaskCopy, new: TaskCopy) -> set[StepKind]:
     """The kinds of the steps that have ended in *new*, but not in *old*."""
-    return {e.kind for e in new.steps.values() if new.has_ended(e.name) > old.has_ended(e.name)}
+    ended = (step for step in new.steps.values() if new.has_ended(step.name))
+    return {step.kind for step in ended if not old.has_ended(step.name)}
 
 
 def _is_started(task: TaskCopy) -> bool:

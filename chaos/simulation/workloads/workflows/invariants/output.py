@@ -83,9 +83,8 @@ class OutputPromises:
             for name, child in task.awaited_tasks().items()
             if name in old.resumable and name not in old.steps and child not in change.before
         }
-        replaced = {
-            value.content for value in values if value.step in anew and not value.is_settled
-        }
+        unsettled = (value for value in values if not value.is_settled)
+        replaced = {value.content for value in unsettled if value.step in anew}
         for each in (task.id, *(parent for parent, _ in _receivers(change, task))):
             for value in self._values[each]:
                 value.is_replaced |= value.content in replaced
@@ -109,7 +108,9 @@ class OutputPromises:
         if page.sources and task.emitted not in (None, own):
             what = f"{task.id} skips {task.emitted} instead of {own}"
             yield "a replay skips the handler's own values that are stored", what
-        for earlier, following in task.readers if task.lease_token else ():
+        if not task.lease_token:
+            return
+        for earlier, following in task.readers:
             kept = 0 if following.is_restarted else len(earlier.values) - following.rewound
             if (*earlier.values[:kept], *following.values) != expected:
                 what = f"{task.id} answers {following} after {earlier}"

@@ -83,7 +83,7 @@ class ReplayPromises:
         old, new = change.before[command.task_id], change.after[command.task_id]
         of_keys = [each for each in new.warnings if "has the step_key" in each]  # See `mending.py`.
         expected = tuple(dict.fromkeys((*old.warnings, *of_keys, *command.warnings)))
-        is_noted = change.is_stop or any("runs in its place" in e for e in new.warnings[-1:])
+        is_noted = change.is_stop or any("runs in its place" in text for text in new.warnings[-1:])
         kept = new.warnings[: len(expected)] if is_noted else new.warnings
         if kept != expected[:WARNINGS_MAX] and not (self._has_quota and kept == old.warnings):
             yield "a task keeps each warning once", f"{old.id} has {new.warnings}"
@@ -96,7 +96,7 @@ class ReplayPromises:
 
 
 def _cancelled(old: TaskCopy, new: TaskCopy, *, is_by_timer: bool) -> Iterator[Finding]:
-    """Other timers of the same entry may have begun or ended a backoff first."""
+    """Check which steps a cancellation ends. A timer may have changed a backoff just before."""
     for name, step in old.steps.items():
         if step.status is not OPEN or step.task_id or (is_by_timer and not step.compensates):
             continue
@@ -106,13 +106,13 @@ def _cancelled(old: TaskCopy, new: TaskCopy, *, is_by_timer: bool) -> Iterator[F
 
 
 def _unseen_ends(old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
-    """A step that has outlasted all failures and all additions has led to nothing."""
+    """Check that a retry does not mark a step as seen that ended after all discarded work."""
     last = next((each for each in old.steps.values() if each.position == new.seen), None)
     if last is None or new.seen == old.seen:
         return
     lost = [each for name, each in old.steps.items() if name not in new.steps]
     failures = [each for each in lost if each.status is StepStatus.FAILED or each.name == CANCEL]
-    times = [*(each.created_at_ms for each in lost), *(e.finished_at_ms or 0 for e in failures)]
+    times = [step.created_at_ms for step in lost] + [step.finished_at_ms or 0 for step in failures]
     is_later = failures and all((each.position or 0) < (new.seen or 0) for each in failures)
     if is_later and (last.finished_at_ms or 0) > max(times):
         yield "a retry counts no later end as seen", f"{old.id}: {last}"
@@ -124,7 +124,8 @@ def _retried(old: TaskCopy, new: TaskCopy, start: StepView | None) -> Iterator[F
     for name, step in old.steps.items():
         if name in new.steps:
             continue
-        what, is_undone = f"{old.id}: {step}", start is not None and step.added >= start.added
+        what = f"{old.id}: {step}"
+        is_undone = start is not None and step.added >= start.added
         undoes = step.compensates not in (None, CLEANUP)
         is_owed = undoes and step.kind is not StepKind.SLEEP and not is_undone
         if is_owed and not name.startswith(BEGUN_PREFIX) and BEGUN_PREFIX + name not in new.steps:

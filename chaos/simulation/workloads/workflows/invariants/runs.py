@@ -36,7 +36,9 @@ class RunPromises:
         self._stepped_ms: dict[int | None, int] = {}  # From when each lease's timeout counts.
         # The tasks that must be cancelled soon, with the rule and the index from which it applies.
         self._doomed: dict[tuple[str, str], int] = {}
-        self._deletions: set[tuple[str | None, tuple[str, ...]]] = set()  # By filters, of tokens.
+        self._deletions: set[tuple[str | None, tuple[str, ...]]] = (
+            set()
+        )  # Filter's and token's queues.
         self._hidden: set[str] = set()  # The tasks at which a token's deletion may have stopped.
 
     def check(self, change: Change) -> Iterator[Finding]:
@@ -53,12 +55,8 @@ class RunPromises:
         self._order.note(change)
         for (task_id, rule), index in list(self._doomed.items()):
             task = self._tasks.get(task_id)
-            if (
-                task is None
-                or task.status.is_final
-                or (task.cancel_requested and rule == _ORPHANS)
-                or (rule == _ORPHANS and task_id in self._hidden)
-            ):
+            is_excused = task is not None and (task.cancel_requested or task_id in self._hidden)
+            if task is None or task.status.is_final or (rule == _ORPHANS and is_excused):
                 del self._doomed[task_id, rule]
             elif change.is_settled and index < change.log_index:
                 yield rule, f"{task_id} is still {task.status}"
@@ -86,7 +84,7 @@ class RunPromises:
         given_up = [each.name for each in change.stored if each.cancel]
         for old in change.before.values():
             new = change.after.get(old.id)
-            is_cancelled = new and new.cancel_requested > old.cancel_requested
+            is_cancelled = new and new.cancel_requested and not old.cancel_requested
             for name, child in old.awaited_tasks().items():
                 is_awaited = new and not new.status.is_final and name in new.awaited_tasks()
                 if is_cancelled and not old.steps[name].compensates:
@@ -147,10 +145,9 @@ class RunPromises:
             yield "a task with steps does not expire", task.id
         elif event.kind == "cancelled" and task.spec.has_steps:
             command = change.command
-            is_own = isinstance(command, Restart) or (
-                isinstance(command, Fail) and command.is_cancelled
-            )
-            if not is_own and task.id not in self._forced:
+            has_confirmed = isinstance(command, Fail) and command.is_cancelled
+            is_by_handler = has_confirmed or isinstance(command, Restart)
+            if not is_by_handler and task.id not in self._forced:
                 yield "a cancelled task can finish its compensation", task.id
         elif event.error == "timeout" and event.lease_token in self._stepped_ms:
             since_ms = event.time_ms - self._stepped_ms[event.lease_token]
@@ -174,6 +171,10 @@ class RunPromises:
         if self._incapable or task.is_picky or event.queue in self._limited:
             return
         replay = min(self._workers.values())
-        for other in (each for each in self._tasks.values() if each.spec.replay <= replay):
-            if other.status is PENDING and other.id not in change.after:
+        for other in self._tasks.values():
+            if (
+                other.spec.replay <= replay
+                and other.status is PENDING
+                and other.id not in change.after
+            ):
                 yield from self._order.check(change, task, other)

@@ -45,7 +45,8 @@ class StepPromises:
 
     def check(self, change: Change) -> Iterator[Finding]:
         """Check one change."""
-        command, kinds = change.command, {(each.task_id, each.kind) for each in change.events}
+        command = change.command
+        kinds = {(event.task_id, event.kind) for event in change.events}
         for task_id, old in change.before.items():
             new = change.after.get(task_id)
             if new is None:
@@ -66,7 +67,8 @@ class StepPromises:
                 yield from self._failed(failure, old, new)
             else:
                 yield from _kept(old, new, list(old.steps))
-        self._surprised |= {e.lease_token for e in change.events if e.kind == "cancel_requested"}
+        requests = (event for event in change.events if event.kind == "cancel_requested")
+        self._surprised |= {event.lease_token for event in requests}
         if isinstance(command, AddSteps) and not isinstance(change.reply, Refused):
             yield from self._added(command, change)
         elif isinstance(command, Signal) and command.task_id in change.before:
@@ -106,10 +108,10 @@ class StepPromises:
                 yield "a run that missed its cancellation starts nothing", f"{what}: {step.name}"
         children = {
             task_id
-            for task_id in change.after
+            for task_id, task in change.after.items()
             if task_id not in change.before or change.is_retried(task_id)
+            if task.extras.parent == old.id
         }
-        children = {each for each in children if change.after[each].extras.parent == old.id}
         started = [given.name for given in added if given.name not in new.lasting]
         if children != {new.steps[name].task_id for name in started} - {None}:
             yield "a step creates exactly one child", f"{what} created {sorted(children)}"
@@ -195,7 +197,8 @@ class StepPromises:
 
 def _went_forward(old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
     for name, step in old.steps.items():
-        what, is_completed = f"{name} of {old.id}", step.status is StepStatus.COMPLETED
+        what = f"{name} of {old.id}"
+        is_completed = step.status is StepStatus.COMPLETED
         is_trace = name.startswith(BEGUN_PREFIX)
         if step.compensates in (None, CLEANUP):
             yield from _kept(old, new, [name] if is_completed and name != CANCEL else [])

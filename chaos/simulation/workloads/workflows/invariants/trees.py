@@ -1,6 +1,7 @@
 """Checks what version 3 of replays adds: resumed children, unknown outcomes, and traces.
 
-It learns from the steps and the commands alone which children a retry must resume.
+The checker derives from the steps and the commands alone which children a retry must resume. A
+*trace* is a step named with `BEGUN_PREFIX`, which a retry leaves in place of a discarded step.
 """
 
 from __future__ import annotations
@@ -51,15 +52,13 @@ class TreePromises:
     def __init__(self) -> None:
         self._tasks: dict[str, TaskCopy] = {}
         self._earlier: defaultdict[str, dict[str, _Earlier]] = defaultdict(dict)
-        self._with_results: set[str] = (
-            set()
-        )  # The tasks that had a completed function at their end.
+        self._with_results: set[str] = set()  # The tasks that ended with a completed function.
         self._anew: defaultdict[str, set[str]] = defaultdict(set)  # By the retried task.
         self._above_erased: set[str] = set()  # The erased tasks, and their ancestors.
         self._keeping: set[str] = set()  # The tasks whose last retry keeps all keys.
-        self._bulk_keeping: set[str] = set()  # The operations that were asked to.
+        self._bulk_keeping: set[str] = set()  # The operations that keep all keys.
         self._uncertain: set[tuple[str, str]] = set()  # Each is a task and its step.
-        self._resumed: dict[str, set[int | None]] = {}  # With the positions of their steps then.
+        self._resumed: dict[str, set[int | None]] = {}  # The step positions at each resume.
         self._hidden: set[str] = set()  # The children whose end no run of their parent may see.
 
     def check(self, change: Change) -> Iterator[Finding]:
@@ -110,7 +109,8 @@ class TreePromises:
             return
         steps = task.steps.values()
         self._with_results.discard(task.id)
-        if task.spec.has_steps and any(e.kind is StepKind.FUNCTION and e.result for e in steps):
+        has_result = any(step.kind is StepKind.FUNCTION and step.result for step in steps)
+        if task.spec.has_steps and has_result:
             self._with_results.add(task.id)
         is_stuck = self._resumed.pop(task.id, None) == _positions(task)
         has_reacted = CANCEL in task.steps or (
@@ -132,7 +132,8 @@ class TreePromises:
         command = change.command if isinstance(change.command, Retry) else Retry(old.id)
         start = old.start_of_retry(command.from_step)
         if change.goes_forward:  # Without its compensations, it is like a plain retry.
-            kept = {name: e for name, e in old.steps.items() if e.compensates in (None, CLEANUP)}
+            steps = old.steps.items()
+            kept = {name: step for name, step in steps if step.compensates in (None, CLEANUP)}
             old, start = old._replace(steps=kept), None
         # If several operations have run, any of them may have retried the task.
         asked = {each in self._bulk_keeping for each in change.operations} or {command.keeps_keys}
@@ -144,13 +145,13 @@ class TreePromises:
                 yield "a resumed child keeps its keys", old.id
         self._hidden.discard(old.id)
         self._anew[old.id].update(command.anew)
-        self._keeping = self._keeping - {old.id} | ({old.id} if keeps_keys else set())
+        self._keeping = self._keeping | {old.id} if keeps_keys else self._keeping - {old.id}
         yield from self._check_keys(old, new)
         if old.spec.replay < THIRD_REPLAY:
             return
         earlier = self._earlier[old.id]
         if start is not None:  # The steps no longer show which of these came before it.
-            earlier.update({name: e._replace(must_resume=False) for name, e in earlier.items()})
+            earlier |= {name: child._replace(must_resume=False) for name, child in earlier.items()}
         for step in _children(old):
             is_before = start is None or step.added < start.added
             if step.status is OPEN and is_before:
@@ -193,7 +194,8 @@ class TreePromises:
                     yield "a child gets the id that its worker proposes", what
             if given.is_uncertain and now != step:
                 self._uncertain.add((old.id, given.name))
-            if given.cancel and step and step.task_id and step.status is OPEN is not now.status:
+            was_open_child = step and step.task_id and step.status is OPEN
+            if given.cancel and was_open_child and now.status is not OPEN:
                 yield "the step of a cancelled child is open until the child ends", what
             if given.name in new.lasting or "token may not use" in (now.error or ""):
                 continue  # `mending.py` checks these.
@@ -217,7 +219,7 @@ class TreePromises:
 
 
 def _positions(task: TaskCopy) -> set[int | None]:
-    return {e.position for e in task.steps.values() if not e.name.startswith(_NO_PROGRESS)}
+    return {step.position for step in task.steps.values() if not step.name.startswith(_NO_PROGRESS)}
 
 
 def _children(task: TaskCopy) -> list[StepView]:

@@ -38,12 +38,12 @@ class WaitPromises:
     def __init__(self) -> None:
         self._sleeps: dict[_Step, tuple[int, bool]] = {}  # The end, and whether that is a date.
         self._awaited: dict[_Step, str] = {}  # The child or dependency.
-        self._owed: dict[_Step, _Ending] = {}
+        self._owed: dict[_Step, _Ending] = {}  # How each open step must end soon.
         self._ended: dict[str, _Ending] = {}  # The tasks that are over now.
         # A dependency may change while the leader looks it up. Any of these outcomes is right.
         self._possible: dict[_Step, set[tuple[StepStatus, bytes | None]]] = {}
         self._removed: set[str] = set()
-        self._until: dict[str, Sequence[Sequence[str]]] = {}
+        self._until: dict[str, Sequence[Sequence[str]]] = {}  # As in `Suspend`, by blocked task.
         # The runs that were asked to cancel, and may have suspended before they knew.
         self._surprised: set[int | None] = set()
 
@@ -67,7 +67,8 @@ class WaitPromises:
                     self._sleeps[command.task_id, new.name] = end_ms, new.sleep_ms is None
         for (task_id, name), (end_ms, is_date) in list(self._sleeps.items()):
             left_ms = end_ms - (change.date_ms if is_date else change.wall_ms)
-            status, what = _status(change, task_id, name), f"{name} of {task_id}: {left_ms} ms left"
+            status = _status(change, task_id, name)
+            what = f"{name} of {task_id}: {left_ms} ms left"
             if status is not OPEN:
                 del self._sleeps[task_id, name]
             if status is StepStatus.COMPLETED and left_ms > 0:
@@ -110,11 +111,10 @@ class WaitPromises:
             possible = self._possible.pop(step, set()) | ({owed[:2]} if owed else set())
             if status is None or (status is StepStatus.CANCELLED and _gives_up(change, *step)):
                 continue
-            if possible and (change.after[task_id].steps[name].error or "").startswith(
-                "cluster_full"
-            ):
+            ended = change.after[task_id].steps[name]
+            if possible and (ended.error or "").startswith("cluster_full"):
                 continue
-            if (status, change.after[task_id].steps[name].result) not in possible:
+            if (status, ended.result) not in possible:
                 yield "a step ends as its task did", f"{name} of {task_id} is {status}, not {owed}"
         for task in change.after.values():
             for name, other in task.awaited_tasks().items():
@@ -161,7 +161,9 @@ class WaitPromises:
             return
         old = change.before.get(task.id, task)
         ended = {name for name in old.steps if name not in task.steps}  # A lease discards some.
-        is_over = any(all(e in ended or task.has_ended(e) for e in names) for names in until)
+        is_over = any(
+            all(name in ended or task.has_ended(name) for name in all_of) for all_of in until
+        )
         is_over |= any(task.needs_worker(name) for names in until for name in names)
         if task.status is BLOCKED:
             if is_over:
@@ -173,7 +175,9 @@ class WaitPromises:
 
 
 def _check_dependencies(task: TaskCopy) -> Iterator[Finding]:
-    for other in task.extras.depends_on if not task.status.is_final else ():
+    if task.status.is_final:
+        return
+    for other in task.extras.depends_on:
         step = task.steps.get(DEPENDENCY_PREFIX + other)
         if step is None or (step.status is OPEN and task.status is not BLOCKED):
             yield "a dependant waits for its dependencies", f"{task.id} is {task.status}: {step}"

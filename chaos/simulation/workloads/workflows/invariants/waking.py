@@ -36,9 +36,8 @@ class WakingPromises:
                 yield "a request wakes exactly the blocked workflows", f"{task_id}: {woken}"
         else:
             for event in woken:
-                if self._queues.isdisjoint({None, event.queue}) and not change.reopened(
-                    event.task_id or ""
-                ):
+                is_selected = None in self._queues or event.queue in self._queues
+                if not is_selected and not change.reopened(event.task_id or ""):
                     yield "an operation wakes only what it selects", f"{event.task_id} was woken"
 
 
