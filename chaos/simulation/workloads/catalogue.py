@@ -15,10 +15,10 @@ _FIRST = (
     "output", "workflows", "uploads", "store", "batches", "crowds", "archive", "bodies", "sizes",
     "descendants",
 )  # fmt: skip
-_FOLDERS = [each.name for each in iter_modules(workloads.__path__) if each.ispkg]
+_FOLDERS = [module.name for module in iter_modules(workloads.__path__) if module.ispkg]
 
 WORKLOADS: tuple[Workload, ...] = tuple(
     import_module(f"{workloads.__name__}.{name}.workload").WORKLOAD
     for name in dict.fromkeys((*_FIRST, *_FOLDERS))
 )
-KNOBS = {name: default for each in WORKLOADS for name, default in each.knobs.items()}
+KNOBS = {name: default for workload in WORKLOADS for name, default in workload.knobs.items()}

@@ -110,7 +110,7 @@ def _blocks_not_rewritten(stack: ExitStack) -> None:
 def _stale_removals_applied(stack: ExitStack) -> None:
     def remove(original: Any, state: State, command: removals.RemoveArchived) -> Any:
         counts = {number: block.count for number, block in state.of(Archive).blocks.items()}
-        changes = [each._replace(rows_before=counts.get(each.block, 0)) for each in command.changes]
+        changes = [old._replace(rows_before=counts.get(old.block, 0)) for old in command.changes]
         return original(state, removals.RemoveArchived(tuple(changes), command.why))
 
     wrap_command(stack, removals.RemoveArchived, remove)

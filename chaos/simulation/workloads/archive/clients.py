@@ -42,8 +42,8 @@ class Historian(Submitter):
     It also acts as a very slow node would: it proposes rows and removals that were read long ago.
     """
 
-    def __init__(self, *given: Any) -> None:
-        super().__init__(*given)
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
         self._old: list[NewTask] = []
         self._rows: dict[str, tuple[Found, ...]] = {}  # As they were last read, by task.
         self._archived: set[str] = set()  # The tasks for which a read has found a row.
@@ -112,28 +112,28 @@ class Historian(Submitter):
             await self._send((task,))
 
     async def _read_rows(self, task_id: str) -> None:
-        if found := (await self.read(ReadRows((task_id,), needs_whole_rows=True))).value:
-            self._rows[task_id] = found
-            self._archived |= {each.name for each in found if each.rows}
+        if lookups := (await self.read(ReadRows((task_id,), needs_whole_rows=True))).value:
+            self._rows[task_id] = lookups
+            self._archived |= {lookup.name for lookup in lookups if lookup.rows}
 
     async def _search(self) -> None:
         rng = self.rng
         queue, type_ = rng.choice((None, *QUEUES)), rng.choice((None, None, *TYPES))
-        wanted = TaskFilter(
+        task_filter = TaskFilter(
             rng.choice(_STATUSES), queue, type_, meta=rng.choice(((), (), *_LABELS))
         )
-        page = (await self.read(ListTasks(wanted, limit=5))).value
+        page = (await self.read(ListTasks(task_filter, limit=5))).value
         if page is not None and page.next is not None:
-            await self.read(ListTasks(wanted, limit=20, cursor=page.next))
+            await self.read(ListTasks(task_filter, limit=20, cursor=page.next))
         await self.read(
-            rng.choice((CountTasks(OperationKind.DELETE, wanted), ListDead(queue, type_)))
+            rng.choice((CountTasks(OperationKind.DELETE, task_filter), ListDead(queue, type_)))
         )
 
     async def _act_on_many(self) -> None:
         rng, name = self.rng, f"{self.name}-{next(self._operations)}"
-        wanted = TaskFilter(queue=rng.choice(QUEUES), meta=rng.choice(_LABELS))
+        task_filter = TaskFilter(queue=rng.choice(QUEUES), meta=rng.choice(_LABELS))
         action = rng.choice((OperationKind.RETRY, OperationKind.DELETE))
-        await self._propose(ActOnTasks(name, action, wanted))
+        await self._propose(ActOnTasks(name, action, task_filter))
 
     async def _repeat_removal(self) -> None:
         removals = [

@@ -44,12 +44,12 @@ class _Task(NamedTuple):
     meta: tuple[tuple[str, str], ...] = ()
     status: str | None = None
 
-    def matches(self, wanted: TaskFilter) -> bool:
+    def matches(self, selection: TaskFilter) -> bool:
         return (
-            wanted.status in (None, self.status)
-            and wanted.queue in (None, self.spec.queue)
-            and wanted.type in (None, self.spec.type)
-            and set(wanted.meta) <= set(self.meta)
+            selection.status in (None, self.status)
+            and selection.queue in (None, self.spec.queue)
+            and selection.type in (None, self.spec.type)
+            and set(selection.meta) <= set(self.meta)
         )
 
 
@@ -61,11 +61,11 @@ class ArchivePromises:
         self._tasks: dict[str, _Task] = {}  # In the order in which they got their statuses.
         self._removed: set[str] = set()
 
-    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         # The order of events and commands within the entry is not known.
         unsure = {event.task_id for event in events if event.kind in ("submitted", "removed")}
-        for command, reply in answered:
+        for command, reply in replies:
             for task_id, exists in _claims(command, reply):
                 if task_id not in unsure and exists != (task_id in self._tasks):
                     yield EXISTS, f"{command.op} about {task_id} got {reply}"
@@ -87,17 +87,17 @@ class ArchivePromises:
                 yield EXISTS, f"{task_id} is {view} at the end"
 
     def _follow(self, task_id: str, event: Event) -> Iterator[Finding]:
-        known = self._tasks.get(task_id)
+        task = self._tasks.get(task_id)
         if event.kind == "submitted":
-            if known is not None:
-                yield ONE_ID, f"{task_id} was {known.status}, and was added again at {event.index}"
+            if task is not None:
+                yield ONE_ID, f"{task_id} was {task.status}, and was added again at {event.index}"
             self._tasks[task_id] = self._new(task_id)._replace(status=event.status)
-        elif known is None:
+        elif task is None:
             yield EXISTS, f"{task_id} does not exist, but is {event.kind} at {event.index}"
         elif event.kind == "removed":
             del self._tasks[task_id]
             self._removed.add(task_id)
-        elif event.status != known.status:
+        elif event.status != task.status:
             self._tasks[task_id] = self._tasks.pop(task_id)._replace(status=event.status)
 
     def _new(self, task_id: str) -> _Task:
@@ -106,34 +106,34 @@ class ArchivePromises:
             return _Task()  # The same entry has removed it.
         return _Task(task.number, task.spec.plain, (task.extras or NO_EXTRAS).meta)
 
-    def _agrees(self, query: object, answer: Any) -> bool:
+    def _agrees(self, query: object, result: Any) -> bool:
         match query:
             case GetTask(task_id):
-                return bool((answer and answer.status) == self._tasks.get(task_id, _Task()).status)
-            case ListTasks(wanted, _, cursor):
-                numbers = {task.number: key for key, task in self._matching(wanted).items()}
-                low, high = answer.next or 0, float("inf") if cursor is None else cursor
+                return bool((result and result.status) == self._tasks.get(task_id, _Task()).status)
+            case ListTasks(selection, _, cursor):
+                numbers = {task.number: key for key, task in self._matching(selection).items()}
+                low, high = result.next or 0, float("inf") if cursor is None else cursor
                 expected = [numbers[at] for at in sorted(numbers, reverse=True) if low <= at < high]
-                return [view.id for view in answer.tasks] == expected
+                return [view.id for view in result.tasks] == expected
             case ListDead(queue, type_, _, None):
                 failed = self._matching(TaskFilter(TaskStatus.FAILED, queue, type_))
                 dead = [key for key, task in failed.items() if not task.spec.is_child]
-                shown = dead if answer.next is None else dead[: len(answer.tasks)]
-                return ([view.id for view in answer.tasks], answer.total) == (shown, len(dead))
-            case CountTasks(OperationKind.DELETE, wanted, None) if answer.next is None:
-                tasks = self._matching(wanted).values()
-                return bool(answer.matching == sum(task.status != "processing" for task in tasks))
+                first_page = dead if result.next is None else dead[: len(result.tasks)]
+                return ([view.id for view in result.tasks], result.total) == (first_page, len(dead))
+            case CountTasks(OperationKind.DELETE, selection, None) if result.next is None:
+                tasks = self._matching(selection).values()
+                return bool(result.matching == sum(task.status != "processing" for task in tasks))
         return True
 
-    def _matching(self, wanted: TaskFilter) -> dict[str, _Task]:
-        return {key: task for key, task in self._tasks.items() if task.matches(wanted)}
+    def _matching(self, selection: TaskFilter) -> dict[str, _Task]:
+        return {key: task for key, task in self._tasks.items() if task.matches(selection)}
 
 
 def _claims(command: Command[Any], reply: Any) -> Iterator[tuple[str, bool]]:
     """Yield `(task_id, exists)` for each task whose existence *reply* confirms or denies."""
     refusal = reply.refusal if isinstance(reply, Refused) else None
-    is_telling = refusal in (None, Refusal.TASK_UNKNOWN)
-    if isinstance(command, Cancel | Retry | RemoveDead | DeleteTask) and is_telling:
+    is_conclusive = refusal in (None, Refusal.TASK_UNKNOWN)
+    if isinstance(command, Cancel | Retry | RemoveDead | DeleteTask) and is_conclusive:
         yield command.task_id, refusal is None
     if not isinstance(command, Submit) or len(command.tasks) > 1:
         return

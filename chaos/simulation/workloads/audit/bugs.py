@@ -41,8 +41,8 @@ def _messages_recorded_without_task(stack: ExitStack) -> None:
 
 @planted("floods-displace-records", removes=rules.KEPT, profile=PROFILE)
 def _floods_displace_records(stack: ExitStack) -> None:
-    def oldest(room: trail.ActionLog) -> trail.Record:
-        return min(own[0] for own in room.by_caller.values())
+    def oldest(partition: trail.ActionLog) -> trail.Record:
+        return min(records[0] for records in partition.by_caller.values())
 
     replace(stack, trail.ActionLog, "first_to_go", lambda _original: oldest)
 

@@ -39,7 +39,7 @@ class Auditor(Client):
     def _draw(self) -> Command[Any]:
         rng = self.rng
         name, number = rng.choice(NAMES), rng.choice((1, 2))
-        options = tuple(TypeOptions(each, priority=rng.choice((1, 2))) for each in NAMES)
+        options = tuple(TypeOptions(type_, priority=rng.choice((1, 2))) for type_ in NAMES)
         draws: tuple[tuple[Command[Any], str | None, tuple[str, ...]], ...] = (
             (SetLimit(name, LimitSettings(number)), "ann", (name,)),
             (DeleteLimit(name), None, (name,)),
@@ -49,7 +49,7 @@ class Auditor(Client):
             (Announce(), "shop", ("",) * FLOOD),
         )
         command, by, targets = rng.choice(draws)
-        return Audited(command, command.op, by, tuple((each, "{}") for each in targets))
+        return Audited(command, command.op, by, tuple((target, "{}") for target in targets))
 
 
 def _message(tag: str) -> Command[Any]:

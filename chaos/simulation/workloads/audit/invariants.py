@@ -38,28 +38,28 @@ class AuditPromises:
         self._kept: dict[int, Record] = {}
         self._first_events: dict[int, tuple[Event, int]] = {}  # By term, with their wall times.
 
-    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         if events and self._machine.version >= AUDIT_FROM:
-            yield from self._dates(events[-1])
+            yield from self._check_dates(events[-1])
         expected = [
             (command.action, command.by, self._target(target, reply))
-            for command, reply in answered
+            for command, reply in replies
             if isinstance(command, Audited)
             if not (isinstance(command.command, Send) and isinstance(reply, Refused))
             for target, _ in command.subjects
             if self._changes(command.command, target)
         ]
         before, self._kept = self._kept, dict(self._machine.state.of(Trail).by_number)
-        new = [each for number, each in self._kept.items() if number not in before]
-        found = [(each.action, each.by, each.target) for each in new]
+        new = [record for number, record in self._kept.items() if number not in before]
+        found = [(record.action, record.by, record.target) for record in new]
         if found != expected:
             yield RECORDED, f"expected {expected[:3]}, found {found[:3]}"
-        yield from self._removals(before, new)
+        yield from self._check_removals(before, new)
 
-    def _target(self, given: str | None, reply: object) -> str | None:
+    def _target(self, target: str | None, reply: object) -> str | None:
         is_new = self._machine.version >= MESSAGE_TARGETS_FROM
-        return reply.task_id if is_new and isinstance(reply, Sent) else given
+        return reply.task_id if is_new and isinstance(reply, Sent) else target
 
     def _changes(self, command: Command[Any], target: str | None) -> bool:
         match command:
@@ -79,24 +79,24 @@ class AuditPromises:
         self._settings[key] = value
         return before != value
 
-    def _removals(self, before: dict[int, Record], new: list[Record]) -> Iterator[Finding]:
+    def _check_removals(self, before: dict[int, Record], new: list[Record]) -> Iterator[Finding]:
         expired_ms = self._machine.wall_time_ms - self._settings["retention"]
         oldest = next(iter(self._kept.values()), None)
         if oldest and oldest.wall_ms <= expired_ms and self._machine.state.units_left:
             yield EXPIRING, f"record {oldest.number} is still there"
-        gone = [each for number, each in before.items() if number not in self._kept]
-        early = [each for each in gone if each.wall_ms > expired_ms]
-        for action in dict.fromkeys(each.action for each in (*new, *early)):
+        gone = [record for number, record in before.items() if number not in self._kept]
+        early = [record for record in gone if record.wall_ms > expired_ms]
+        for action in dict.fromkeys(record.action for record in (*new, *early)):
             if sum(r.size for r in self._kept.values() if r.action == action) > ACTION_BYTES_MAX:
                 yield BOUNDED, f"those of {action} do not"
-            offered = [each for each in (*before.values(), *new) if each.action == action]
-            is_full = sum(each.size for each in offered) > ACTION_BYTES_MAX
-            ((busiest, _),) = Counter(each.by for each in offered).most_common(1)
-            for each in early:
-                if each.action == action and not (is_full and each.by == busiest):
-                    yield KEPT, f"{each} is gone"
+            candidates = [record for record in (*before.values(), *new) if record.action == action]
+            is_full = sum(record.size for record in candidates) > ACTION_BYTES_MAX
+            ((busiest, _),) = Counter(record.by for record in candidates).most_common(1)
+            for record in early:
+                if record.action == action and not (is_full and record.by == busiest):
+                    yield KEPT, f"{record} is gone"
 
-    def _dates(self, newest: Event) -> Iterator[Finding]:
+    def _check_dates(self, newest: Event) -> Iterator[Finding]:
         machine = self._machine
         self._first_events.setdefault(newest.term, (newest, machine.wall_time_ms))
         for event, wall_ms in (*self._first_events.values(), (newest, machine.wall_time_ms)):

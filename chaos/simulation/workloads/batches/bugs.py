@@ -49,6 +49,6 @@ def _use_slots(stack: ExitStack) -> None:
 
 def _batch_with(stack: ExitStack, **changes: Any) -> None:
     def make(original: Any) -> Any:
-        return lambda *given: original(*given[:-1], given[-1]._replace(**changes))
+        return lambda *args: original(*args[:-1], args[-1]._replace(**changes))
 
     replace(stack, batches, "serve", make)

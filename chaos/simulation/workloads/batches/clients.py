@@ -39,11 +39,11 @@ class BatchWorker(Worker):
         return replace(offer, batching=BATCHING) if self.knows(BATCH_HANDLERS_FROM) else offer
 
     async def _work(self, leases: tuple[Lease, ...]) -> bool:
-        for _, group in groupby(leases, lambda each: each.batch[0] if each.batch else each.token):
+        for _, group in groupby(leases, lambda item: item.batch[0] if item.batch else item.token):
             items = list(group)
             if self.rng.random() < CRASHES:
                 return False
-            raises = any(each.task_id.endswith(POISON) for each in items)
+            raises = any(item.task_id.endswith(POISON) for item in items)
             await asyncio.gather(*map(self._fail if raises else self._complete, items))
         return True
 

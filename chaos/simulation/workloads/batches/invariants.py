@@ -38,31 +38,31 @@ class BatchPromises:
         self._attempts: dict[str, int | None] = {}  # Of the tasks whose batch has just failed.
         self._gathering_ms: dict[str, int] = {}  # When each task began to wait for a batch.
 
-    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
-        for command, _ in answered:
+        for command, _ in replies:
             if isinstance(command, Offer) and command.batching:
                 self._workers.add(command.worker_id)
-                self._batching |= {each[0]: Batching(*each[1:]) for each in command.batching}
+                self._batching |= {row[0]: Batching(*row[1:]) for row in command.batching}
         if not self._batching:
             return
-        shared = {
-            each.lease_token for each, _ in answered if isinstance(each, Fail) and each.is_of_batch
+        batch_failures = {
+            fail.lease_token for fail, _ in replies if isinstance(fail, Fail) and fail.is_of_batch
         }
         batches: dict[int | str, list[Task]] = defaultdict(list)
         for event in events:
-            is_shared = event.lease_token in shared or event.error == "timeout"
-            yield from self._happened(event, is_shared=is_shared)
+            is_shared = event.lease_token in batch_failures or event.error == "timeout"
+            yield from self._check_event(event, is_shared=is_shared)
             task = self._machine.state.task(event.task_id or "")
             is_new = event.kind == "leased" and event.worker_id in self._workers
             if is_new and task and task.run and task.run.lease_token == event.lease_token:
                 batches[slot_of(self._machine, task.id)].append(task)
         for tasks in batches.values():
-            yield from self._leased(tasks)
-            yield from self._check_haste(tasks, events)
+            yield from self._check_batch(tasks)
+            yield from self._check_early_start(tasks, events)
         yield from self._check_waits(events)
 
-    def _happened(self, event: Event, *, is_shared: bool) -> Iterator[Finding]:
+    def _check_event(self, event: Event, *, is_shared: bool) -> Iterator[Finding]:
         task = event.task_id or ""
         if event.kind == "leased":
             self._sizes.pop(task, None)
@@ -77,22 +77,22 @@ class BatchPromises:
             self._sizes_max.pop(task, None)
             self._attempts.pop(task, None)
 
-    def _leased(self, tasks: list[Task]) -> Iterator[Finding]:
+    def _check_batch(self, tasks: list[Task]) -> Iterator[Finding]:
         batching, ids = self._batching[tasks[0].spec.type], [task.id for task in tasks]
         self._sizes |= dict.fromkeys(ids, len(ids))
         if len(ids) > batching.size:
             yield "a batch has at most its size", f"{ids} are one batch"
-        if len(ids) > min(self._sizes_max.get(each, inf) for each in ids):
+        if len(ids) > min(self._sizes_max.get(task_id, inf) for task_id in ids):
             yield "a failed batch is halved", f"{ids} are one batch"
         specs = [task.spec for task in tasks]
         groups = {(spec.queue, spec.type, batching.is_per_tenant and spec.tenant) for spec in specs}
         if len(groups) > 1:
             yield "a batch has one queue, type and, if asked, tenant", f"{ids} are one batch"
 
-    def _check_haste(self, tasks: list[Task], events: Sequence[Event]) -> Iterator[Finding]:
+    def _check_early_start(self, tasks: list[Task], events: Sequence[Event]) -> Iterator[Finding]:
         """A new item that has no others of its type and queue must not start at once."""
         first = tasks[0]
-        is_new = [each.kind for each in events] == ["submitted", "leased"]
+        is_new = [event.kind for event in events] == ["submitted", "leased"]
         is_immediate = is_new and first.id == events[0].task_id
         if is_immediate and not first.spec.queue_record.by_status[PENDING]:
             yield "an item waits for its batch to fill", f"{first.id} has started at once"

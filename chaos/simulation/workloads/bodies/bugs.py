@@ -67,7 +67,7 @@ def _bodies_released_early(stack: ExitStack) -> None:
 def _new_bodies_collected(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         return lambda bodies, lists: [
-            each for each in original(bodies, lists) if each.number <= lists[-1].newest_body
+            body for body in original(bodies, lists) if body.number <= lists[-1].newest_body
         ]
 
     replace(stack, collector, "_needed", make)
@@ -126,5 +126,5 @@ def _cache_without_limit(stack: ExitStack) -> None:
     replace(stack, RecentBodies, "cache", lambda _original: cache)
 
 
-async def _do_nothing(*_arguments: object, **_named: object) -> None:
+async def _do_nothing(*_args: object, **_kwargs: object) -> None:
     pass

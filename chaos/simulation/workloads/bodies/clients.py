@@ -30,9 +30,11 @@ class Archivist(Client):
     async def _read_tasks(self) -> None:
         while True:
             await self.rest(READ_SECONDS)
-            asked = [each.asked for each in self.history.attempts if isinstance(each.asked, Submit)]
-            if asked:
-                task = self.rng.choice(self.rng.choice(asked).tasks)
+            submits = [
+                sent.asked for sent in self.history.attempts if isinstance(sent.asked, Submit)
+            ]
+            if submits:
+                task = self.rng.choice(self.rng.choice(submits).tasks)
                 await self.read(GetTask(task.id), kind=RequestKind.STALE)
 
     async def _take_backups(self) -> None:

@@ -152,8 +152,8 @@ class BodyPromises:
         kept = b"".join([*sections, *(contents[stored] for stored in live)])
         # Manifests and pages of the index have no data of tasks, and their bytes occur elsewhere.
         page_bytes = self._plan.page_postings * POSTING_BYTES
-        dead = (each for each in contents if each not in live and not self._is_manifest(each))
-        return [each for each in dead if each.size > page_bytes and contents[each] not in kept]
+        dead = (body for body in contents if body not in live and not self._is_manifest(body))
+        return [body for body in dead if body.size > page_bytes and contents[body] not in kept]
 
     def outdated_blocks(self) -> set[Stored]:
         """The blocks of the newest state that still have the row of a removed or expired task."""
@@ -182,18 +182,18 @@ class BodyPromises:
 
     def _is_dead_elsewhere(self, stored: Stored, disk: Disk) -> bool:
         """Whether another node has a newer snapshot than *disk*, which does not list the body."""
-        own = _newest_snapshot(disk) or ""
+        newest = _newest_snapshot(disk) or ""
         return any(
-            (_newest_snapshot(other) or "") > own and stored not in self._holdings[host].files
+            (_newest_snapshot(other) or "") > newest and stored not in self._holdings[host].files
             for host, other in self._disks.items()
             if host in self._holdings
         )
 
     def _was_damaged(self, stored: Stored) -> bool:
         """Whether a fault has damaged a file with this body, or with a manifest that lists it."""
-        manifests = (each for each, listed in self._manifests.items() if stored in listed)
+        manifests = (manifest for manifest, listed in self._manifests.items() if stored in listed)
         damaged = [file for disk in self._disks.values() for file in disk.originals]
-        contents = (self._bodies.contents[each] for each in chain([stored], manifests))
+        contents = (self._bodies.contents[body] for body in chain([stored], manifests))
         return any(content in file for content in contents for file in damaged)
 
     def _is_manifest(self, stored: Stored) -> bool:
@@ -206,7 +206,7 @@ class BodyPromises:
 
     def _with_archived(self, bodies: list[Stored]) -> list[Stored]:
         """Add the bodies to which the blocks among *bodies* refer, whatever their manifests say."""
-        return bodies + [each for stored in bodies for each in self._blocks.get(stored, ())]
+        return bodies + [body for stored in bodies for body in self._blocks.get(stored, ())]
 
     def _note_blocks(self) -> None:
         for block in self._machine.state.of(Archive).blocks.values():
@@ -232,7 +232,7 @@ class BodyPromises:
         snapshot, held = disk.files[newest], self._holdings.get(host, _Holdings(None, {}))
         if held.snapshot is not snapshot:
             listed = self._with_archived(_listed(snapshot))
-            held = _Holdings(snapshot, {each: held.files.get(each) for each in listed})
+            held = _Holdings(snapshot, {body: held.files.get(body) for body in listed})
             self._holdings[host] = held
         packs = [file for name, file in reversed(disk.files.items()) if name.endswith(PACK)]
         files = dict.fromkeys([snapshot, *packs])
@@ -265,30 +265,32 @@ def judge_reads(attempts: Sequence[Attempt], *, intact: Container[str]) -> Itera
     `output/`, `workflows/`, `debounce/` and `uploads/` do the same for their bodies. *intact* names
     the nodes whose disks no fault has damaged.
     """
-    asked = [each.asked for each in attempts]
-    news = [new for each in asked if isinstance(each, Submit) for new in each.tasks]
-    payloads = {new.id: new.payload for new in news if not (new.extras and new.extras.debounce)}
-    results = {(each.task_id, each.result) for each in asked if isinstance(each, Complete)}
+    requests = [attempt.asked for attempt in attempts]
+    new_tasks = [new for sent in requests if isinstance(sent, Submit) for new in sent.tasks]
+    payloads = {
+        new.id: new.payload for new in new_tasks if not (new.extras and new.extras.debounce)
+    }
+    results = {(sent.task_id, sent.result) for sent in requests if isinstance(sent, Complete)}
     reports = {
-        (each.task_id, each.progress if isinstance(each, Report) else each.checkpoint)
-        for each in asked
-        if isinstance(each, Report | Restart)
+        (sent.task_id, sent.progress if isinstance(sent, Report) else sent.checkpoint)
+        for sent in requests
+        if isinstance(sent, Report | Restart)
     }
     for attempt in attempts:
         if attempt.lacks_bodies and attempt.node in intact:
             yield READ, f"{attempt.node} lacked a body for {attempt.asked}"
             return
-        for got in attempt.value if type(attempt.value) is tuple else (attempt.value,):
-            if isinstance(got, Lease):
-                task_id, result = got.task_id, None
-            elif isinstance(got, TaskView):
-                task_id, result = got.id, None if got.result_bytes else got.result
+        for view in attempt.value if type(attempt.value) is tuple else (attempt.value,):
+            if isinstance(view, Lease):
+                task_id, result = view.task_id, None
+            elif isinstance(view, TaskView):
+                task_id, result = view.id, None if view.result_bytes else view.result
             else:
                 continue
             if (
-                (not got.payload_bytes and got.payload != payloads.get(task_id, got.payload))
+                (not view.payload_bytes and view.payload != payloads.get(task_id, view.payload))
                 or (result is not None and (task_id, result) not in results)
-                or (got.progress is not None and (task_id, got.progress) not in reports)
+                or (view.progress is not None and (task_id, view.progress) not in reports)
             ):
                 yield READ, f"{attempt.process} read {task_id} on {attempt.node}"
                 return
@@ -297,8 +299,8 @@ def judge_reads(attempts: Sequence[Attempt], *, intact: Container[str]) -> Itera
 def _has_expired(task: Task, now_ms: int) -> bool:
     if task.run is None or task.run.is_kept or (task.status == "failed" and not task.spec.is_child):
         return False
-    own_ms = (task.run.finished_at_ms or 0) + task.spec.policy.retention_ms
-    return max(own_ms, task.run.kept_until_ms) <= now_ms
+    expiry_ms = (task.run.finished_at_ms or 0) + task.spec.policy.retention_ms
+    return max(expiry_ms, task.run.kept_until_ms) <= now_ms
 
 
 def _listed(snapshot: File) -> list[Stored]:
@@ -310,15 +312,15 @@ def _listed(snapshot: File) -> list[Stored]:
 
 def _references(frames: Iterable[bytes]) -> list[Stored]:
     """The references in the state's sections, whatever the live list after them says."""
-    found = []
+    references = []
 
     def note(code: int, raw: bytes) -> None:
         if code == packing.STORED_TYPE:
-            found.append(body_frames.unpack_reference(raw))
+            references.append(body_frames.unpack_reference(raw))
         else:
             msgpack.unpackb(raw, ext_hook=note)
 
     for frame in frames:
         if body_frames.is_section(frame):
             msgpack.unpackb(frame, ext_hook=note)
-    return found
+    return references

@@ -24,7 +24,7 @@ def _late_heartbeats_wait(stack: ExitStack) -> None:
 
 
 @planted("news-wait", removes="only heartbeats without news wait", profile=PROFILE)
-def _news_wait(stack: ExitStack) -> None:
+def _changed_heartbeats_wait(stack: ExitStack) -> None:
     replace(stack, IdleHeartbeats, "_has_news", constant(False))
 
 

@@ -42,7 +42,7 @@ class TaggedFleet(Client):
     def _burst(self, burst: int, tag: str, attempt: str) -> Submit:
         new = partial(NewTask.of, queue=QUEUE, tenant=tag[0], requires=(tag,), submitted_by=attempt)
         ids = [f"{self.name}-{burst}-{number}" for number in range(4)]
-        return Submit(tuple(new(each, "tagged", b"", "text/plain") for each in ids))
+        return Submit(tuple(new(task_id, "tagged", b"", "text/plain") for task_id in ids))
 
     async def _keep_worker(self, tag: str) -> None:
         for session in count():
@@ -80,7 +80,7 @@ class RoundRobinFleet(TaggedFleet):
     def _burst(self, burst: int, tag: str, attempt: str) -> Submit:
         new = partial(NewTask.of, queue=tag, submitted_by=attempt)
         ids = [f"{self.name}-{burst}-{number}" for number in range(5)]
-        return Submit(tuple(new(each, "turn", b"", "text/plain") for each in ids))
+        return Submit(tuple(new(task_id, "turn", b"", "text/plain") for task_id in ids))
 
     def _register(self, worker_id: str, tag: str, node: str, name: str) -> Register:
         return Register(

@@ -32,7 +32,7 @@ class Editor(Client):
             if task_id is not None and task_id not in tasks:
                 tasks.append(task_id)
             if tasks and self.rng.random() < 0.3:
-                await self._steer(tasks)
+                await self._cancel_or_retry(tasks)
 
     async def _submit(self, edit: int) -> str | None:
         page, version = "timed", None
@@ -52,7 +52,7 @@ class Editor(Client):
         )
         return attempt.value.tasks[0].task_id if isinstance(attempt.value, Submitted) else None
 
-    async def _steer(self, tasks: list[str]) -> None:
+    async def _cancel_or_retry(self, tasks: list[str]) -> None:
         is_cancel = self.rng.random() < 0.3
         command = Cancel(tasks[-1]) if is_cancel else Retry(self.rng.choice(tasks[-RECENT:]))
         await self.write(lambda _tag: command)

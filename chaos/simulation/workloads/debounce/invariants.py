@@ -52,22 +52,26 @@ class DebouncePromises:
         self._waiting: dict[str, str] = {}  # The task that has not started yet.
         self._running: dict[str, str] = {}  # The task that is leased.
 
-    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
-        named = []
-        for command, reply in answered:
+        task_ids = []
+        for command, reply in replies:
             if isinstance(command, Submit) and isinstance(reply, Submitted):
-                for new, told in zip(command.tasks, reply.tasks, strict=True):
+                for new, submitted in zip(command.tasks, reply.tasks, strict=True):
                     if new.extras is not None and new.extras.debounce is not None:
-                        named.append(told.task_id)
-                        yield from self._accepted(new, new.extras.debounce, told.task_id)
+                        task_ids.append(submitted.task_id)
+                        yield from self._check_submission(
+                            new, new.extras.debounce, submitted.task_id
+                        )
         for event in events:
             if event.task_id is not None and event.task_id in self._edits:
-                yield from self._happened(event, event.task_id)
-        for task_id in named:
+                yield from self._check_event(event, event.task_id)
+        for task_id in task_ids:
             yield from self._compare(task_id)
 
-    def _accepted(self, new: NewTask, debounce: Debounce, task_id: str) -> Iterator[Finding]:
+    def _check_submission(
+        self, new: NewTask, debounce: Debounce, task_id: str
+    ) -> Iterator[Finding]:
         key, _, number = new.id.rpartition("-")
         if debounce.made_us == FAR_FUTURE_US:
             yield FUTURE, f"{new.id} was accepted"
@@ -78,21 +82,21 @@ class DebouncePromises:
             due_ms = min(now_ms + debounce.wait_ms, first_ms + (debounce.max_ms or now_ms))
             self._edits[task_id] = _Edit(new, int(number), first_ms, due_ms)
 
-    def _happened(self, event: Event, task_id: str) -> Iterator[Finding]:
+    def _check_event(self, event: Event, task_id: str) -> Iterator[Finding]:
         key = task_id.rpartition("-")[0]
         if event.kind == "submitted" and self._waiting.setdefault(key, task_id) != task_id:
             yield ONE_TASK, f"{task_id} was added while {self._waiting[key]} waits"
         if event.kind == "debounced" and task_id in self._leased:
             yield UNCHANGED, f"{task_id} has got new data"
         if event.kind == "leased":
-            yield from self._started(key, task_id)
+            yield from self._check_start(key, task_id)
         if event.kind in ENDS_LEASE and self._running.get(key) == task_id:
             del self._running[key]
         is_over = event.kind in ("leased", "removed") or event.status in FINAL
         if is_over and self._waiting.get(key) == task_id:
             del self._waiting[key]
 
-    def _started(self, key: str, task_id: str) -> Iterator[Finding]:
+    def _check_start(self, key: str, task_id: str) -> Iterator[Finding]:
         number = self._edits[task_id].number
         if self._running.setdefault(key, task_id) != task_id:
             yield APART, f"{task_id} runs beside {self._running[key]}"

@@ -14,56 +14,56 @@ from quorate.cluster.state_machine.workflows.records import Deletion
 
 PROFILE = "pruning"
 
-_around = partial(workflows._around, profile=PROFILE)
-_skipped = partial(workflows._skipped, profile=PROFILE)
+bug_in = partial(workflows.bug_in, profile=PROFILE)
+skip_bug = partial(workflows.skip_bug, profile=PROFILE)
 
 # Bulk actions.
 
 
-@_around(ancestors, "_of_cancel", "compensations-selected", "a bulk cancel skips compensations")
+@bug_in(ancestors, "_of_cancel", "compensations-selected", "a bulk cancel skips compensations")
 def _compensations_selected(original: Any, line: Any, *rest: Any) -> Any:
     target = original(line, *rest)
     return ancestors.Target(line[-1]) if target.is_skipped else target
 
 
-@_around(ancestors, "_of_cancel", "children-first", "a bulk cancel turns to the ancestor")
+@bug_in(ancestors, "_of_cancel", "children-first", "a bulk cancel turns to the ancestor")
 def _children_first(original: Any, line: Any, _matching: Any, is_meant: Any) -> Any:
     return original(line, (), is_meant)
 
 
 # Deletions.
 
-_skipped(deleting, "requested", "children-left-behind", "a deletion takes the descendants")
-_skipped(deleting, "doom", "late-children-stay", "an unfinished child follows when it has ended")
-_skipped(deleting, "needs_search", "archived-children-stay", "archived children follow too")
+skip_bug(deleting, "requested", "children-left-behind", "a deletion takes the descendants")
+skip_bug(deleting, "doom", "late-children-stay", "an unfinished child follows when it has ended")
+skip_bug(deleting, "needs_search", "archived-children-stay", "archived children follow too")
 
 
-@_around(deleting, "doom", "children-cut-off", "a child may compensate before it is deleted")
+@bug_in(deleting, "doom", "children-cut-off", "a child may compensate before it is deleted")
 def _children_cut_off(original: Any, state: Any, task: Any, deletion: Any) -> None:
     (original if task.status is PROCESSING else deleting.delete)(state, task, deletion)
 
 
-@_around(deleting, "matches", "tokens-delete-anywhere", "a token deletes only in its queues")
-def _tokens_delete_anywhere(*_given: Any) -> bool:
+@bug_in(deleting, "matches", "tokens-delete-anywhere", "a token deletes only in its queues")
+def _tokens_delete_anywhere(*_args: Any) -> bool:
     return True
 
 
-@_around(cancellation, "within", "tokens-cancel-anywhere", "a deletion leaves hidden children")
+@bug_in(cancellation, "within", "tokens-cancel-anywhere", "a deletion leaves hidden children")
 def _tokens_cancel_anywhere(original: Any, state: Any, _queues: Any, *rest: Any) -> None:
     original(state, None, *rest)
 
 
-@_around(transitions, "remove", "expiry-cascades", "the end of a retention removes one task")
-def _expiry_cascades(_original: Any, state: Any, task: Any, **_named: Any) -> None:
+@bug_in(transitions, "remove", "expiry-cascades", "the end of a retention removes one task")
+def _expiry_cascades(_original: Any, state: Any, task: Any, **_kwargs: Any) -> None:
     deleting.delete(state, task, Deletion(("*",), None, None))
 
 
 # Retention.
 
-_skipped(transitions, "release_children", "children-kept-forever", "a restart releases children")
-_skipped(kept_children, "parent_ended", "children-outlast-parents", "children go with a parent")
+skip_bug(transitions, "release_children", "children-kept-forever", "a restart releases children")
+skip_bug(kept_children, "parent_ended", "children-outlast-parents", "children go with a parent")
 
 
-@_around(kept_children, "_has_own_retention", "completed-children-expire", "a step keeps its child")
-def _completed_children_expire(*_given: Any) -> bool:
+@bug_in(kept_children, "_has_own_retention", "completed-children-expire", "a step keeps its child")
+def _completed_children_expire(*_args: Any) -> bool:
     return True

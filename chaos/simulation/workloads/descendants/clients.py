@@ -42,8 +42,8 @@ class Pruner(Client):
     async def _interfere(self, added: AddSteps) -> None:
         name = f"{self.name}-at-{len(self.history.attempts)}"
         if added.steps[0].compensates:
-            wanted = TaskFilter(queue=added.tasks[0].spec.queue)
-            await self._send(ActOnTasks(name, OperationKind.CANCEL, wanted))
+            task_filter = TaskFilter(queue=added.tasks[0].spec.queue)
+            await self._send(ActOnTasks(name, OperationKind.CANCEL, task_filter))
             return
         task = (await self.read(GetTask(added.task_id), kind=RequestKind.STALE)).value
         parent = task and task.extras and task.extras.parent
@@ -62,19 +62,19 @@ class Pruner(Client):
 
     async def _choose(self, name: str) -> Command[Any] | None:
         rng = self.rng
-        wanted = TaskFilter(rng.choice(_STATUSES), rng.choice((None, *QUEUES)))
-        is_limited = wanted.queue is not None and rng.random() < 0.5
-        queues = (wanted.queue or "",) if is_limited else _EVERYWHERE
+        task_filter = TaskFilter(rng.choice(_STATUSES), rng.choice((None, *QUEUES)))
+        is_limited = task_filter.queue is not None and rng.random() < 0.5
+        queues = (task_filter.queue or "",) if is_limited else _EVERYWHERE
         match rng.choices(("cancel", "delete", "purge", "one"), (2, 1, 0.5, 4))[0]:
             case "cancel":
-                return ActOnTasks(name, OperationKind.CANCEL, wanted)
+                return ActOnTasks(name, OperationKind.CANCEL, task_filter)
             case "delete":
-                return ActOnTasks(name, OperationKind.DELETE, wanted, descendants_in=queues)
+                return ActOnTasks(name, OperationKind.DELETE, task_filter, descendants_in=queues)
             case "purge":
                 return PurgeQueue(name, rng.choice(QUEUES))
-        query = ListTasks(TaskFilter(queue=wanted.queue, type=WORKFLOW), limit=40)
+        query = ListTasks(TaskFilter(queue=task_filter.queue, type=WORKFLOW), limit=40)
         page = (await self.read(query, kind=RequestKind.STALE)).value
-        parents = [] if page is None else [each for each in page.tasks if each.children]
+        parents = [] if page is None else [view for view in page.tasks if view.children]
         if not parents:
             return None
         task = rng.choice(parents)

@@ -41,16 +41,16 @@ CHILDREN_KEPT = "a child is kept for as long as its parent keeps its step"
 
 
 @dataclass(slots=True, eq=False)
-class _Known:
+class _TaskRecord:
     """A task that has not been removed."""
 
     id: str
     queue: str
     submitted: int  # The log index.
-    parent: _Known | None
+    parent: _TaskRecord | None
     retention_ms: int
     compensates: bool
-    children: list[_Known] = field(default_factory=list)
+    children: list[_TaskRecord] = field(default_factory=list)
     ended_ms: int | None = None  # Wall time.
     has_ended_as_tree: bool = False  # Whether it ended under `TREES_FROM` or later rules.
     is_cancelling: bool = False
@@ -59,7 +59,7 @@ class _Known:
     may_follow: Queues = ()  # The queues of the deletions that may have reached its parent.
     must_follow: Queues = ()  # The queues of the deletion that certainly has.
 
-    def lineage(self) -> Iterator[_Known]:
+    def lineage(self) -> Iterator[_TaskRecord]:
         """This task, and its ancestors up to the first that has ended or is gone."""
         yield self
         if self.parent and self.parent.ended_ms is None and not self.parent.is_gone:
@@ -71,9 +71,11 @@ class DescendantPromises:
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
-        self._tasks: dict[str, _Known] = {}
+        self._tasks: dict[str, _TaskRecord] = {}
         self._actions: dict[str, tuple[ActOnTasks, int]] = {}  # Unfinished, each with its start.
-        self._named: dict[str, Queues] = {}  # The tasks that the current entry deletes by id.
+        self._deleted_by_id: dict[
+            str, Queues
+        ] = {}  # The tasks that the current entry deletes by id.
         self._following: set[str] = set()  # The children that followed in the current entry.
         self._has_erasures = False
         self._was_quiet = False  # Whether earlier entries have left nothing that cancels a task.
@@ -84,73 +86,73 @@ class DescendantPromises:
 
     def is_child(self, task_id: str) -> bool:
         """Whether a bulk action may leave this task to its ancestors, or skip it for them."""
-        known = self._tasks.get(task_id)
-        return self._machine.version >= TREES_FROM and bool(known and known.parent)
+        record = self._tasks.get(task_id)
+        return self._machine.version >= TREES_FROM and bool(record and record.parent)
 
-    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         state = self._machine.state
-        self._named, self._following = {}, set()
-        yield from self._check_hidden(answered, events)
-        for command, reply in answered:
+        self._deleted_by_id, self._following = {}, set()
+        yield from self._check_hidden(replies, events)
+        for command, reply in replies:
             if not isinstance(reply, Refused):
-                self._hear(command, reply)
+                self._note_command(command, reply)
         for event in events:
             if event.kind == "submitted":
                 self._add(event)
-            elif known := self._tasks.get(event.task_id or ""):
+            elif record := self._tasks.get(event.task_id or ""):
                 if state.machine_version >= TREES_FROM:
-                    yield from self._check_stop(known, event)
-                self._note(known, event)
-        unfinished = [each.id for each in state.of(Operations).open.values()]
-        self._actions = {name: each for name, each in self._actions.items() if name in unfinished}
+                    yield from self._check_stop(record, event)
+                self._note_event(record, event)
+        unfinished = [operation.id for operation in state.of(Operations).open.values()]
+        self._actions = {name: bulk for name, bulk in self._actions.items() if name in unfinished}
         if state.machine_version >= TREES_FROM and not state.of(Deletions).orphans:
             yield from self._check_deletions()
         if state.machine_version >= TREES_FROM and events and not state.of(KeptChildren).released:
             yield from self._check_retentions()
 
-    def _check_hidden(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def _check_hidden(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Judge a deletion by id, if nothing else in its entry may have cancelled a child."""
         state, was_quiet = self._machine.state, self._was_quiet
         self._was_quiet = not (state.of(Workflows).cancellations or state.of(Operations).open)
-        commands = [command for command, _ in answered]
+        commands = [command for command, _ in replies]
         if not was_quiet or state.machine_version < OWN_QUEUES_FROM:
             return
         if any(isinstance(command, Cancel | ActOnTasks | EraseTenant) for command in commands):
             return
-        deletions = [command for command, reply in answered if isinstance(reply, Removed)]
+        deletions = [command for command, reply in replies if isinstance(reply, Removed)]
         if len(deletions) != 1:
             return
         (deletion,) = deletions
-        known = self._tasks.get(deletion.task_id) if isinstance(deletion, DeleteTask) else None
+        record = self._tasks.get(deletion.task_id) if isinstance(deletion, DeleteTask) else None
         if (
-            known is None
-            or [getattr(other, "task_id", "") for other in commands].count(known.id) > 1
+            record is None
+            or [getattr(other, "task_id", "") for other in commands].count(record.id) > 1
         ):
             return
         queues = cast("DeleteTask", deletion).descendants_in
         stopped = {e.task_id for e in events if e.kind in ("cancel_requested", "cancelled")}
-        for child in known.children:
+        for child in record.children:
             if child.id in stopped and not (child.is_exposed or matches(queues, child.queue)):
                 yield HIDDEN_GO_ON, f"{child.id} is cancelled"
 
-    def _hear(self, command: Command[Any], reply: Any) -> None:
-        known = self._tasks.get(getattr(command, "task_id", ""))
+    def _note_command(self, command: Command[Any], reply: Any) -> None:
+        record = self._tasks.get(getattr(command, "task_id", ""))
         if isinstance(command, ActOnTasks) and isinstance(reply, Started):
             if not reply.is_duplicate:
                 self._begin(command)
         elif isinstance(command, EraseTenant):
             self._has_erasures = True
-        elif known is None:
+        elif record is None:
             return
         elif isinstance(command, Cancel | DeleteTask | RemoveDead):
-            _expose([known], has_descendants=isinstance(command, Cancel) and command.force)
+            _expose([record], has_descendants=isinstance(command, Cancel) and command.force)
             if not isinstance(command, Cancel):
-                self._named[known.id] = command.descendants_in or ()
+                self._deleted_by_id[record.id] = command.descendants_in or ()
         elif isinstance(command, Restart) or (
             isinstance(command, AddSteps) and any(new.cancel for new in command.steps)
         ):
-            _expose(known.children)
+            _expose(record.children)
 
     def _add(self, event: Event) -> None:
         task = self._machine.state.task(event.task_id or "")
@@ -158,107 +160,109 @@ class DescendantPromises:
             return
         extras = task.extras or NO_EXTRAS
         parent = self._tasks.get(extras.parent or "")
-        own = self._steps_of(extras.parent)
-        step = None if own is None else own.by_name.get(extras.step or "")
+        steps = self._steps_of(extras.parent)
+        step = None if steps is None else steps.by_name.get(extras.step or "")
         retention_ms, compensates = task.spec.policy.retention_ms, bool(step and step.compensates)
-        known = _Known(task.id, task.spec.queue, event.index, parent, retention_ms, compensates)
-        known.is_exposed = bool(extras.depends_on) or step is None
-        self._tasks[task.id] = known
+        record = _TaskRecord(
+            task.id, task.spec.queue, event.index, parent, retention_ms, compensates
+        )
+        record.is_exposed = bool(extras.depends_on) or step is None
+        self._tasks[task.id] = record
         if parent is not None:
-            parent.children.append(known)
+            parent.children.append(record)
 
     def _steps_of(self, task_id: str | None) -> Any:
         task = self._machine.state.task(task_id or "")
         return None if task is None else steps_of(task)
 
-    def _check_stop(self, known: _Known, event: Event) -> Iterator[Finding]:
+    def _check_stop(self, record: _TaskRecord, event: Event) -> Iterator[Finding]:
         is_stop = event.kind in ("cancel_requested", "cancelled", "removed")
-        if not is_stop or known.ended_ms is not None or known.is_cancelling or self._has_erasures:
+        if not is_stop or record.ended_ms is not None or record.is_cancelling or self._has_erasures:
             return
-        deletions = [each for each, _ in self._actions.values() if each.action == "delete"]
-        if event.kind == "removed" and any(each.descendants_in is None for each in deletions):
+        deletions = [bulk for bulk, _ in self._actions.values() if bulk.action == "delete"]
+        if event.kind == "removed" and any(bulk.descendants_in is None for bulk in deletions):
             return  # Such a deletion is like one that began before the upgrade.
-        line = list(known.lineage())
+        line = list(record.lineage())
         if len(line) == 1 or any(task.is_exposed for task in line[:-1]):
             return
         parent = line[1]
         # A cancelled task passes the request on to all children but its own compensations.
-        is_passed_down = parent.is_cancelling and not known.compensates
+        is_passed_down = parent.is_cancelling and not record.compensates
         if any(task.compensates for task in line[:-1]) and not is_passed_down:
-            yield COMPENSATIONS_GO_ON, f"{known.id} is {event.kind}"
+            yield COMPENSATIONS_GO_ON, f"{record.id} is {event.kind}"
         cancels = [
             (bulk.filter, at) for bulk, at in self._actions.values() if bulk.action == "cancel"
         ]
         if len(cancels) == 1 and event.kind != "removed" and not parent.is_cancelling:
-            wanted, began = cancels[0]
-            is_selected = wanted == type(wanted)(queue=wanted.queue) and parent.submitted < began
-            if is_selected and wanted.queue in (None, parent.queue):
-                yield ANCESTORS_FIRST, f"{known.id} is {event.kind} before its parent"
+            chosen, began = cancels[0]
+            is_selected = chosen == type(chosen)(queue=chosen.queue) and parent.submitted < began
+            if is_selected and chosen.queue in (None, parent.queue):
+                yield ANCESTORS_FIRST, f"{record.id} is {event.kind} before its parent"
 
-    def _note(self, known: _Known, event: Event) -> None:
+    def _note_event(self, record: _TaskRecord, event: Event) -> None:
         if event.kind == "removed":
-            self._remove(known, event)
+            self._remove(record, event)
         elif event.kind == "cancel_requested":
-            known.is_cancelling = True
-        elif event.status in FINAL and known.ended_ms is None:
-            known.ended_ms = self._machine.wall_time_ms
-            known.has_ended_as_tree = self._machine.version >= TREES_FROM
-            _expose(known.children)
-        elif event.status not in FINAL and known.ended_ms is not None:
-            task = self._machine.state.task(known.id)
-            known.ended_ms = None
-            known.is_cancelling = task is None or bool(task.run and task.run.cancel_requested)
-            _expose(known.children)
-            known.is_exposed |= known.parent is not None
+            record.is_cancelling = True
+        elif event.status in FINAL and record.ended_ms is None:
+            record.ended_ms = self._machine.wall_time_ms
+            record.has_ended_as_tree = self._machine.version >= TREES_FROM
+            _expose(record.children)
+        elif event.status not in FINAL and record.ended_ms is not None:
+            task = self._machine.state.task(record.id)
+            record.ended_ms = None
+            record.is_cancelling = task is None or bool(task.run and task.run.cancel_requested)
+            _expose(record.children)
+            record.is_exposed |= record.parent is not None
 
     def _begin(self, command: ActOnTasks) -> None:
         """Record a bulk action. A deletion may remove the orphans that it selects once they end."""
         self._actions[command.operation_id] = command, self._machine.applied_index
-        for known in self._tasks.values():
-            is_orphan = known.parent is not None and len(list(known.lineage())) == 1
-            if is_orphan and command.filter.queue in (None, known.queue):
-                known.may_follow += command.descendants_in or ()
+        for record in self._tasks.values():
+            is_orphan = record.parent is not None and len(list(record.lineage())) == 1
+            if is_orphan and command.filter.queue in (None, record.queue):
+                record.may_follow += command.descendants_in or ()
 
-    def _remove(self, known: _Known, event: Event) -> None:
-        del self._tasks[known.id]
-        known.is_gone = True
-        _expose(known.children)
+    def _remove(self, record: _TaskRecord, event: Event) -> None:
+        del self._tasks[record.id]
+        record.is_gone = True
+        _expose(record.children)
         if event.error is not None:  # It was evicted.
             return
-        has_ended = known.ended_ms is not None
-        follows = has_ended and matches(known.may_follow, known.queue)
+        has_ended = record.ended_ms is not None
+        follows = has_ended and matches(record.may_follow, record.queue)
         if follows:
-            self._following.add(known.id)
-        reasons = {self._named[known.id]} if known.id in self._named else set()
+            self._following.add(record.id)
+        reasons = {self._deleted_by_id[record.id]} if record.id in self._deleted_by_id else set()
         reasons |= {
             command.descendants_in or ()
             for command, _ in self._actions.values()
             if command.action is OperationKind.DELETE
-            if command.filter.queue in (None, known.queue)
+            if command.filter.queue in (None, record.queue)
         }
         if follows:
-            reasons |= {known.must_follow, known.may_follow}
-        age_ms = self._machine.wall_time_ms - (known.ended_ms or 0)
-        may_have_expired = has_ended and age_ms >= known.retention_ms
+            reasons |= {record.must_follow, record.may_follow}
+        age_ms = self._machine.wall_time_ms - (record.ended_ms or 0)
+        may_have_expired = has_ended and age_ms >= record.retention_ms
         is_certain = len(reasons) == 1 and not (may_have_expired or self._has_erasures)
-        for child in known.children:
-            child.may_follow += tuple(each for queues in reasons for each in queues)
+        for child in record.children:
+            child.may_follow += tuple(queue for queues in reasons for queue in queues)
             child.must_follow = next(iter(reasons)) if is_certain else ()
 
     def _check_deletions(self) -> Iterator[Finding]:
-        for known in self._tasks.values():
-            if known.ended_ms is not None and matches(known.must_follow, known.queue):
-                yield DESCENDANTS_FOLLOW, f"{known.id} has ended, and is left"
+        for record in self._tasks.values():
+            if record.ended_ms is not None and matches(record.must_follow, record.queue):
+                yield DESCENDANTS_FOLLOW, f"{record.id} has ended, and is left"
 
     def _check_retentions(self) -> Iterator[Finding]:
         state = self._machine.state
-        for known in self._tasks.values():
-            if known.parent is None or known.ended_ms is None or not known.has_ended_as_tree:
+        for record in self._tasks.values():
+            if record.parent is None or record.ended_ms is None or not record.has_ended_as_tree:
                 continue
-            task, parent = state.task(known.id), state.task(known.parent.id)
+            task, parent = state.task(record.id), state.task(record.parent.id)
             if task is None or parent is None:
                 continue
-            expected = max(known.ended_ms + known.retention_ms, _kept_until(parent, task))
+            expected = max(record.ended_ms + record.retention_ms, _kept_until(parent, task))
             if _removal(task) != expected:
                 yield CHILDREN_KEPT, f"{task.id} goes at {_removal(task)}, not at {expected}"
 
@@ -270,36 +274,36 @@ class SparedPromises:
         self._machine = machine
         self._must_warn = False  # A warning needs `SPARED_FROM`, and free space in the quota.
 
-    def after(self, _answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, _replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         state, before = self._machine.state, self._must_warn
-        has_room = quota.left_for_details(state) > 1 << 20
-        self._must_warn = has_room and state.machine_version >= SPARED_FROM
-        if not (before and has_room):
+        has_space = quota.left_for_details(state) > 1 << 20
+        self._must_warn = has_space and state.machine_version >= SPARED_FROM
+        if not (before and has_space):
             return
         for event in events:
             task = state.task(event.task_id or "") if event.kind == "cancel_requested" else None
-            own = task and steps_of(task)
-            if not own or CANCEL not in own.by_name or len(own.warnings) == WARNINGS_MAX:
+            steps = task and steps_of(task)
+            if not steps or CANCEL not in steps.by_name or len(steps.warnings) == WARNINGS_MAX:
                 continue
-            is_warned = any("spares" in text for text in own.warnings)
-            for step in own.open_steps():
+            is_warned = any("spares" in text for text in steps.warnings)
+            for step in steps.open_steps():
                 undoes = step.compensates in ("failure", "exception") and step.kind != "sleep"
-                if undoes and step.added < own.by_name[CANCEL].added and not is_warned:
+                if undoes and step.added < steps.by_name[CANCEL].added and not is_warned:
                     yield SPARED_NAMED, f"{step.name} of {event.task_id}"
 
 
-def _expose(tasks: list[_Known], *, has_descendants: bool = False) -> None:
-    for each in tasks:
-        each.is_exposed = True
+def _expose(tasks: list[_TaskRecord], *, has_descendants: bool = False) -> None:
+    for task in tasks:
+        task.is_exposed = True
         if has_descendants:
-            _expose(each.children, has_descendants=True)
+            _expose(task.children, has_descendants=True)
 
 
 def _kept_until(parent: Task, child: Task) -> float:
-    own = steps_of(parent)
-    assert own is not None, "a parent has steps"
-    ids = [step.task_id for step in own.by_name.values()] + own.resumable_children()
+    steps = steps_of(parent)
+    assert steps is not None, "a parent has steps"
+    ids = [step.task_id for step in steps.by_name.values()] + steps.resumable_children()
     is_needed = COMPLETED not in (parent.status, child.status)
     # Simulated children leave out no option but their retention.
     is_kept = child.id in ids and (is_needed or child.spec.plain.left_out)

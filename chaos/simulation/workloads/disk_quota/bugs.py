@@ -60,7 +60,7 @@ def _history_refuses_tasks(stack: ExitStack) -> None:
 
 @planted("modest-queues-evicted", removes="the largest history is evicted first", profile=PROFILE)
 def _modest_queues_evicted(stack: ExitStack) -> None:
-    replace(stack, disk_use, "rank_of", lambda _: lambda each: (each.key[0], each.size, each.key))
+    replace(stack, disk_use, "rank_of", lambda _: lambda used: (used.key[0], used.size, used.key))
 
 
 @planted("dead-letters-evicted", removes="dead letters are evicted last", profile=PROFILE)
@@ -80,7 +80,7 @@ def _results_refused(stack: ExitStack) -> None:
 @planted("submissions-fill-the-disk", removes="the disk quota limits submissions", profile=PROFILE)
 def _submissions_fill_the_disk(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
-        return lambda *given, **named: original(*given, **named | {"stored": 0})
+        return lambda *args, **kwargs: original(*args, **kwargs | {"stored": 0})
 
     replace(stack, quota, "claim_bytes", make)
 

@@ -47,7 +47,7 @@ _RECORD_BYTES_MAX = 10_000  # More than a task needs beside its data and its tex
 _CHARACTER_BYTES_MAX = 24  # With its share of a string's overhead, and in two snapshots.
 
 
-class _Seen(NamedTuple):
+class _TaskUsage(NamedTuple):
     queue: str
     size: int  # Of its stored bodies.
     memory: int
@@ -60,9 +60,9 @@ class _Scan:
     """The tasks between two entries, and the disk space that they take."""
 
     def __init__(self, state: State) -> None:
-        self.tasks = {task.id: _seen(task) for task in state.all_tasks()}
-        self.ended = {key: each for key, each in self.tasks.items() if each.has_ended}
-        self.used = 2 * state.bytes_used + sum(each.size for each in self.tasks.values())
+        self.tasks = {task.id: _usage_of(task) for task in state.all_tasks()}
+        self.ended = {key: task for key, task in self.tasks.items() if task.has_ended}
+        self.used = 2 * state.bytes_used + sum(task.size for task in self.tasks.values())
         self.uploaded = sum(map(uploads.disk_bytes, state.of(Uploads)))
         self.used += self.uploaded
         self.other_history = 2 * state.bytes_ended  # All but the bodies of `ended`.
@@ -74,11 +74,11 @@ class _Scan:
             size = payloads.stored_size(item.payload)
             self.used += size
             self.other_history += size if item.is_evictable else 0
-        history = self.other_history + sum(each.size for each in self.ended.values())
+        history = self.other_history + sum(task.size for task in self.ended.values())
         self.unended = self.used - history + state.of(Archive).key_bytes
         self.used += state.of(Archive).task_bytes + state.of(Archive).key_bytes
         # How many characters a task may get from the options of its type.
-        self.options = max((len(repr(each)) for each in state.of(OptionsByType)), default=0)
+        self.options = max((len(repr(options)) for options in state.of(OptionsByType)), default=0)
         self.undoing = {  # The workflows that may have to compensate.
             task.id
             for task in state.all_tasks()
@@ -88,8 +88,8 @@ class _Scan:
             task.id for task in state.all_tasks() if task.spec.notify and task.status is PROCESSING
         }
         self.suspects = {task.id for task in state.all_tasks() if task.run and task.run.is_suspect}
-        self.has_only_dead = all(each.is_dead for each in self.ended.values()) and all(
-            each.is_dead for each in state.of(Archive).classes
+        self.has_only_dead = all(task.is_dead for task in self.ended.values()) and all(
+            kind.is_dead for kind in state.of(Archive).classes
         )
 
 
@@ -99,63 +99,63 @@ class DiskPromises:
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
         self._quotas: dict[str, int | None] = {}
-        self._room = 0
+        self._capacity = 0
         self._scan: _Scan | None = None
         # The nearly full states since the last eviction. The leader decides based on one of them.
-        self._short: list[_Scan] = []
+        self._full_scans: list[_Scan] = []
 
-    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
-        before, room = self._scan, self._room
-        for command, reply in answered:
+        before, capacity = self._scan, self._capacity
+        for command, reply in replies:
             if isinstance(command, SetDiskQuota):
                 self._quotas[command.node] = command.bytes_max
             elif isinstance(command, Complete) and _is_full(reply):
                 yield "results are accepted on a full disk", reply.detail
         state = self._machine.state
-        self._room = disk_use.room_of(min(filter(None, self._quotas.values()), default=0))
-        after = self._scan = _Scan(state) if self._room else None
-        yield from self._archive_evictions(answered)
-        if after is not None and after.used > self._room // 8 * 7:
-            self._short.append(after)
+        self._capacity = disk_use.room_of(min(filter(None, self._quotas.values()), default=0))
+        after = self._scan = _Scan(state) if self._capacity else None
+        yield from self._check_archive_evictions(replies)
+        if after is not None and after.used > self._capacity // 8 * 7:
+            self._full_scans.append(after)
         if before is None or after is None:
             return
-        if state.disk.room != self._room:
+        if state.disk.room != self._capacity:
             yield "the smallest disk quota applies", f"{state.disk.room} from {self._quotas}"
         due_ms = self._machine.next_deadline().cluster_ms
         is_idle = due_ms is None or due_ms > state.now.cluster_ms
         is_idle &= not state.of(Archive).tasks  # `Judge.unsettled` waits for the leader to evict.
         is_idle &= state.of(Maintenance).mode is None
-        if after.ended and after.used > self._room // 8 * 7 and is_idle:
-            yield "history makes room on the disk", f"{after.used} of {self._room} are used"
+        if after.ended and after.used > self._capacity // 8 * 7 and is_idle:
+            yield "history makes room on the disk", f"{after.used} of {self._capacity} are used"
         # If a task ends within the entry, neither scan shows the state that the rules have seen.
         if not any(event.kind in FINAL for event in events):
-            yield from _evictions(before, after, events)
-            if len(answered) == 1:
-                yield from _admission(before, after, room, *answered[0])
-            if len(answered) == 1 and state.machine_version >= NOTIFICATION_ROOM_FROM:
-                yield from _notifying_starts(before, after, max(room, self._room))
+            yield from _check_evictions(before, after, events)
+            if len(replies) == 1:
+                yield from _check_admission(before, after, capacity, *replies[0])
+            if len(replies) == 1 and state.machine_version >= NOTIFICATION_ROOM_FROM:
+                yield from _check_notifying_starts(before, after, max(capacity, self._capacity))
 
-    def _archive_evictions(self, answered: Answered) -> Iterator[Finding]:
-        for command, reply in answered:
+    def _check_archive_evictions(self, replies: Answered) -> Iterator[Finding]:
+        for command, reply in replies:
             if not (isinstance(command, RemoveArchived) and command.why and reply.is_news):
                 continue
-            short, self._short = self._short, []
-            gone = [task_class(*of[0]) for each in command.changes for of in each.removed or ()]
+            short, self._full_scans = self._full_scans, []
+            gone = [task_class(*of[0]) for change in command.changes for of in change.removed or ()]
             if not short:
                 yield "archived tasks are evicted only from a full disk", f"{gone}"
             elif any(of.is_dead for of in gone) and not any(scan.has_only_dead for scan in short):
                 yield "dead letters are evicted last", f"{gone}"
 
 
-def _admission(
-    before: _Scan, after: _Scan, room: int, command: Any, reply: Any
+def _check_admission(
+    before: _Scan, after: _Scan, capacity: int, command: Any, reply: Any
 ) -> Iterator[Finding]:
     if type(command) not in _EIGHTHS:
         return
     may_undo = isinstance(command, AddSteps) and command.task_id in before.undoing
-    left = max(0, room // 8 * (8 if may_undo else _EIGHTHS[type(command)]) - before.unended)
-    if isinstance(command, Submit) and _is_full(reply) and before.used <= room:
+    left = max(0, capacity // 8 * (8 if may_undo else _EIGHTHS[type(command)]) - before.unended)
+    if isinstance(command, Submit) and _is_full(reply) and before.used <= capacity:
         need = sum(len(new.payload) + _RECORD_BYTES_MAX for new in command.tasks)
         texts = sum(len(repr((new.spec, new.extras))) + before.options for new in command.tasks)
         need += _CHARACTER_BYTES_MAX * texts
@@ -165,12 +165,15 @@ def _admission(
         yield f"the disk quota limits {command.op}", f"{grown} bytes were added, {left} were left"
 
 
-def _notifying_starts(before: _Scan, after: _Scan, room: int) -> Iterator[Finding]:
+def _check_notifying_starts(before: _Scan, after: _Scan, capacity: int) -> Iterator[Finding]:
     started = after.notifying - before.notifying - after.suspects
     running = len(started | (before.notifying & after.notifying))
     need = min(before.unended, after.unended) + running * notification_room.DISK_BYTES
-    if started and running > 1 and need > room // 16 * notification_room.SIXTEENTHS:
-        yield "a task starts only if its notification has room", f"{need} of {room}: {min(started)}"
+    if started and running > 1 and need > capacity // 16 * notification_room.SIXTEENTHS:
+        yield (
+            "a task starts only if its notification has room",
+            f"{need} of {capacity}: {min(started)}",
+        )
 
 
 def _growth(before: _Scan, after: _Scan, command: Any) -> int:
@@ -195,7 +198,7 @@ def _growth(before: _Scan, after: _Scan, command: Any) -> int:
     return new.size - old.size - freed
 
 
-def _evictions(before: _Scan, after: _Scan, events: Sequence[Event]) -> Iterator[Finding]:
+def _check_evictions(before: _Scan, after: _Scan, events: Sequence[Event]) -> Iterator[Finding]:
     for event in events:
         if event.kind != "removed" or event.error != EVICTED:
             continue
@@ -205,30 +208,30 @@ def _evictions(before: _Scan, after: _Scan, events: Sequence[Event]) -> Iterator
         if gone is None:
             yield "only ended tasks are evicted", f"{event.task_id}"
             continue
-        if gone.is_dead and not all(each.is_dead for each in after.ended.values()):
+        if gone.is_dead and not all(task.is_dead for task in after.ended.values()):
             yield "dead letters are evicted last", f"{event.task_id}"
-        own, kept = _by_queue(before, gone)[gone.queue], _by_queue(after, gone)
-        if max(kept.values(), default=0) > own + before.other_history:
+        queue_bytes, kept = _by_queue(before, gone)[gone.queue], _by_queue(after, gone)
+        if max(kept.values(), default=0) > queue_bytes + before.other_history:
             yield "the queue that uses most loses its history first", f"{gone}, not of {kept}"
 
 
-def _by_queue(scan: _Scan, like: _Seen) -> Counter[str]:
+def _by_queue(scan: _Scan, like: _TaskUsage) -> Counter[str]:
     sizes: Counter[str] = Counter()
-    for each in scan.ended.values():
-        if each.is_dead == like.is_dead:
-            sizes[each.queue] += each.size
+    for task in scan.ended.values():
+        if task.is_dead == like.is_dead:
+            sizes[task.queue] += task.size
     return sizes
 
 
-def _seen(task: Task) -> _Seen:
+def _usage_of(task: Task) -> _TaskUsage:
     streams = (task.run.output, task.run.logs) if task.run else (None, None)
-    return _Seen(
+    return _TaskUsage(
         task.spec.queue,
         disk_use.task_bytes(task),
         task_bytes(task),
         task.status.is_final,
         is_dead_letter(task),
-        tuple((0, 0) if each is None else (each.lease_token, each.size) for each in streams),
+        tuple((0, 0) if log is None else (log.lease_token, log.size) for log in streams),
     )
 
 

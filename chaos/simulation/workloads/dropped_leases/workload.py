@@ -68,7 +68,7 @@ class DropPromises:
     def __init__(self, _machine: StateMachine) -> None:
         self._drops: Counter[str] = Counter()
 
-    def after(self, _answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, _replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check the events of one log entry."""
         for event in events:
             task, error = event.task_id or "", event.error or ""

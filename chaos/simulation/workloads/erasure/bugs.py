@@ -32,7 +32,7 @@ def _late_tasks_not_erased(stack: ExitStack) -> None:
         return new._replace(extras=new.extras and with_origin_tenant(new.extras, None))
 
     def make(original: Any) -> Any:
-        return lambda state, news: original(state, tuple(map(without_tenant, news)))
+        return lambda state, tasks: original(state, tuple(map(without_tenant, tasks)))
 
     replace(stack, origins, "recorded", make)
 

@@ -65,7 +65,7 @@ class Customer(Client):
         await self._send(Leave(name))
         while not ((view := (await self.read(GetErasure(name))).value) and view.erase_before):
             await self.rest(0.2)
-        await self._look_at_disks(marker_of(tenant_in(name)).encode(), view.erase_before)
+        await self._search_disks(marker_of(tenant_in(name)).encode(), view.erase_before)
 
     def _tasks(self, name: str, first: int, tag: str) -> tuple[NewTask, ...]:
         """Every other task is derived from the one before it, or from one that has gone."""
@@ -101,7 +101,7 @@ class Customer(Client):
         while (await self.write(lambda _tag: command)).outcome is not Outcome.OK:
             await self.rest(0.2)
 
-    async def _look_at_disks(self, marker: bytes, before: int) -> None:
+    async def _search_disks(self, marker: bytes, before: int) -> None:
         """Search each node's disk for *marker* as soon as the node reports the erasure.
 
         A match is no violation if a later log entry contains the marker again.

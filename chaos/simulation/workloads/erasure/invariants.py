@@ -52,11 +52,11 @@ class ErasurePromises:
         """Whether an unfinished erasure selects this task."""
         return tenant_in(task_id) in self._open or task_id in self._erased
 
-    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
-        ended = {tenant_in(each.error or "") for each in events if each.kind == "tenant_erased"}
+        ended = {tenant_in(event.error or "") for event in events if event.kind == "tenant_erased"}
         self._open -= ended
-        for command, reply in answered:
+        for command, reply in replies:
             if isinstance(command, EraseTenant) and reply == Started(
                 command.operation_id, is_duplicate=False
             ):
@@ -67,25 +67,25 @@ class ErasurePromises:
             elif isinstance(command, ActOnFound) and command.operation_id in self._others:
                 self._erased.update(task_id for task_id, _ in command.tasks)
             elif isinstance(command, Submit) and not isinstance(reply, Refused):
-                tenants = {each.spec.tenant or "" for each in command.tasks}
+                tenants = {new.spec.tenant or "" for new in command.tasks}
                 ended -= tenants  # It came just after the end.
                 if tenants & self._open:
                     yield REFUSED, f"{command.tasks[0].id} was accepted"
         for tenant in sorted(ended):
-            yield from self._left_of(tenant)
-        yield from self._texts(events)
+            yield from self._check_remnants(tenant)
+        yield from self._check_texts(events)
 
-    def _left_of(self, tenant: str) -> Iterator[Finding]:
+    def _check_remnants(self, tenant: str) -> Iterator[Finding]:
         if marker_of(tenant).encode() in b"".join(codec.dump_state_machine(self._machine)):
             yield STATE, f"a backup would have texts of {tenant}"
         for _, name, *values in dump(self._machine):
             if tenant in repr(values):
                 yield STATE, f"its section {name} names {tenant}"
 
-    def _texts(self, events: Sequence[Event]) -> Iterator[Finding]:
-        self._with_texts |= {each.task_id for each in events if each.error}
-        removals = [each for each in events if each.kind == "removed"]
-        gone = {each.task_id: each for each in removals if each.task_id in self._with_texts}
+    def _check_texts(self, events: Sequence[Event]) -> Iterator[Finding]:
+        self._with_texts |= {event.task_id for event in events if event.error}
+        removals = [event for event in events if event.kind == "removed"]
+        gone = {event.task_id: event for event in removals if event.task_id in self._with_texts}
         if not gone or self._machine.version < ERASING_FROM:
             return
         for event in self._machine.state.ring:

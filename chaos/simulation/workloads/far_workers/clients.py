@@ -58,8 +58,8 @@ class _Link:
         running = [asyncio.create_task(job) for job in jobs]
         while not self.is_closed:  # noqa: ASYNC110 - Another simulated process closes it.
             await asyncio.sleep(1)
-        for each in running:
-            each.cancel()
+        for task in running:
+            task.cancel()
 
     async def _carry(self, message: bytes) -> None:
         clock = asyncio.get_running_loop()
@@ -113,10 +113,10 @@ class FarWorker(Client):
         description = Description(name=self.name, slots=TASKS, queues=(self.name,), types=())
         session = Session(description, lambda: worker_id, lambda: self.world.now)
         session.connected()
-        for answer in ({"heartbeat_seconds": self._interval_seconds}, {"arriving_after": True}):
+        for reply in ({"heartbeat_seconds": self._interval_seconds}, {"arriving_after": True}):
             ask = session.take_actions()[-1]
             assert isinstance(ask, Ask)
-            session.answered(ask, 200, answer)
+            session.answered(ask, 200, reply)
         return session
 
     async def _beat(self, link: _Link, replica: Replica) -> None:

@@ -56,8 +56,8 @@ def _units_not_saved(stack: ExitStack) -> None:
 def _keys_shared(stack: ExitStack) -> None:
     """Let the next task with the same key start while an earlier task waits for its retry."""
 
-    def retry_after(original: Any, state: Any, task: Task, *args: Any, **named: Any) -> None:
-        original(state, task, *args, **named)
+    def retry_after(original: Any, state: Any, task: Task, *args: Any, **kwargs: Any) -> None:
+        original(state, task, *args, **kwargs)
         if task.has_key:
             transitions.release_key(state, task)
 

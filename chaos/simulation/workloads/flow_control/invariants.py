@@ -100,27 +100,27 @@ class FlowPromises:
         """Switch to *machine*, which is a copy of the state machine that was checked so far."""
         self._machine = machine
 
-    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         changes = [
             command
-            for command, reply in answered
+            for command, reply in replies
             if isinstance(reply, SettingsChanged) and not reply.is_duplicate
         ]
         for command in changes:
-            self._settle(command)
+            self._apply_settings(command)
         # If an entry changes settings and also has other commands, it is not certain which settings
         # applied to a task.
-        is_certain = not changes or len(answered) == 1
-        self._going.begin_entry(self._machine.state, [command for command, _ in answered])
+        is_certain = not changes or len(replies) == 1
+        self._going.begin_entry(self._machine.state, [command for command, _ in replies])
         for event in events:
             is_overrun = self._going.happened(self._machine.state, event) is not None
             if is_overrun and event.task_id in self._tasks:
                 self._timed_out[event.lease_token] = self._tasks[event.task_id]
-            yield from self._happened(event, is_certain=is_certain)
+            yield from self._check_event(event, is_certain=is_certain)
         self._version = self._machine.version
 
-    def _settle(self, command: Command[Any]) -> None:
+    def _apply_settings(self, command: Command[Any]) -> None:
         if isinstance(command, SetQueue):
             self._queues[command.queue] = command.settings
         elif isinstance(command, SetLimit):
@@ -129,7 +129,7 @@ class FlowPromises:
             self._limits.pop(command.name, None)
         self._starts.clear()
 
-    def _happened(self, event: Event, *, is_certain: bool) -> Iterator[Finding]:
+    def _check_event(self, event: Event, *, is_certain: bool) -> Iterator[Finding]:
         if event.kind == "submitted":
             task = self._machine.state.task(event.task_id or "")
             if task is None:
@@ -154,7 +154,7 @@ class FlowPromises:
         if event.kind == "leased":
             if is_certain and self._version >= SAVINGS_FROM:
                 yield from self._check_savings(submitted)
-            yield from self._started(submitted, is_certain=is_certain)
+            yield from self._check_start(submitted, is_certain=is_certain)
             yield from self._check_prefetch(submitted, event)
         else:
             self._running.pop(submitted.id, None)
@@ -202,8 +202,8 @@ class FlowPromises:
         if unique is None:
             return
         key = new.identity
-        dying = self._cancelling if self._machine.version >= CANCELLED_UNIQUE_FROM else set()
-        others = [task_id for task_id in self._unfinished[key] if task_id not in dying]
+        cancelling = self._cancelling if self._machine.version >= CANCELLED_UNIQUE_FROM else set()
+        others = [task_id for task_id in self._unfinished[key] if task_id not in cancelling]
         if unique.among is UniqueAmong.WAITING:
             others = [task_id for task_id in others if task_id not in self._running]
             others = [task_id for task_id in others if not self._tasks[task_id].spec.has_steps]
@@ -212,7 +212,7 @@ class FlowPromises:
         if unique.among is UniqueAmong.RECENT:
             now_ms = self._machine.wall_time_ms
             since_ms = now_ms - self._recent.get(key, ("", -unique.period_ms))[1]
-            if since_ms < unique.period_ms and self._recent[key][0] not in dying:
+            if since_ms < unique.period_ms and self._recent[key][0] not in cancelling:
                 yield (
                     "a unique task is submitted once",
                     f"{new.id} duplicates a task from {since_ms} ms ago",
@@ -232,8 +232,8 @@ class FlowPromises:
         taken = {share.limit: share.units for share in self._shares(task)}
         for task_id in takewhile(task.id.__ne__, self._pending):
             other = self._tasks[task_id]
-            is_ahead = self._pending[task_id] and other.spec.priority >= spec.priority
-            if not is_ahead or other.key or len(other.spec.limits) != 1:
+            is_earlier = self._pending[task_id] and other.spec.priority >= spec.priority
+            if not is_earlier or other.key or len(other.spec.limits) != 1:
                 continue
             if _line_of(other.spec) != _line_of(spec):
                 continue
@@ -255,7 +255,7 @@ class FlowPromises:
         if behind and worker and leased.lease_token in list(worker.leases)[worker.slots :]:
             yield "a task whose key is awaited is not prefetched", f"{behind} wait for {task.id}"
 
-    def _started(self, task: _Submitted, *, is_certain: bool) -> Iterator[Finding]:
+    def _check_start(self, task: _Submitted, *, is_certain: bool) -> Iterator[Finding]:
         now_ms = self._machine.cluster_time_ms
         if task.key is not None:
             first = self._lines[task.spec.queue, task.key][0]
@@ -295,7 +295,7 @@ class FlowPromises:
         ]
 
     def _is_key_kept(self, task: _Submitted) -> bool:
-        kept = [(each.spec.queue, each.key) for each in self._overruns() if each.key is not None]
+        kept = [(run.spec.queue, run.key) for run in self._overruns() if run.key is not None]
         return (task.spec.queue, task.key) in kept
 
     def _used(self, limit: tuple[str | None, ...]) -> int:

@@ -40,19 +40,21 @@ class TenantTurns:
         self._notifying: set[tuple[str, str | None]] = set()
         self._has_batches = False
 
-    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
-        self._has_batches |= any(isinstance(each, Offer) and each.batching for each, _ in answered)
+        self._has_batches |= any(isinstance(sent, Offer) and sent.batching for sent, _ in replies)
         if self._has_batches:
             return  # This check counts each lease as a turn, so it cannot judge batches.
         # The state shows only the queues' newest settings. A task that started before the settings
         # changed may have started under other settings, such as weights, so it is not checked.
-        changed = max((each.offset for each in events if each.kind == "queue_changed"), default=-1)
+        changed = max(
+            (event.offset for event in events if event.kind == "queue_changed"), default=-1
+        )
         if changed >= 0:
             self._passed_by.clear()
         for event in events:
             if event.kind == "submitted":
-                self._submitted(event)
+                self._note_submission(event)
             task = self._tasks.get(event.task_id or "")
             if task is None or event.task_id is None:
                 continue
@@ -66,7 +68,7 @@ class TenantTurns:
             if event.kind == "leased":
                 self._passed_by.pop((task.queue, task.tenant), None)
                 if not is_suspect and event.offset > changed:
-                    yield from self._started(task)
+                    yield from self._check_start(task)
             is_waiting = event.status == "pending" and event.kind != "removed"
             if is_waiting and task.is_free and not is_suspect:
                 self._waiting[task.queue, task.tenant].add(event.task_id)
@@ -75,7 +77,7 @@ class TenantTurns:
             if event.kind == "removed":
                 del self._tasks[event.task_id]
 
-    def _submitted(self, event: Event) -> None:
+    def _note_submission(self, event: Event) -> None:
         task = self._machine.state.task(event.task_id or "")
         if task is None:
             return  # The task was submitted and removed by the same log entry.
@@ -101,7 +103,7 @@ class TenantTurns:
         queue = self._machine.state.tables.queues.by_name.get(name)
         return queue is not None and queue.settings == NO_SETTINGS and name != tagged_fleet.QUEUE
 
-    def _started(self, task: _Task) -> Iterator[Finding]:
+    def _check_start(self, task: _Task) -> Iterator[Finding]:
         if not self._could_any_start(task.queue):
             self._passed_by.clear()
             return
@@ -122,11 +124,11 @@ class QueueTurns(TenantTurns):
     A queue may be the last of one round and the first of the next, so two starts are allowed.
     """
 
-    def _submitted(self, event: Event) -> None:
+    def _note_submission(self, event: Event) -> None:
         if event.task_id and event.queue in tagged_fleet.ROUND_ROBIN_QUEUES:
             self._tasks[event.task_id] = _Task("", event.queue, is_free=True)
 
-    def _started(self, task: _Task) -> Iterator[Finding]:
+    def _check_start(self, task: _Task) -> Iterator[Finding]:
         for (name, tenant), waiting in self._waiting.items():
             if waiting and tenant != task.tenant:
                 passed_by = self._passed_by[name, tenant]
@@ -140,15 +142,15 @@ class TaggedTurns(TenantTurns):
 
     _was_staffed = _is_checked = False
 
-    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry. With several commands, a worker may have been missing in between."""
         groups = self._machine.state.groups.by_queue.get(tagged_fleet.QUEUE, ())
-        free = [each for each in groups if each.available.first and not each.node.is_suspended]
-        is_staffed = {tag for each in free for tag in each.tags} >= set(tagged_fleet.TAGS)
-        self._is_checked = len(answered) == 1 and is_staffed and self._was_staffed
+        free = [group for group in groups if group.available.first and not group.node.is_suspended]
+        is_staffed = {tag for group in free for tag in group.tags} >= set(tagged_fleet.TAGS)
+        self._is_checked = len(replies) == 1 and is_staffed and self._was_staffed
         self._was_staffed = is_staffed
         tagged = [event for event in events if event.queue == tagged_fleet.QUEUE]
-        return super().after(answered, tagged)
+        return super().after(replies, tagged)
 
     def _could_any_start(self, name: str) -> bool:
         return self._is_checked and name == tagged_fleet.QUEUE

@@ -30,7 +30,7 @@ class Responder(Client):
         for number in count(1):
             await self.rest(0.05)
             if self.knows(INCIDENTS_FROM):
-                await self.rng.choice((*[self._submit] * 4, self._act, self._hasten))(number)
+                await self.rng.choice((*[self._submit] * 4, self._act, self._run_now))(number)
 
     async def _submit(self, number: int) -> None:
         rng = self.rng
@@ -41,7 +41,7 @@ class Responder(Client):
         new = partial(NewTask.of, f"{self.name}-{number}", "echo", payload, JSON, policy=policy)
         await self.write_until_known(lambda tag: Submit((new(submitted_by=tag),)))
 
-    async def _hasten(self, number: int) -> None:
+    async def _run_now(self, number: int) -> None:
         command = RunNow(f"{self.name}-{number - self.rng.randrange(12)}")
         await self.write(lambda _tag: command)
 
@@ -49,8 +49,8 @@ class Responder(Client):
         rng = self.rng
         action = rng.choice((OperationKind.DELETE, OperationKind.RETRY, OperationKind.RUN_NOW))
         status = RETRYING if action is OperationKind.RUN_NOW else FAILED
-        wanted = TaskFilter(status, arguments=(("order", str(rng.choice(_ORDERS))),))
+        task_filter = TaskFilter(status, arguments=(("order", str(rng.choice(_ORDERS))),))
         if status is FAILED and rng.random() < 0.6:
             group = f"{rng.choice(_SERVICES)} answered HTTP …"
-            wanted = TaskFilter(status, error_group=group, error_variant=rng.choice(_CODES))
-        await self.write(lambda _tag: ActOnTasks(f"{self.name}-op{number}", action, wanted))
+            task_filter = TaskFilter(status, error_group=group, error_variant=rng.choice(_CODES))
+        await self.write(lambda _tag: ActOnTasks(f"{self.name}-op{number}", action, task_filter))

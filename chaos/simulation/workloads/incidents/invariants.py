@@ -19,27 +19,27 @@ class IncidentPromises:
         self._machine = machine
         self._errors: dict[str | None, str] = {}  # Of the dead letters.
 
-    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
-        for command, reply in answered:
-            is_hastened = isinstance(command, RunNow) and isinstance(reply, Accepted)
-            if is_hastened and reply.status == "retrying":
+        for command, reply in replies:
+            is_run_now = isinstance(command, RunNow) and isinstance(reply, Accepted)
+            if is_run_now and reply.status == "retrying":
                 yield "a request ends a backoff", f"{reply.task_id} is still retrying"
-        own = [each for each in events if (each.task_id or "").startswith("responder")]
-        for event in own:
+        relevant = [event for event in events if (event.task_id or "").startswith("responder")]
+        for event in relevant:
             self._errors.pop(event.task_id, None)
             if event.kind == "failed" and event.error and "HTTP" in event.error:
                 self._errors[event.task_id] = event.error.partition("\n")[0]
-        if own and (shown := self._shown()) != Counter(self._errors.values()):
-            yield "each dead letter counts in the group of its error", f"{shown}, {self._errors}"
+        if relevant and (counts := self._reported_counts()) != Counter(self._errors.values()):
+            yield "each dead letter counts in the group of its error", f"{counts}, {self._errors}"
 
-    def _shown(self) -> Counter[str]:
+    def _reported_counts(self) -> Counter[str]:
         counts, query = Counter[str](), ListCauses()
         while True:
-            answer = self._machine.answer(query)
-            for share in answer.shares:
+            page = self._machine.answer(query)
+            for share in page.shares:
                 if "HTTP" in share.cause.group:
                     counts[share.cause.group.replace("…", share.cause.variant)] += len(share.times)
-            if answer.next is None:
+            if page.next is None:
                 return counts
-            query = ListCauses(cursor=answer.next)
+            query = ListCauses(cursor=page.next)

@@ -29,11 +29,11 @@ PROFILE = "held"
 
 
 def _ignoring_the_mode(original: Callable[..., Any]) -> Callable[..., Any]:
-    def call(state: State, *given: Any) -> Any:
+    def call(state: State, *args: Any) -> Any:
         before = state.of(Maintenance).mode
         state.of(Maintenance).mode = None
         try:
-            return original(state, *given)
+            return original(state, *args)
         finally:
             state.of(Maintenance).mode = before
 

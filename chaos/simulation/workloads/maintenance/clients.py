@@ -50,24 +50,24 @@ class Maintainer(Client):
             if self.rng.random() < 0.3:
                 await self._send(self._operation())
                 continue
-            asked = await self.read(ListOperations())
-            if asked.outcome is Outcome.OK and asked.value:
-                await self._send(CancelOperation(self.rng.choice(asked.value).id))
+            read = await self.read(ListOperations())
+            if read.outcome is Outcome.OK and read.value:
+                await self._send(CancelOperation(self.rng.choice(read.value).id))
 
     async def _refuse(self) -> None:
         """Take the type from a recent task, so that children and notifications are refused too."""
-        asked = await self.read(ListTasks(limit=10))
-        if asked.outcome is Outcome.OK and asked.value.tasks:
-            await self._send(RefuseType(self.rng.choice(asked.value.tasks).type))
+        read = await self.read(ListTasks(limit=10))
+        if read.outcome is Outcome.OK and read.value.tasks:
+            await self._send(RefuseType(self.rng.choice(read.value.tasks).type))
             await self.rest(HELD_SECONDS)
 
     async def _lift(self) -> bool:
         """End the mode and accept all types. Return whether there was nothing to do."""
-        asked = await self.read(GetMaintenance())
-        if asked.outcome is not Outcome.OK:
+        read = await self.read(GetMaintenance())
+        if read.outcome is not Outcome.OK:
             return False
-        commands: list[Command[Any]] = [AcceptType(type_) for type_, _ in asked.value.refused_types]
-        if asked.value.mode is not None:
+        commands: list[Command[Any]] = [AcceptType(type_) for type_, _ in read.value.refused_types]
+        if read.value.mode is not None:
             commands.append(EndMaintenance())
         await self._send(*commands)
         return not commands
@@ -75,7 +75,9 @@ class Maintainer(Client):
     async def _send(self, *commands: Command[Any]) -> None:
         """Send the commands at the same moment to one node, so that they often share an entry."""
         node = self.pick()
-        await asyncio.gather(*[self.write(partial(_given, each), node=node) for each in commands])
+        await asyncio.gather(
+            *[self.write(partial(_ignore_tag, one), node=node) for one in commands]
+        )
 
     def _operation(self) -> Command[Any]:
         self._operations += 1
@@ -86,5 +88,5 @@ class Maintainer(Client):
         return ActOnTasks(name, action, TaskFilter(queue=queue))
 
 
-def _given(command: Command[Any], _tag: str) -> Command[Any]:
+def _ignore_tag(command: Command[Any], _tag: str) -> Command[Any]:
     return command

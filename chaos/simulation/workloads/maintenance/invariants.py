@@ -53,20 +53,20 @@ class MaintenancePromises:
         self._stopped: dict[str, int] = {}  # How many tasks each held operation had changed.
         self._was_operating = False
 
-    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry. What its commands change counts from the next entry on."""
         was_on, was_refused, began = self._is_on, set(self._refused), False
-        for command, reply in answered:
-            yield from self._answer(command, reply)
+        for command, reply in replies:
+            yield from self._check_reply(command, reply)
             began |= isinstance(command, BeginMaintenance) and not self._is_on
             self._follow(command)
             was_on &= self._is_on
             was_refused &= self._refused
         if was_on:
-            yield from self._held(answered, events)
+            yield from self._check_held(replies, events)
         for event in events:
-            yield from self._happened(event, was_refused)
-        yield from self._operations(answered, began=began)
+            yield from self._check_event(event, was_refused)
+        yield from self._check_operations(replies, began=began)
 
     def _follow(self, command: Command[Any]) -> None:
         match command:
@@ -83,7 +83,7 @@ class MaintenancePromises:
             case AcceptType(type_):
                 self._refused.discard(type_)
 
-    def _answer(self, command: Command[Any], reply: Any) -> Iterator[Finding]:
+    def _check_reply(self, command: Command[Any], reply: Any) -> Iterator[Finding]:
         if isinstance(command, Submit | Signal):
             refusal = reply.refusal if isinstance(reply, Refused) else None
             is_held = refusal is Refusal.IN_MAINTENANCE
@@ -95,8 +95,8 @@ class MaintenancePromises:
                 yield NO_PLANS, f"it has proposed {command.op} twice"
             self._plans.append(type(command))
 
-    def _held(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
-        is_passive = all(isinstance(command, (Tick, *_PLANS)) for command, _ in answered)
+    def _check_held(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+        is_passive = all(isinstance(command, (Tick, *_PLANS)) for command, _ in replies)
         for event in events:
             if event.kind == "leased":
                 yield NO_LEASES, f"{event.task_id} went to {event.worker_id}"
@@ -106,7 +106,7 @@ class MaintenancePromises:
         if deadline != Deadline(None, None) and not self._is_operating():
             yield NO_TICKS, f"the leader waits for {deadline}"
 
-    def _happened(self, event: Event, refused: set[str]) -> Iterator[Finding]:
+    def _check_event(self, event: Event, refused: set[str]) -> Iterator[Finding]:
         state = self._machine.state
         task = state.task(event.task_id or "")
         if task is not None and event.kind == "submitted" and task.spec.type in refused:
@@ -120,24 +120,24 @@ class MaintenancePromises:
         if task is not None and is_timeout and since_ms < (task.spec.policy.timeout_ms or 0):
             yield RUNS_KEPT, f"{task.id} timed out after {since_ms} ms"
 
-    def _operations(self, answered: Answered, *, began: bool) -> Iterator[Finding]:
+    def _check_operations(self, replies: Answered, *, began: bool) -> Iterator[Finding]:
         operations = self._machine.state.of(Operations)
         for name, done in self._stopped.items():
             operation = operations.find(name)
             if operation is not None and operation.done - operation.children != done:
                 yield OPERATIONS_WAIT, f"{name} went on from {done} to {operation.done} tasks"
-        names = [each.operation_id for each, _ in answered if isinstance(each, CancelOperation)]
+        names = [sent.operation_id for sent, _ in replies if isinstance(sent, CancelOperation)]
         for name in names:
             operation = operations.find(name)
             if operation is not None and operation.finished_ms is None:
                 yield OPERATIONS_WAIT, f"{name} is unfinished after it was cancelled"
         if began and self._is_on:
-            later = dropwhile(lambda each: not isinstance(each[0], BeginMaintenance), answered)
+            later = dropwhile(lambda pair: not isinstance(pair[0], BeginMaintenance), replies)
             newer = [reply.operation_id for _, reply in later if isinstance(reply, Started)]
             self._stopped = {
-                each.id: each.done - each.children
-                for each in operations.open.values()
-                if each.id not in newer
+                operation.id: operation.done - operation.children
+                for operation in operations.open.values()
+                if operation.id not in newer
             }
         self._was_operating = self._is_operating()
 

@@ -17,9 +17,9 @@ from quorate.cluster.state_machine.unique import duplicates
 PROFILE = "messages"
 
 
-def _goes_on(stack: ExitStack, reason: str) -> None:
-    def reason_to_stop(original: Any, *given: Any) -> str | None:
-        why: str | None = original(*given)
+def _ignore_reason_to_stop(stack: ExitStack, reason: str) -> None:
+    def reason_to_stop(original: Any, *args: Any) -> str | None:
+        why: str | None = original(*args)
         return None if why and reason in why else why
 
     wrap(stack, hand_over, "reason_to_stop", reason_to_stop)
@@ -61,12 +61,12 @@ def _read_twice(stack: ExitStack) -> None:
 
 @planted("messages-chain-for-ever", removes=rules.BOUNDED, profile=PROFILE)
 def _chain_for_ever(stack: ExitStack) -> None:
-    _goes_on(stack, "handed over before")
+    _ignore_reason_to_stop(stack, "handed over before")
 
 
 @planted("messages-outlive-a-cancel", removes=rules.NOT_AFTER_CANCEL, profile=PROFILE)
 def _outlive_a_cancel(stack: ExitStack) -> None:
-    _goes_on(stack, "asked to cancel")
+    _ignore_reason_to_stop(stack, "asked to cancel")
 
 
 @planted("messages-reach-old-workers", removes=rules.REPORTED, profile=PROFILE)

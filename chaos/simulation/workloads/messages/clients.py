@@ -35,7 +35,7 @@ class Sender(Client):
             if isinstance(sent := await self._send(message), Sent):
                 tasks.append(sent.task_id)
             if tasks and self.rng.random() < 0.3:
-                await self._steer(tasks)
+                await self._cancel_or_retry(tasks)
 
     async def _send(self, number: int) -> object:
         text = f"{self.name}-{number}"
@@ -54,7 +54,7 @@ class Sender(Client):
 
         return (await self.write_until_known(command)).value
 
-    async def _steer(self, tasks: list[str]) -> None:
+    async def _cancel_or_retry(self, tasks: list[str]) -> None:
         is_cancel = self.rng.random() < 0.3
         command = Cancel(tasks[-1]) if is_cancel else Retry(self.rng.choice(tasks[-RECENT:]))
         await self.write(lambda _tag: command)
@@ -65,8 +65,8 @@ class ChatWorker(Worker):
 
     runs_steps = True
 
-    def __init__(self, *given: Any) -> None:
-        super().__init__(*given)
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
         self.replay = SECOND_REPLAY if self.name.endswith(("3", "6")) else THIRD_REPLAY
 
     def _with_abilities(self, command: Register) -> Register:

@@ -56,18 +56,18 @@ class MessagePromises:
         self._remembered_ms = inf  # The shortest time for which keys have been kept.
         self._replays: dict[str | None, int] = {}  # The newest version that each worker has stated.
 
-    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one log entry: its commands with their replies, and its events."""
-        for command, reply in answered:
+        for command, reply in replies:
             if isinstance(command, Send) and isinstance(reply, Sent):
-                yield from self._send(command, reply)
+                yield from self._check_send(command, reply)
             elif isinstance(command, SetKeyRetention):
                 self._remembered_ms = min(self._remembered_ms, command.retention_ms)
             elif isinstance(command, Register):
                 before = self._replays.get(command.worker_id, 0)
                 self._replays[command.worker_id] = max(before, command.replay)
             elif isinstance(reply, Accepted) and reply.task_id in self._tasks:
-                yield from self._change(command, reply)
+                yield from self._check_change(command, reply)
         last = {event.task_id: event for event in events if event.task_id in self._tasks}
         for event in events:
             is_lease = event.kind == "leased" and event.task_id in last
@@ -76,7 +76,7 @@ class MessagePromises:
         for task_id, event in last.items():
             yield from self._compare(task_id or "", event)
 
-    def _send(self, command: Send, sent: Sent) -> Iterator[Finding]:
+    def _check_send(self, command: Send, sent: Sent) -> Iterator[Finding]:
         (new,) = command.tasks
         text = command.payload
         now_ms = self._machine.state.now.wall_ms
@@ -96,16 +96,18 @@ class MessagePromises:
         task.inbox.append(text)
         task.hand_overs += 1
 
-    def _change(self, command: object, reply: Accepted) -> Iterator[Finding]:
+    def _check_change(self, command: object, reply: Accepted) -> Iterator[Finding]:
         task = self._tasks[reply.task_id]
         if reply.is_duplicate:
             return
         if isinstance(command, Complete):
-            yield from self._complete(reply.task_id, task, dict(command.read or ()).get(NAME, 0))
+            yield from self._check_completion(
+                reply.task_id, task, dict(command.read or ()).get(NAME, 0)
+            )
         elif isinstance(command, Cancel | Fail | Retry):
             task.is_open = isinstance(command, Retry)
 
-    def _complete(self, task_id: str, task: _Task, read: int) -> Iterator[Finding]:
+    def _check_completion(self, task_id: str, task: _Task, read: int) -> Iterator[Finding]:
         was_cancelled = not task.is_open
         task.is_open = False
         unread = task.inbox[read:]

@@ -99,11 +99,11 @@ def _output_ends_early(stack: ExitStack) -> None:
 def _change_offsets(stack: ExitStack, choose: Callable[[int, int], int]) -> None:
     """Let *choose* pick the batch's own offset, or the number of values that its run has stored."""
 
-    def news(original: Any, stream: Stream, command: Any, run: Any) -> Any:
+    def new_values(original: Any, stream: Stream, command: Any, run: Any) -> Any:
         offset = choose(command.offset, stream.end - stream.start)
         return original(stream, dataclasses.replace(command, offset=offset), run)
 
-    wrap(stack, appending, "_new_values", news)
+    wrap(stack, appending, "_new_values", new_values)
 
 
 def _before_first_batch(
@@ -126,10 +126,10 @@ def _before_first_batch(
 
 def _change_pages(stack: ExitStack, change: Callable[[OutputPage, Task], OutputPage]) -> None:
     def make(declared: Any) -> Any:
-        def answer(state: Any, query: GetOutput) -> OutputPage | None:
+        def handle(state: Any, query: GetOutput) -> OutputPage | None:
             page = declared.handler(state, query)
             return page and change(page, state.task(query.task_id))
 
-        return declared._replace(handler=answer)
+        return declared._replace(handler=handle)
 
     replace_entry(stack, QUERIES, GetOutput, make)

@@ -51,8 +51,8 @@ class Follower(Client):
     async def run(self) -> None:
         while True:
             await self.rest(self.plan.pause_seconds)
-            asked = (each.asked for each in reversed(self.history.attempts))
-            newest = next((each for each in asked if isinstance(each, Emit | KeepLogs)), None)
+            requests = (attempt.asked for attempt in reversed(self.history.attempts))
+            newest = next((sent for sent in requests if isinstance(sent, Emit | KeepLogs)), None)
             if newest is not None:
                 await self._follow(newest.task_id)
                 await self.read(GetLogs(newest.task_id))

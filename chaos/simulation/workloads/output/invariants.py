@@ -35,7 +35,7 @@ class _Task:
 
 
 def judge_output(
-    answered: Mapping[int, Answered], events: Sequence[Event], reads: Sequence[Attempt]
+    replies: Mapping[int, Answered], events: Sequence[Event], reads: Sequence[Attempt]
 ) -> Iterator[Finding]:
     """Check the entries of a log with their *events*, and the *reads* that succeeded."""
     events_at: dict[int, list[Event]] = defaultdict(list)
@@ -44,16 +44,16 @@ def judge_output(
         events_at[event.index].append(event)
     for read in reads:
         reads_at[read.index].append(read)
-    copy = _Copy()
-    for index in sorted({*answered, *reads_at}):
-        for command, reply in answered.get(index, ()):
-            yield from copy.command(command, reply)
+    model = _Model()
+    for index in sorted({*replies, *reads_at}):
+        for command, reply in replies.get(index, ()):
+            yield from model.command(command, reply)
         for event in events_at[index]:
-            copy.event(event)
-        yield from chain.from_iterable(map(copy.read, reads_at[index]))
+            model.event(event)
+        yield from chain.from_iterable(map(model.read, reads_at[index]))
 
 
-class _Copy:
+class _Model:
     """The expected output and logs of each task."""
 
     def __init__(self) -> None:

@@ -38,14 +38,14 @@ class OwnerPromises:
         self._machine = machine
         self._items = dict.fromkeys(Kind, _Item())
 
-    def after(self, answered: Answered, _events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Answered, _events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         rules: dict[Kind, str] = {}
-        for command, reply in answered:
+        for command, reply in replies:
             if not (isinstance(reply, Refused) and reply.refusal in _UNRELATED):
                 rules.update(self._follow(command))
         for kind, rule in rules.items():
-            if (found := self._found(kind)) != self._items[kind]:
+            if (found := self._read_item(kind)) != self._items[kind]:
                 yield rule, f"the {kind} {NAME} is {found} instead of {self._items[kind]}"
 
     def _follow(self, command: Command[Any]) -> Iterator[tuple[Kind, str]]:
@@ -79,12 +79,12 @@ class OwnerPromises:
         self._items[kind] = _Item() if settings is None else _Item(settings, all_owners)
         return kind, _ORDINARY_RULE
 
-    def _found(self, kind: Kind) -> _Item:
-        answer = self._machine.answer
+    def _read_item(self, kind: Kind) -> _Item:
+        query = self._machine.answer
         if kind is Kind.SCHEDULE:
-            schedule = answer(GetSchedule(NAME))
+            schedule = query(GetSchedule(NAME))
             return _Item(schedule.definition, frozenset(schedule.owners)) if schedule else _Item()
-        view = answer(GetLimit(NAME)) if kind is Kind.LIMIT else answer(GetQueue(NAME))
+        view = query(GetLimit(NAME)) if kind is Kind.LIMIT else query(GetQueue(NAME))
         if view is None:
             return _Item()
         settings = None if view.settings == NO_SETTINGS else view.settings

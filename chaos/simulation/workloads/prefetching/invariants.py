@@ -34,12 +34,12 @@ class TimeoutPromises:
         self._timeouts_ms: dict[str, int] = {}
         self._leases: dict[str, _Lease] = {}
 
-    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one log entry."""
-        for command, _reply in answered:
+        for command, _reply in replies:
             if isinstance(command, Submit):
-                own = (new for new in command.tasks if new.spec.type == TYPE)
-                self._timeouts_ms |= {new.id: new.spec.policy.timeout_ms or 0 for new in own}
+                tasks = (new for new in command.tasks if new.spec.type == TYPE)
+                self._timeouts_ms |= {new.id: new.spec.policy.timeout_ms or 0 for new in tasks}
             elif isinstance(command, Heartbeat):
                 for lease in self._leases.values():
                     lease.is_named |= lease.token in command.lease_tokens

@@ -57,7 +57,7 @@ class _Writer(Caller):
     """Writes through any node that the product's client would use."""
 
     known: KnownCluster
-    written_to: list[str]  # The cluster of each acknowledged write.
+    cluster_ids: list[str]  # The cluster of each acknowledged write.
 
     async def run(self) -> None:
         for number in count():
@@ -70,7 +70,7 @@ class _Writer(Caller):
             self.known.meet(replica.node_id, replica.cluster_id)
             task = NewTask.of(f"later-{number}", "echo", b"", "text/plain")
             await replica.propose(Submit((task,)))
-            self.written_to.append(replica.cluster_id)
+            self.cluster_ids.append(replica.cluster_id)
 
 
 class _Site:
@@ -96,7 +96,7 @@ class _Site:
         self._booted: list[SimulatedNode] = []
         self._writer = _Writer(self.world, self._network, "writer", self._booted, self._rng)
         self._writer.known = KnownCluster()
-        self._writer.written_to = []
+        self._writer.cluster_ids = []
         self._new_id = self._rescue(self._rng.randrange(len(self._names)))
 
     def play(self, reboots: int) -> None:
@@ -117,7 +117,7 @@ class _Site:
             self.world,
             self._network,
             NodeHost(self.world, name, self._rng, disk),
-            {each: f"{each}:{RAFT_PORT}" for each in self._names},
+            {peer: f"{peer}:{RAFT_PORT}" for peer in self._names},
             self,
             node_id=name,
             lease_seconds=plan.lease_seconds,
@@ -142,7 +142,7 @@ class _Site:
 
     def _boot(self, mix: list[str]) -> None:
         """Mount these volumes. At first, the new nodes may be cut off from the others."""
-        world, written_to = self.world, self._writer.written_to
+        world, cluster_ids = self.world, self._writer.cluster_ids
         nodes = [self._nodes[volume][number] for number, volume in enumerate(mix)]
         for node in self._booted:
             if node not in nodes:
@@ -162,12 +162,12 @@ class _Site:
             running = (name for name, node in old.items() if node.is_up)
             self.findings += [(RETIRED, f"{name} still runs in {mix}") for name in running]
         if 2 * mix.count(NEW) > len(mix):
-            before, deadline = len(written_to), world.now + SERVE_SECONDS
-            while len(written_to) == before and world.now < deadline:
+            before, deadline = len(cluster_ids), world.now + SERVE_SECONDS
+            while len(cluster_ids) == before and world.now < deadline:
                 world.run(world.now + 0.5)
-            if len(written_to) == before:
+            if len(cluster_ids) == before:
                 self.findings.append((USABLE, f"it has accepted none in {mix}"))
-        if set(written_to) - {self._new_id}:
+        if set(cluster_ids) - {self._new_id}:
             self.findings.append((STAYS, f"it has written to the old cluster in {mix}"))
         self._check_connections()
 
@@ -196,7 +196,7 @@ class _Site:
     def went_wrong(self, node: SimulatedNode, context: dict[str, Any]) -> None:
         self.findings.append((SPARED, f"{node.name} has raised {context.get('exception')!r}"))
 
-    def _ignore(self, *_facts: Any, **_named: Any) -> None:
+    def _ignore(self, *_args: Any, **_kwargs: Any) -> None:
         """Ignore the notifications that the main run has already checked."""
 
     applied = configured = moved = ended = _ignore

@@ -31,11 +31,11 @@ def _practice_retires(stack: ExitStack) -> None:
 
 
 @planted("strangers-retire", removes="a successor must prove who it is", profile=PROFILE)
-def _strangers_retire(stack: ExitStack) -> None:
-    def is_relative(original: Any, self: Mesh, greeting: Handshake) -> Any:
-        if is_one := original(self, greeting):
-            self.relative_met(greeting)
-        return is_one
+def _unproven_successors_retire(stack: ExitStack) -> None:
+    def is_relative(original: Any, self: Mesh, handshake: Handshake) -> Any:
+        if is_related := original(self, handshake):
+            self.relative_met(handshake)
+        return is_related
 
     wrap(stack, Mesh, "is_relative", is_relative)
 

@@ -36,7 +36,7 @@ class ResubmitPromises:
         self._machine = machine
         self._next_index = 0
 
-    def after(self, _answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, _replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         for event in events:
             task = self._machine.state.task(event.task_id or "")
@@ -68,18 +68,18 @@ def bring_back(source: StateMachine, root: Task) -> Iterator[Finding]:
     apply(Retry(root.id))
     apply(Tick())
     yield from ((GOES_ON_AS_IT_WAS, text) for text in check(copy))
-    before, after = dict(_described(source, root.id)), dict(_described(copy, root.id))
+    before, after = dict(_describe(source, root.id)), dict(_describe(copy, root.id))
     if None not in before.values() and before != after:
-        name = next(each for each in before | after if before.get(each) != after.get(each))
+        name = next(key for key in before | after if before.get(key) != after.get(key))
         yield GOES_ON_AS_IT_WAS, f"{name} was {before.get(name)}, and is {after.get(name)}"
 
 
 def _has_large_value(part: Resubmit) -> bool:
     records: list[Any] = [*part.runs, *part.steps, *(new.spec for new in part.tasks)]
-    return any(each.is_large for each in records)
+    return any(record.is_large for record in records)
 
 
-def _described(machine: StateMachine, task_id: str) -> Iterator[tuple[str, object]]:
+def _describe(machine: StateMachine, task_id: str) -> Iterator[tuple[str, object]]:
     """Yield, by name, what replays depend on in a task, its steps and its awaited children.
 
     The value is None for a task that may end as soon as it is resubmitted.
@@ -88,24 +88,24 @@ def _described(machine: StateMachine, task_id: str) -> Iterator[tuple[str, objec
     page = machine.answer(GetSteps(task_id))
     assert task is not None, "an open step has its child"
     assert page is not None, "a task has a page of steps"
-    own = steps_of(task)
+    steps = steps_of(task)
     is_cancelled = bool(task.run and task.run.cancel_requested)
-    retried = (own.horizon, own.resumable) if own else (0, None)
+    retried = (steps.horizon, steps.resumable) if steps else (0, None)
     keys = page.restarts, dict(page.discarded)
     ends = task.status.is_final or (is_cancelled and not task.spec.has_steps)
     spec = task.spec.plain._replace(is_urgent=False)  # Urgency is a queue position, not an option.
     yield task_id, None if ends else (spec, is_cancelled, keys, page.seen, retried)
-    for place, step in enumerate(sorted(page.steps, key=lambda each: each.added)):
+    for place, step in enumerate(sorted(page.steps, key=lambda view: view.added)):
         is_awaited = step.status is OPEN and step.task_id is not None
         if is_awaited and step.name.startswith("dependency:"):
             yield f"{task_id}/{step.name}", None
             continue
-        yield f"{task_id}/{step.name}", (place, _lasting(step))
+        yield f"{task_id}/{step.name}", (place, _comparable(step))
         if is_awaited:
-            yield from _described(machine, step.task_id or "")
+            yield from _describe(machine, step.task_id or "")
 
 
-def _lasting(step: StepView) -> StepView:
+def _comparable(step: StepView) -> StepView:
     """Drop the fields that a resubmission resets: a function asks its limits again."""
     until_ms = step.until_ms if step.kind is StepKind.SLEEP else None
     return step._replace(added=0, limits=(), starts_in_ms=None, until_ms=until_ms)

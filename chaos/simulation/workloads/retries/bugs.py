@@ -57,8 +57,8 @@ def _snoozes_are_failures(stack: ExitStack) -> None:
 
 @planted("snoozes-use-attempts", removes="a snooze uses no attempt", profile=PROFILE)
 def _snoozes_use_attempts(stack: ExitStack) -> None:
-    def snooze(original: Any, state: State, task: Task, *args: Any, **named: Any) -> None:
-        original(state, task, *args, **named)
+    def snooze(original: Any, state: State, task: Task, *args: Any, **kwargs: Any) -> None:
+        original(state, task, *args, **kwargs)
         assert task.run is not None
         task.run.attempts += 1
 
@@ -77,7 +77,7 @@ def _paused_limits_served(stack: ExitStack) -> None:
 def _paused_limits_save(stack: ExitStack) -> None:
     def may_save(original: Any, state: State, saver: Task, *args: Any) -> bool:
         limiters = state.flow.limiters_of(saver.spec)
-        is_paused = any(each.paused_until_ms is not None for each, _ in limiters)
+        is_paused = any(limiter.paused_until_ms is not None for limiter, _ in limiters)
         return is_paused or bool(original(state, saver, *args))
 
     wrap(stack, savings, "_may_save", may_save)

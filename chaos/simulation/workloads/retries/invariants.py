@@ -45,11 +45,11 @@ class RetryPromises:
         ends = [self._pauses.get(name, {}).get(self._owner(name, spec)) for name, _ in spec.limits]
         return any(end is not None and end > self._machine.wall_time_ms for end in ends)
 
-    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         changes = [
             command
-            for command, reply in answered
+            for command, reply in replies
             if isinstance(command, SetLimit | DeleteLimit | ResumeLimit)
             and not isinstance(reply, Refused)
         ]
@@ -58,18 +58,18 @@ class RetryPromises:
         changed = {change.name for change in changes}
         chosen = {
             (command.task_id, command.lease_token): command
-            for command, reply in answered
+            for command, reply in replies
             if isinstance(command, Fail) and isinstance(reply, Accepted) and not reply.is_duplicate
         }
         for event in events:
             command = chosen.get((event.task_id or "", event.lease_token or 0))
             if command is not None and event.kind in _OUTCOMES:
-                yield from self._failed(command, event, changed)
+                yield from self._check_failure(command, event, changed)
             else:
-                yield from self._happened(event)
+                yield from self._check_event(event)
         # The order of a pause and a change of its limit within one entry is not followed.
         if any(command.pause is not None for command in chosen.values()):
-            self._pauses.update({name: self._shown(name) for name in changed})
+            self._pauses.update({name: self._read_pauses(name) for name in changed})
         yield from self._check_timers()
         if self._machine.state.flow.pauses.first is not None:
             yield from self._check_savings()
@@ -85,7 +85,7 @@ class RetryPromises:
             self._per_tenant[name] = command.settings.per_tenant
         self._pauses[name] = {}
 
-    def _failed(self, command: Fail, event: Event, changed: set[str]) -> Iterator[Finding]:
+    def _check_failure(self, command: Fail, event: Event, changed: set[str]) -> Iterator[Finding]:
         task_id, spec = command.task_id, self._specs[command.task_id]
         now_ms, delay_ms = self._machine.wall_time_ms, command.retry_after_ms
         if not command.counts:
@@ -105,7 +105,7 @@ class RetryPromises:
         pauses, owner = self._pauses[command.pause], self._owner(command.pause, spec)
         pauses[owner] = max(pauses.get(owner, 0), now_ms + delay_ms)
 
-    def _happened(self, event: Event) -> Iterator[Finding]:
+    def _check_event(self, event: Event) -> Iterator[Finding]:
         task_id = event.task_id or ""
         if event.kind in ("step", "warning", "woken"):
             return
@@ -117,11 +117,11 @@ class RetryPromises:
         elif event.kind == "ready" and due_ms is not None and due_ms > self._machine.wall_time_ms:
             yield "a retry waits for the chosen time", f"{task_id} was ready before {due_ms}"
         elif event.kind == "leased" and task_id in self._specs:
-            yield from self._started(task_id, event.attempt or 0)
+            yield from self._check_start(task_id, event.attempt or 0)
         elif event.kind in ("cancelled", "expired", "removed"):
             self._snoozed.discard(task_id)
 
-    def _started(self, task_id: str, attempt: int) -> Iterator[Finding]:
+    def _check_start(self, task_id: str, attempt: int) -> Iterator[Finding]:
         if self.is_paused(self._specs[task_id]):
             yield "no task starts under a paused limit", f"{task_id} started"
         if task_id in self._snoozed and attempt != self._attempts[task_id]:
@@ -138,8 +138,8 @@ class RetryPromises:
                 yield "a retry waits for the chosen time", f"{task_id} still waits after {due_ms}"
         for name, pauses in self._pauses.items():
             expected = {owner: end for owner, end in pauses.items() if end > now_ms}
-            if (shown := self._shown(name)) != expected:
-                yield "a pause lasts as long as was asked", f"{name}: {shown}, not {expected}"
+            if (actual := self._read_pauses(name)) != expected:
+                yield "a pause lasts as long as was asked", f"{name}: {actual}, not {expected}"
 
     def _check_savings(self) -> Iterator[Finding]:
         state = self._machine.state
@@ -155,7 +155,7 @@ class RetryPromises:
     def _owner(self, name: str, spec: TaskSpec) -> str | None:
         return spec.tenant if self._per_tenant.get(name) else None
 
-    def _shown(self, name: str) -> Pauses:
+    def _read_pauses(self, name: str) -> Pauses:
         view = self._machine.answer(GetLimit(name))
         ends = () if view is None else ((None, view.paused_until_ms), *view.paused_tenants)
         offset_ms = self._machine.calendar_offset_ms

@@ -41,7 +41,7 @@ def _moments_repeated(stack: ExitStack) -> None:
 
 @planted("moments-run-early", removes="no scheduled task runs before it is due", profile=PROFILE)
 def _moments_run_early(stack: ExitStack) -> None:
-    replace(stack, records, "_start_ms", lambda original: lambda each: original(each) - 20)
+    replace(stack, records, "_start_ms", lambda original: lambda schedule: original(schedule) - 20)
 
 
 @planted(

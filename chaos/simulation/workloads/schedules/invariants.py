@@ -52,7 +52,7 @@ class _Followed:
 
     definition: Definition
     start_ms: int  # Only due times later than this are counted.
-    heard_ms: int  # The cluster time of the schedule's newest event.
+    active_ms: int  # The cluster time of the schedule's newest event.
     done: int = 0  # How many due times produced a task, or were counted as missed or skipped.
     is_in_order: bool = True  # Whether the due times must be handled in chronological order.
     is_paused: bool = False
@@ -112,82 +112,82 @@ class SchedulePromises:
         self._going = GoingRuns()
         self._missable = _MissableTime(machine)
 
-    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         put = deque(
             command.definition
-            for command, reply in answered
+            for command, reply in replies
             if isinstance(command, PutSchedule)
             and isinstance(reply, ScheduleChanged)
             and not reply.is_duplicate
         )
         by_hand = {
             reply.task_id
-            for command, reply in answered
+            for command, reply in replies
             if isinstance(command, RunSchedule) and isinstance(reply, SubmittedTask)
         }
-        self._hear(command for command, _ in answered)
+        self._note_commands(command for command, _ in replies)
         self._missable.advance(self._version)
         skips: Counter[str] = Counter()
-        self._going.begin_entry(self._machine.state, [command for command, _ in answered])
+        self._going.begin_entry(self._machine.state, [command for command, _ in replies])
         for event in events:
             self._going.happened(self._machine.state, event)
             if event.schedule is None:
                 continue
             if event.kind == "schedule_changed":
-                self._changed(event.schedule, put.popleft())
+                self._note_definition(event.schedule, put.popleft())
                 skips.pop(event.schedule, None)
             elif event.task_id is None:
-                yield from self._happened(event, event.schedule)
+                yield from self._check_event(event, event.schedule)
                 if event.error == OVERLAPPED and self._has_backlog(event.schedule):
                     skips[event.schedule] += 1
             else:
                 if event.kind == "submitted" and event.task_id not in by_hand:
-                    yield from self._submitted(event.schedule, event.task_id)
+                    yield from self._check_submission(event.schedule, event.task_id)
                 self._move(event, event.schedule, event.task_id)
         for name, count in skips.items():
             # Two due times in one entry were both overdue.
             if count > 1 and self._version >= BACKLOG_FROM:
                 yield "missed due times do not skip each other", f"{name} skipped {count} at once"
         self._version = self._machine.version
-        yield from self._late()
+        yield from self._check_lateness()
 
     def _has_backlog(self, name: str) -> bool:
         """Whether the schedule runs missed due times one after the other."""
         definition = self._followed[name].definition
         return definition.catch_up is CatchUp.ALL and definition.overlap is not Overlap.ALLOW
 
-    def _hear(self, commands: Iterable[Command[Any]]) -> None:
+    def _note_commands(self, commands: Iterable[Command[Any]]) -> None:
         """Note the commands that affect all schedules."""
         for command in commands:
-            for each in self._followed.values():
+            for followed in self._followed.values():
                 # `SetCalendar` corrects the cluster's date, so a due time may then occur again.
                 if isinstance(command, SetCalendar):
-                    each.is_in_order = False
+                    followed.is_in_order = False
                 elif isinstance(command, BeginTerm | EndMaintenance):
-                    each.heard_ms = self._machine.cluster_time_ms
+                    followed.active_ms = self._machine.cluster_time_ms
 
-    def _changed(self, name: str, definition: Definition) -> None:
+    def _note_definition(self, name: str, definition: Definition) -> None:
         cluster_ms = self._machine.cluster_time_ms
-        known = self._followed.get(name)
-        if known is None or known.definition.timing != definition.timing:
-            is_paused = known is not None and known.is_paused
+        followed = self._followed.get(name)
+        if followed is None or followed.definition.timing != definition.timing:
+            is_paused = followed is not None and followed.is_paused
             start_ms = self._machine.wall_time_ms + self._machine.calendar_offset_ms
-            known = _Followed(definition, start_ms, cluster_ms, is_paused=is_paused)
-            self._followed[name] = known
-        known.definition = definition
-        known.heard_ms = cluster_ms
-        known.had_backlog |= self._has_backlog(name)
-        known.is_overtaken |= known.had_backlog and definition.overlap is Overlap.ALLOW
-        known.is_in_order &= definition.overlap in (Overlap.SKIP, Overlap.ALLOW)
+            followed = _Followed(definition, start_ms, cluster_ms, is_paused=is_paused)
+            self._followed[name] = followed
+        followed.definition = definition
+        followed.active_ms = cluster_ms
+        followed.had_backlog |= self._has_backlog(name)
+        followed.is_overtaken |= followed.had_backlog and definition.overlap is Overlap.ALLOW
+        followed.is_in_order &= definition.overlap in (Overlap.SKIP, Overlap.ALLOW)
 
-    def _happened(self, event: Event, name: str) -> Iterator[Finding]:
+    def _check_event(self, event: Event, name: str) -> Iterator[Finding]:
         """Record an event that concerns the schedule rather than one of its tasks."""
         if event.kind == "schedule_deleted":
             del self._followed[name]
             return
         followed = self._followed[name]
-        followed.heard_ms = self._machine.cluster_time_ms
+        followed.active_ms = self._machine.cluster_time_ms
         if event.kind in ("schedule_paused", "schedule_resumed"):
             followed.is_paused = event.kind == "schedule_paused"
         elif event.kind == "schedule_skipped":
@@ -202,10 +202,10 @@ class SchedulePromises:
                     f"{name} missed {missed_ms} ms of {passed_ms} ms",
                 )
 
-    def _submitted(self, name: str, task_id: str) -> Iterator[Finding]:
+    def _check_submission(self, name: str, task_id: str) -> Iterator[Finding]:
         """Check a task that the schedule *name* has submitted."""
         followed = self._followed[name]
-        followed.heard_ms = self._machine.cluster_time_ms
+        followed.active_ms = self._machine.cluster_time_ms
         followed.done += 1
         task = self._machine.answer(GetTask(task_id))
         # The task may have been submitted and removed by the same log entry.
@@ -258,19 +258,21 @@ class SchedulePromises:
         else:
             self._open[name].add(task_id)
 
-    def _late(self) -> Iterator[Finding]:
+    def _check_lateness(self) -> Iterator[Finding]:
         if self._machine.state.of(Maintenance).mode is not None:
             return
         now_ms = self._machine.cluster_time_ms
         for name, followed in self._followed.items():
             if self._is_queue_full(followed.definition):
-                followed.heard_ms = now_ms + FULL_PAUSE_MS  # The schedule must wait, and try again.
+                followed.active_ms = (
+                    now_ms + FULL_PAUSE_MS
+                )  # The schedule must wait, and try again.
             elif self._unended(name) and self._has_backlog(name):
-                followed.heard_ms = now_ms  # Due times join the backlog without an event.
-            due_ms = followed.heard_ms + 3 * followed.every_ms + followed.definition.jitter_ms
+                followed.active_ms = now_ms  # Due times join the backlog without an event.
+            due_ms = followed.active_ms + 3 * followed.every_ms + followed.definition.jitter_ms
             if not followed.is_paused and now_ms > due_ms + SLACK_MS:
                 yield "schedules run on time", f"{name} did nothing for {now_ms - due_ms} ms"
-                followed.heard_ms = now_ms
+                followed.active_ms = now_ms
 
     def _is_queue_full(self, definition: Definition) -> bool:
         spec = definition.spec

@@ -43,8 +43,8 @@ def meta(rng: Random) -> tuple[tuple[str, str], ...]:
     """Metadata of up to 64 entries. Half of all draws have the largest size."""
     if rng.random() < 0.5:
         return tuple((f"{at}".ljust(256, _WIDE), _WIDE * 1_024) for at in range(64))
-    members = range(up_to(rng, 64))
-    return tuple((text(rng, 256, start=f"{at}-"), text(rng, 1_024)) for at in members)
+    entries = range(up_to(rng, 64))
+    return tuple((text(rng, 256, start=f"{at}-"), text(rng, 1_024)) for at in entries)
 
 
 def tags(rng: Random) -> tuple[str, ...]:
@@ -71,8 +71,8 @@ def large_task(rng: Random, task_id: str, queue: str) -> NewTask:
 class Maximizer(Submitter):
     """Submits large tasks, and up to `burst` tiny ones that get large options from their type."""
 
-    def __init__(self, *given: Any) -> None:
-        super().__init__(*given)
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
         self._numbers = count(1)
         self._tiny: list[str] = []
 
@@ -124,7 +124,7 @@ class Maximizer(Submitter):
         """Delete or retry a few tasks, so that several blocks are due for a rewrite at once."""
         acts = (DeleteTask, DeleteTask, Retry)
         chosen = self.rng.choices(self._tiny, k=4)
-        await asyncio.gather(*(self._propose(self.rng.choice(acts)(each)) for each in chosen))
+        await asyncio.gather(*(self._propose(self.rng.choice(acts)(id_)) for id_ in chosen))
 
     async def _act_on_many(self) -> None:
         action = self.rng.choice((OperationKind.RETRY, OperationKind.DELETE))
@@ -133,8 +133,8 @@ class Maximizer(Submitter):
     async def _delete_damaged(self) -> None:
         """No fault damages a body on all nodes, so this must delete nothing."""
         if self.knows(DAMAGED_FROM):
-            wanted = TaskFilter(is_damaged=True)
-            await self._propose(ActOnTasks(self._name(), OperationKind.DELETE, wanted))
+            task_filter = TaskFilter(is_damaged=True)
+            await self._propose(ActOnTasks(self._name(), OperationKind.DELETE, task_filter))
 
     def _name(self) -> str:
         return f"{self.name}-{next(self._numbers)}"

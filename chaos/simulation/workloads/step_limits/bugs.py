@@ -44,9 +44,9 @@ def _turns_admit(stack: ExitStack) -> None:
     def ask(
         original: Any, state: State, task: Task, attempts: Attempts, *, has_waited: bool
     ) -> Any:
-        answer = original(state, task, attempts, has_waited=has_waited)
+        result = original(state, task, attempts, has_waited=has_waited)
         admitted = attempts._replace(turn_ms=state.now.wall_ms)
-        return admitted if has_waited and not answer.token else answer
+        return admitted if has_waited and not result.token else result
 
     wrap(stack, step_limits, "ask", ask)
 
@@ -58,7 +58,7 @@ def _lines_ignored(stack: ExitStack) -> None:
 
 @_planted("step-pauses-ignored", "a pause holds functions back")
 def _pauses_ignored(stack: ExitStack) -> None:
-    replace(stack, step_limits, "_opens_ms", lambda _old: lambda _state, each: each.opens_ms())
+    replace(stack, step_limits, "_opens_ms", lambda _old: lambda _state, limit: limit.opens_ms())
 
 
 @_planted("admissions-never-lapse", "a function that has missed its start asks again")

@@ -128,4 +128,4 @@ class AgentWorker(Worker, Uploading):
 
     async def _step(self, lease: Lease, name: str) -> StepView | None:
         page = (await self.read(GetSteps(lease.task_id))).value
-        return next((each for each in page.steps if each.name == name), None) if page else None
+        return next((step for step in page.steps if step.name == name), None) if page else None

@@ -38,14 +38,14 @@ class StepLimitPromises:
         # The cluster time and the units of each start.
         self._starts: defaultdict[Budget, list[tuple[int, int]]] = defaultdict(list)
         self._admitted: dict[tuple[int, str], int] = {}  # The wall time, by lease and step.
-        self._asked: set[tuple[str, str]] = set()  # By task and step.
+        self._requested: set[tuple[str, str]] = set()  # By task and step.
         self._lines: dict[Budget, int] = {}  # The cluster time at which the newest turn is over.
         self._pauses: dict[Budget, int] = {}  # The wall time at which each pause ends.
         self._unsure_until_ms = 0  # Until then, the cluster may count starts that `_starts` lacks.
 
-    def after(self, answered: Answered, _events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Answered, _events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
-        for command, reply in answered:
+        for command, reply in replies:
             if isinstance(reply, Refused):
                 continue
             if isinstance(command, _CHANGES) and not getattr(reply, "is_duplicate", False):
@@ -54,7 +54,7 @@ class StepLimitPromises:
                 continue
             for new in command.steps:
                 if new.attempt is not None and new.attempt.limits and new.error is None:
-                    yield from self._begun(command, new.name, dict(new.attempt.limits))
+                    yield from self._check_request(command, new.name, dict(new.attempt.limits))
 
     def _change(self, command: Command[Any]) -> None:
         if isinstance(command, Fail):
@@ -69,38 +69,40 @@ class StepLimitPromises:
         if isinstance(command, SetLimit | DeleteLimit):
             if self._limits.pop(command.name, None) is not None:
                 self._unsure_until_ms = self._machine.cluster_time_ms + MEMORY_MS
-            for budget in [each for each in self._starts if each[0] == command.name]:
+            for budget in [key for key in self._starts if key[0] == command.name]:
                 del self._starts[budget]
         if isinstance(command, SetLimit):
             self._limits[command.name] = command.settings
 
-    def _begun(self, command: AddSteps, name: str, limits: dict[str, int]) -> Iterator[Finding]:
+    def _check_request(
+        self, command: AddSteps, name: str, limits: dict[str, int]
+    ) -> Iterator[Finding]:
         machine, task_id = self._machine, command.task_id
         now_ms, what = machine.cluster_time_ms, f"{name} of {task_id}"
         page = machine.answer(GetSteps(task_id))
-        step = next((each for each in page.steps if each.name == name), None) if page else None
-        is_new = (task_id, name) not in self._asked
-        self._asked.add((task_id, name))
+        step = next((view for view in page.steps if view.name == name), None) if page else None
+        is_new = (task_id, name) not in self._requested
+        self._requested.add((task_id, name))
         if step is None or (step.starts_in_ms is None and not step.limits):
             self._unsure_until_ms = now_ms + MEMORY_MS  # A later command has changed it.
             return
         needs = {
-            self._budget(each, task_id): (rate, units)
-            for each, units in limits.items()
-            if each in self._limits and (rate := self._limits[each].rate)
+            self._budget(limit, task_id): (rate, units)
+            for limit, units in limits.items()
+            if limit in self._limits and (rate := self._limits[limit].rate)
         }
         wait_ms = step.starts_in_ms
         if wait_ms is None:
             wait_ms = (step.until_ms or 0) - machine.calendar_offset_ms - machine.wall_time_ms
         if is_new and wait_ms:
-            yield from self._waits(needs, now_ms + wait_ms, what)
+            yield from self._check_wait(needs, now_ms + wait_ms, what)
         admitted_ms = self._admitted.get((command.lease_token, name))
         is_repeated = admitted_ms is not None and machine.wall_time_ms <= admitted_ms + LATE_MS
         if step.starts_in_ms is not None and not is_repeated:
             self._admitted[command.lease_token, name] = machine.wall_time_ms + wait_ms
-            yield from self._starts_at(needs, now_ms + wait_ms, what)
+            yield from self._check_start(needs, now_ms + wait_ms, what)
 
-    def _waits(self, needs: Needs, turn_ms: int, what: str) -> Iterator[Finding]:
+    def _check_wait(self, needs: Needs, turn_ms: int, what: str) -> Iterator[Finding]:
         """Check a function that has asked for the first time, and may not start at once."""
         now_ms = self._machine.cluster_time_ms
         is_paused = any(self._is_paused(budget) for budget in needs)
@@ -117,7 +119,7 @@ class StepLimitPromises:
                 yield "functions get their turns in order", f"{what} overtakes at {budget}"
             self._lines[budget] = turn_ms + _duration_ms(rate, units)
 
-    def _starts_at(self, needs: Needs, start_ms: int, what: str) -> Iterator[Finding]:
+    def _check_start(self, needs: Needs, start_ms: int, what: str) -> Iterator[Finding]:
         for budget, (rate, units) in needs.items():
             if self._is_paused(budget):
                 yield "no function starts under a paused limit", f"{what} starts under {budget}"

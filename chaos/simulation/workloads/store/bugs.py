@@ -123,7 +123,7 @@ def _deletions_unwatched(stack: ExitStack) -> None:
     def page(
         original: Any, state: State, bucket: str, items: Any, limit: int, **options: Any
     ) -> Any:
-        present = [each for each in items if not isinstance(each, str)]
+        present = [item for item in items if not isinstance(item, str)]
         return original(state, bucket, present, limit, **options)
 
     wrap(stack, queries, "_page", page)

@@ -18,7 +18,7 @@ class StoreUser(Client):
     """Reads keys, writes them conditionally on the versions it has read, and repeats old writes."""
 
     async def run(self) -> None:
-        self._known: dict[str, dict[str, int]] = {bucket: {} for bucket in BUCKETS}
+        self._versions: dict[str, dict[str, int]] = {bucket: {} for bucket in BUCKETS}
         sent: list[Write] = []
         while True:
             await self.rest(PAUSE_SECONDS)
@@ -33,30 +33,30 @@ class StoreUser(Client):
                 await self._send(sent[-1])
 
     async def _read(self, bucket: str) -> None:
-        known, choice = self._known[bucket], self.rng.choice
-        changes = ReadKeys(bucket, tuple((key, known.get(key)) for key in KEYS))
+        versions, choice = self._versions[bucket], self.rng.choice
+        changes = ReadKeys(bucket, tuple((key, versions.get(key)) for key in KEYS))
         page = ListKeys(bucket, choice((1, 3)), choice((None, *KEYS)), choice(("", *KEYS)))
         attempt = await self.read(choice((changes, changes, page)))
         if attempt.outcome is Outcome.OK:
-            known.update((view.key, view.version) for view in attempt.value.views)
+            versions.update((view.key, view.version) for view in attempt.value.views)
 
     async def _send(self, write: Write) -> None:
         reply = (await self.write_until_known(lambda _tag: write)).value
         if isinstance(write, PutKey) and isinstance(reply, Receipt) and write.bucket in BUCKETS:
-            self._known[write.bucket][write.key] = reply.version
+            self._versions[write.bucket][write.key] = reply.version
 
     def _new_write(self, bucket: str, write_id: str) -> Write:
-        rng, choice = self.rng.random(), self.rng.choice
+        draw, choice = self.rng.random(), self.rng.choice
         key, value = choice(KEYS), self.body(write_id)
-        if_version = choice((None, 0, self._known[bucket].get(key)))
-        if rng < 0.03:
+        if_version = choice((None, 0, self._versions[bucket].get(key)))
+        if draw < 0.03:
             return ClearBucket(bucket, write_id)
-        if rng < 0.2:
+        if draw < 0.2:
             return DeleteKey(bucket, key, write_id, if_version)
         is_evictable = choice((False, True))
-        if rng < 0.5:  # These pile up until the quota is reached.
+        if draw < 0.5:  # These pile up until the quota is reached.
             return PutKey("results", write_id, value, "text/plain", write_id, None, is_evictable)
         ttl_ms = choice((None, None, 100, 1_000))
-        is_final = rng > 0.9
+        is_final = draw > 0.9
         options = ttl_ms, is_evictable, is_final, if_version
         return PutKey(bucket, key, value, "text/plain", write_id, *options)

@@ -53,9 +53,9 @@ def judge_store(ledger: Mapping[int, Applied], attempts: Sequence[Attempt]) -> I
 
 def _findings(ledger: Mapping[int, Applied], attempts: Sequence[Attempt]) -> Iterator[Finding]:
     reads = defaultdict(list)
-    for each in attempts:
-        if isinstance(each.asked, ReadKeys | ListKeys) and each.outcome is Outcome.OK:
-            reads[each.index].append(each)
+    for attempt in attempts:
+        if isinstance(attempt.asked, ReadKeys | ListKeys) and attempt.outcome is Outcome.OK:
+            reads[attempt.index].append(attempt)
     machine, backup = StateMachine(), StateMachine()
     model = _Model(machine)
     for index, applied in sorted(ledger.items()):
@@ -89,42 +89,42 @@ class _Model:
         self._buckets: dict[str, dict[str, _Value]] = defaultdict(dict)
         self._replies: dict[Write, tuple[Any, int]] = {}  # With the cluster time of each.
         self._changes: list[tuple[str, str, str]] = []  # Those of the current entry.
-        self._room = machine.state.disk.room  # Before the current entry.
+        self._capacity = machine.state.disk.room  # Before the current entry.
 
     def after(self, done: Done) -> Iterator[Finding]:
         """Follow one entry."""
         self._changes.clear()
-        told = []
+        reported = []
         removals = defaultdict(list)  # By the number of changes before them.
-        for each in done.events:
-            if each.kind in ("key_stored", "key_deleted"):
-                told.append((each.kind, each.queue, each.error))
-            elif each.kind in ("key_expired", "key_evicted"):
-                removals[len(told)].append(each)
+        for event in done.events:
+            if event.kind in ("key_stored", "key_deleted"):
+                reported.append((event.kind, event.queue, event.error))
+            elif event.kind in ("key_expired", "key_evicted"):
+                removals[len(reported)].append(event)
         for command, reply in done.answered:
             if isinstance(command, Write):
                 yield from self._write(command, reply)
             elif isinstance(command, Tick):  # Timers run here, and at the end of the entry.
                 yield from self._remove(removals.pop(len(self._changes), []))
-        if told != self._changes:
-            yield EVENTS, f"{told}, expected {self._changes}"
+        if reported != self._changes:
+            yield EVENTS, f"{reported}, expected {self._changes}"
         for events in removals.values():
             yield from self._remove(events)
-        yield from self._overdue()
-        self._room = self._machine.state.disk.room
+        yield from self._check_overdue()
+        self._capacity = self._machine.state.disk.room
 
     def agrees(self, query: ReadKeys | ListKeys, page: KeyPage) -> bool:
         """Whether *page* is the correct result of *query* now."""
         bucket = self._buckets[query.bucket]
-        now = {key: (each.version, each.put.payload) for key, each in bucket.items()}
+        now = {key: (value.version, value.put.payload) for key, value in bucket.items()}
         if isinstance(query, ReadKeys):
-            keys = shown = [key for key, known in query.known if now.get(key, (0,))[0] != known]
+            keys = listed = [key for key, known in query.known if now.get(key, (0,))[0] != known]
         else:
             after = query.cursor or ""
             keys = sorted(key for key in now if key.startswith(query.prefix) and key > after)
-            shown = keys[: query.limit]
-        views = [(key, *now.get(key, (0, None))) for key in shown]
-        return ([view[:3] for view in page.views], *page[1:]) == (views, len(now), keys != shown)
+            listed = keys[: query.limit]
+        views = [(key, *now.get(key, (0, None))) for key in listed]
+        return ([view[:3] for view in page.views], *page[1:]) == (views, len(now), keys != listed)
 
     def _write(self, command: Write, reply: Any) -> Iterator[Finding]:
         bucket, now_ms = self._buckets[command.bucket], self._machine.cluster_time_ms
@@ -137,7 +137,7 @@ class _Model:
                 yield ONCE, f"{what}, and at first {first}"
         if isinstance(reply, Refused):
             is_full = reply.refusal is Refusal.CLUSTER_FULL
-            if is_full and isinstance(command, DeleteKey) and self._holds(command):
+            if is_full and isinstance(command, DeleteKey) and self._condition_holds(command):
                 yield DELETION, what
             return
         self._replies[command] = reply, now_ms
@@ -145,7 +145,7 @@ class _Model:
         if isinstance(command, ClearBucket):
             for key in sorted(bucket):
                 self._delete(command.bucket, key)
-        elif self._holds(command) != bool(reply.version):
+        elif self._condition_holds(command) != bool(reply.version):
             yield WRITES, what
         elif reply.version and isinstance(command, DeleteKey):
             version = self._delete(command.bucket, command.key)
@@ -155,7 +155,7 @@ class _Model:
         if reply != (version, len(bucket)):
             yield WRITES, f"{what}, expected {version} and {len(bucket)} keys"
 
-    def _holds(self, command: PutKey | DeleteKey) -> bool:
+    def _condition_holds(self, command: PutKey | DeleteKey) -> bool:
         old = self._buckets[command.bucket].get(command.key)
         if old is None:
             return isinstance(command, PutKey) and not command.if_version
@@ -171,9 +171,9 @@ class _Model:
         expires_ms = self._machine.wall_time_ms + (put.ttl_ms or inf)
         self._buckets[put.bucket][put.key] = _Value(put, version, expires_ms)
         self._changes.append(("key_stored", put.bucket, put.key))
-        room = max(self._room, self._machine.state.disk.room)
-        if (kept := self._kept_bytes()) > max(before + _RECORD_BYTES_MAX, room // 2):
-            yield HALF, f"they take {kept} of {room}"
+        capacity = max(self._capacity, self._machine.state.disk.room)
+        if (kept := self._kept_bytes()) > max(before + _RECORD_BYTES_MAX, capacity // 2):
+            yield HALF, f"they take {kept} of {capacity}"
 
     def _delete(self, bucket: str, key: str) -> int:
         self._changes.append(("key_deleted", bucket, key))
@@ -189,14 +189,14 @@ class _Model:
             if event.kind == "key_evicted" and (gone.version != oldest or not state.disk.quotas):
                 yield EVICTION, f"{gone.put.write_id} was evicted"
 
-    def _overdue(self) -> Iterator[Finding]:
+    def _check_overdue(self) -> Iterator[Finding]:
         state = self._machine.state
         if state.of(Maintenance).mode is not None:
             return
         due_ms, due_wall_ms = self._machine.next_deadline()
         # An entry that has used up its work budget leaves the rest to the next, which is due now.
         goes_on = not state.units_left and (due_wall_ms or inf) <= state.now.wall_ms
-        if not goes_on and any(each.expires_ms <= state.now.wall_ms for each in self._values()):
+        if not goes_on and any(value.expires_ms <= state.now.wall_ms for value in self._values()):
             yield EXPIRY, f"one is overdue at entry {state.now.index}"
         is_idle = due_ms is None or due_ms > state.now.cluster_ms
         is_idle &= disk_quota.evicted_archive(state) is None  # Else the leader frees space.
@@ -208,8 +208,8 @@ class _Model:
         return [value for bucket in self._buckets.values() for value in bucket.values()]
 
     def _oldest_evictable(self) -> int:
-        return min((each.version for each in self._values() if each.put.is_evictable), default=0)
+        return min((value.version for value in self._values() if value.put.is_evictable), default=0)
 
     def _kept_bytes(self) -> int:
-        kept = [each.put for each in self._values() if not each.put.is_evictable]
+        kept = [value.put for value in self._values() if not value.put.is_evictable]
         return sum(payloads.new_stored_size(put.payload) for put in kept)

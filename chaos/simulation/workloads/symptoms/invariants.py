@@ -32,12 +32,12 @@ class SymptomPromises:
         self._has_older_blocks = False  # Earlier rules may have misplaced their failed children.
         self._begin()
 
-    def after(self, _answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, _replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check an entry that was just applied."""
         if self._version < SYMPTOMS_FROM:
             self._begin()
             return
-        if lapses := [each for each in events if each.kind in _KINDS]:
+        if lapses := [event for event in events if event.kind in _KINDS]:
             yield from self._check_lapses(lapses)
         archive = self._machine.state.of(Archive)
         before, self._newest_block = self._newest_block, archive.newest_block
@@ -77,6 +77,6 @@ class SymptomPromises:
         while True:
             query = ListFailures(TaskFilter(status=FAILED), cursor, of_children=True)
             groups, cursor = self._machine.answer(query)
-            count += sum(each.failures for each in groups)
+            count += sum(group.failures for group in groups)
             if cursor is None:
                 return count

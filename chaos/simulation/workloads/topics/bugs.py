@@ -14,7 +14,7 @@ ENDLESS = 1 << 40
 
 
 def _change_pages(stack: ExitStack, change: Any) -> None:
-    replace(stack, MessageBuffer, "page", lambda page: lambda *given: change(page(*given)))
+    replace(stack, MessageBuffer, "page", lambda page: lambda *args: change(page(*args)))
 
 
 @planted("topics-before-raft", removes="Raft waits behind one small piece at most", profile=PROFILE)

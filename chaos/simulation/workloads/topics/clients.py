@@ -23,7 +23,7 @@ BURSTS = (1, 1, 5, 40)
 STALLS_SECONDS = (*[0.01] * 30, 4.0)
 
 IN_ORDER = "a topic's messages arrive at most once, and in order"
-TOLD = "a subscriber learns that it has missed messages"
+GAP_REPORTED = "a subscriber learns that it has missed messages"
 BOUNDED = "topics use a limited amount of memory"
 UNDERSTOOD = "nodes of earlier releases get no messages of topics"
 
@@ -79,6 +79,6 @@ class Broadcaster(Client):
                 elif number <= last:
                     self.judge.broken(IN_ORDER, what)
                 elif number > last + 1 and topic in unbroken:
-                    self.judge.broken(TOLD, what)
+                    self.judge.broken(GAP_REPORTED, what)
                 newest[topic] = number
                 unbroken.add(topic)

@@ -57,13 +57,13 @@ def _of_any_content(_find: Any, state: State, owner: str, ticket: bytes) -> Uplo
     return state.of(Uploads).by_name.get((owner, payloads.read_ticket(ticket)[0]))
 
 
-def _copied(_take: Any, *named: Any) -> payloads.Payload | None:
-    upload = uploads.find(*named)
+def _copied(_take: Any, *args: Any) -> payloads.Payload | None:
+    upload = uploads.find(*args)
     return upload and payloads.of_chunks(upload.chunks)
 
 
-def _claim_any_chunk(claim: Any, state: State, need: int, **named: Any) -> Any:
-    return claim(state, need, **named | ({"stored": 0} if "chunk" in named["what"] else {}))
+def _claim_any_chunk(claim: Any, state: State, need: int, **kwargs: Any) -> Any:
+    return claim(state, need, **kwargs | ({"stored": 0} if "chunk" in kwargs["what"] else {}))
 
 
 def _comparing(*, is_same: bool) -> Patch:

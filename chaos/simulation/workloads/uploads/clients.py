@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.uploads.queries import GetChunk
 
 CHUNKS_MAX = 4
 KEPT_MS = 2_000
-ODD = 0.1  # The chance of each repetition and mistake.
+MISTAKES = 0.1  # The chance of each repetition and mistake.
 
 
 class Uploading(Client):
@@ -29,7 +29,7 @@ class Uploading(Client):
         """Send an upload, and return its ticket unless that has failed."""
         numbers = []
         for number in range(self.rng.randint(1, CHUNKS_MAX)):
-            (copies,) = self.rng.choices((1, 2, 0), weights=(1, ODD, ODD / 2))
+            (copies,) = self.rng.choices((1, 2, 0), weights=(1, MISTAKES, MISTAKES / 2))
             numbers += [number] * copies
         tickets = []
         for number in numbers:
@@ -39,13 +39,13 @@ class Uploading(Client):
             if not isinstance(reply, Uploaded):
                 return None
             tickets.append(payloads.ticket(upload_id, reply.digest))
-        return tickets[0 if self.is_odd() else -1] if tickets else None
+        return tickets[0 if self.makes_mistake() else -1] if tickets else None
 
     async def send(self, command: AddChunk | DropUpload | Submit | Complete) -> object:
         return (await self.write_until_known(lambda _tag: command)).value
 
-    def is_odd(self) -> bool:
-        return self.rng.random() < ODD
+    def makes_mistake(self) -> bool:
+        return self.rng.random() < MISTAKES
 
     async def wait_for_rules(self) -> None:
         while not self.knows(LARGE_FROM):
@@ -61,7 +61,7 @@ class Uploader(Uploading):
         for number in count():
             await self.rest(self.plan.pause_seconds)
             ticket = await self.upload(f"u{number}")
-            if self.is_odd():
+            if self.makes_mistake():
                 await self.send(DropUpload(self.name, f"u{number}"))
             if ticket is not None:
                 await self._submit(f"{self.name}-{number}", ticket)
@@ -71,11 +71,11 @@ class Uploader(Uploading):
     async def _submit(self, task_id: str, ticket: bytes) -> None:
         policy = Policy(retention_ms=self.rng.choice(RETENTIONS_MS))
         spec = TaskSpec(TYPES[0], "text/plain", QUEUES[0], policy=policy, is_large=True)
-        extras = Extras(submitted_by="stranger" if self.is_odd() else self.name)
+        extras = Extras(submitted_by="stranger" if self.makes_mistake() else self.name)
         new = NewTask(task_id, ticket, spec, extras=extras)
         await self.send(Submit((new,)))
         for again in (new, new._replace(id=f"{task_id}b"), new._replace(payload=ticket[::-1])):
-            if self.is_odd():
+            if self.makes_mistake():
                 await self.send(Submit((again,)))
 
 

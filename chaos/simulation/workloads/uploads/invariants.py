@@ -47,15 +47,15 @@ class UploadPromises:
         self._running: set[str | None] = set()  # The tasks that ran during the whole entry.
         self._results: Counter[str | None] = Counter()  # How many were begun for each task.
 
-    def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
         self._running -= {event.task_id for event in events}
-        for command, reply in answered:
+        for command, reply in replies:
             yield from self._follow(command, reply)
         self._expire()
         stored = self._machine.state.of(Uploads)
         found = {(upload.owner, upload.id): len(upload.chunks) for upload in stored}
-        if found != {name: len(each.chunks) for name, each in self._uploads.items()}:
+        if found != {name: len(upload.chunks) for name, upload in self._uploads.items()}:
             yield "an upload keeps each chunk once, until it is used or expires", f"{found}"
         for event in events:
             if event.kind != "leased":

@@ -17,9 +17,9 @@ from quorate.chaos.simulation.hosts.clock import seeded_rng
 from quorate.chaos.simulation.workloads.workflows.programs import Kind, Wait
 from quorate.chaos.simulation.workloads.workflows.step_worker import (
     Killed,
-    Run,
     RunEnded,
     StepWorker,
+    WorkflowRun,
 )
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.model import Lease
@@ -52,26 +52,26 @@ BACKOFFS = (None, Backoff(initial_ms=50), Backoff(initial_ms=900))
 class AttemptWorker(StepWorker):
     """Replays each workflow by the version that its lease names, unless the worker is outdated."""
 
-    def __init__(self, *given: Any) -> None:
-        super().__init__(*given)
-        self._modernity = self.rng.random()  # A low draw gives it an older version.
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
+        self._version_draw = self.rng.random()  # A low draw gives it an older version.
 
     async def run(self) -> None:
         share = OUTDATED / 3 if self.plan.knobs["has_trees"] else OUTDATED
-        newer = SECOND_REPLAY if self._modernity < 2 * share else self.plan.newest_replay
-        self.replay = FIRST_REPLAY if self._modernity < share else newer
+        newer = SECOND_REPLAY if self._version_draw < 2 * share else self.plan.newest_replay
+        self.replay = FIRST_REPLAY if self._version_draw < share else newer
         if self.plan.newest_replay >= THIRD_REPLAY:
             self.code = seeded_rng(0, self.name).choice("uvw")
         if self.plan.knobs["has_trees"] and self.plan.step_workers > 1:
             self.slots = 8  # Otherwise few trees would end.
         await super().run()
 
-    def new_run(self, lease: Lease) -> Run:
+    def new_run(self, lease: Lease) -> WorkflowRun:
         version = min(self.replay, lease.replay)
-        return (Run, _AttemptRun, _TreeRun)[version - FIRST_REPLAY](self, lease)
+        return (WorkflowRun, _AttemptRun, _TreeRun)[version - FIRST_REPLAY](self, lease)
 
 
-class _AttemptRun(Run):
+class _AttemptRun(WorkflowRun):
     """A run under version 2: functions have attempts and backoffs of their own."""
 
     _version = SECOND_REPLAY
@@ -183,31 +183,40 @@ class _TreeRun(_AttemptRun):
             await self._add([NewStep(patch, b"true")], continues=True)
         return await super()._wait(label, wait)
 
-    def _proposed_ids(self, news: list[NewStep]) -> tuple[str, ...]:
+    def _proposed_ids(self, new_steps: list[NewStep]) -> tuple[str, ...]:
         if not self._worker.knows(CHILD_IDS_FROM):
             return ()
-        keys = [self._key_of(new.name) for new in news if new.task is not None]
+        keys = [self._key_of(new.name) for new in new_steps if new.task is not None]
         return tuple(f"child-{seeded_rng(0, key).getrandbits(48):x}" for key in keys)
 
     async def _attempt(self, name: str, attempt: NewAttempt) -> NewStep:
         new = await super()._attempt(name, attempt)
         return new._replace(is_uncertain=new.error is not None and self._rng.random() < UNCERTAIN)
 
-    async def _add(self, news: list[NewStep], *, continues: bool = False) -> None:
+    async def _add(self, new_steps: list[NewStep], *, continues: bool = False) -> None:
         knobs = self._worker.plan.knobs
         splits = knobs["has_trees"] and not knobs["has_mending"]
-        if splits and [new.task for new in news] == [0, 1]:  # Send two children in two batches.
-            await self._add(news[:1], continues=continues)
-            news, continues = [news[1]._replace(task=0)], True
-        if knobs["has_mending"] and [new.task for new in news] == [0, 1] and self._may_say_more():
-            await self._add_batch([news[1]._replace(task=0)], continues=continues, has_more=True)
-            continues |= news[1].name in self._copy.steps
-        await super()._add(news, continues=continues)
-        children = [self._copy.steps.get(new.name) for new in news if new.task is not None]
-        if any(each is None or (each.error or "").startswith(STOPPED) for each in children):
+        if splits and [new.task for new in new_steps] == [
+            0,
+            1,
+        ]:  # Send two children in two batches.
+            await self._add(new_steps[:1], continues=continues)
+            new_steps, continues = [new_steps[1]._replace(task=0)], True
+        if (
+            knobs["has_mending"]
+            and [new.task for new in new_steps] == [0, 1]
+            and self._may_send_more()
+        ):
+            await self._add_batch(
+                [new_steps[1]._replace(task=0)], continues=continues, has_more=True
+            )
+            continues |= new_steps[1].name in self._copy.steps
+        await super()._add(new_steps, continues=continues)
+        children = [self._copy.steps.get(new.name) for new in new_steps if new.task is not None]
+        if any(step is None or (step.error or "").startswith(STOPPED) for step in children):
             raise RunEnded  # The cluster has taken the lease, because a child cannot go on.
 
-    def _may_say_more(self) -> bool:
+    def _may_send_more(self) -> bool:
         page = self._lease.steps
         return page is not None and bool(page.resumable) and self._rng.random() < 0.5
 

@@ -63,7 +63,7 @@ PROFILE = "workflows"
 _Wrapper = Callable[..., Any]  # Gets the original function, and then that function's arguments.
 
 
-def _around(
+def bug_in(
     owner: Any, function: str, name: str, removes: str, profile: str = PROFILE
 ) -> Callable[[_Wrapper], _Wrapper]:
     """Return a decorator that plants a wrapper around a *function* of a module or a class."""
@@ -75,7 +75,7 @@ def _around(
     return enter
 
 
-def _handling(
+def handler_bug(
     kind: type[Any], name: str, removes: str, profile: str = PROFILE
 ) -> Callable[[_Wrapper], _Wrapper]:
     """Like `bug_in`, for the handler of a *kind* of command."""
@@ -87,32 +87,32 @@ def _handling(
     return enter
 
 
-def _skipped(owner: Any, function: str, name: str, removes: str, profile: str = PROFILE) -> None:
+def skip_bug(owner: Any, function: str, name: str, removes: str, profile: str = PROFILE) -> None:
     """Plant a bug that skips a *function*: it does nothing, and returns None."""
-    _around(owner, function, name, removes, profile)(lambda *_given, **_named: None)
+    bug_in(owner, function, name, removes, profile)(lambda *_args, **_kwargs: None)
 
 
-def _overridden(
+def field_bug(
     kind: type[Any], name: str, removes: str, profile: str = PROFILE, **fields: Any
 ) -> None:
     """Plant a bug in which each command of a *kind* seems to have these *fields*."""
 
-    @_handling(kind, name, removes, profile)
+    @handler_bug(kind, name, removes, profile)
     def handle(original: Any, state: Any, command: Any) -> Any:
         return original(state, dataclasses.replace(command, **fields))
 
 
 # Saved steps.
 
-_skipped(step_retries, "_remember", "step-keys-reused", "a discarded step gets a new step key")
-_skipped(runs, "reset_attempts", "attempts-not-reset", "attempts count anew after a step")
-_skipped(leases, "restart_timeout", "timeouts-not-reset", "a timeout counts anew after a step")
-_overridden(Register, "any-worker-replays", "only suitable workers get steps", runs_steps=True)
+skip_bug(step_retries, "_remember", "step-keys-reused", "a discarded step gets a new step key")
+skip_bug(runs, "reset_attempts", "attempts-not-reset", "attempts count anew after a step")
+skip_bug(leases, "restart_timeout", "timeouts-not-reset", "a timeout counts anew after a step")
+field_bug(Register, "any-worker-replays", "only suitable workers get steps", runs_steps=True)
 
 
-@_around(leases, "lease_of", "leases-without-steps", "a lease carries the saved steps")
-def _leases_without_steps(original: Any, *given: Any) -> Any:
-    return original(*given)._replace(steps=None)
+@bug_in(leases, "lease_of", "leases-without-steps", "a lease carries the saved steps")
+def _leases_without_steps(original: Any, *args: Any) -> Any:
+    return original(*args)._replace(steps=None)
 
 
 @planted("steps-lost-in-snapshots", "a snapshot has the steps", profile=PROFILE)
@@ -120,8 +120,8 @@ def _steps_lost_in_snapshots(stack: ExitStack) -> None:
     skip_sections(stack, "steps")
 
 
-@_handling(AddSteps, "steps-unfenced", "a superseded lease cannot add steps")
-@_handling(Suspend, "suspensions-unfenced", "a superseded lease cannot suspend the task")
+@handler_bug(AddSteps, "steps-unfenced", "a superseded lease cannot add steps")
+@handler_bug(Suspend, "suspensions-unfenced", "a superseded lease cannot suspend the task")
 def _unfenced(original: Any, state: Any, command: Any) -> Any:
     task = state.task(command.task_id)
     if task is not None and task.status is PROCESSING:
@@ -129,72 +129,74 @@ def _unfenced(original: Any, state: Any, command: Any) -> Any:
     return original(state, command)
 
 
-@_around(endings, "_tell_parent", "late-children-count", "an ended step never changes")
+@bug_in(endings, "_tell_parent", "late-children-count", "an ended step never changes")
 def _late_children_count(original: Any, state: Any, child: Any) -> None:
     parent = family.parent_of(state, child)
     step = parent and steps.of(state, parent).by_name.get(child.extras.step)
     if parent and step and step.status is not OPEN:
-        own = steps.of(state, parent)
-        steps._count(state, parent, own, step, -1)
-        steps._close(state, parent, own, step, StepStatus.COMPLETED, StepOutcome(child.run.result))
+        record = steps.of(state, parent)
+        steps._count(state, parent, record, step, -1)
+        steps._close(
+            state, parent, record, step, StepStatus.COMPLETED, StepOutcome(child.run.result)
+        )
     original(state, child)
 
 
 # Children and signals.
 
-_skipped(children, "_deadlock", "children-wait-for-keys", "a child with its parent's key fails")
-_skipped(signals, "_refusal", "late-signals-stored", "an ended task takes no signals")
-_overridden(Signal, "signals-stored-twice", "a repeated signal is stored once", signal_id=None)
-_overridden(Restart, "signals-read-again", "a restart discards the signals it has read", read=())
+skip_bug(children, "_deadlock", "children-wait-for-keys", "a child with its parent's key fails")
+skip_bug(signals, "_refusal", "late-signals-stored", "an ended task takes no signals")
+field_bug(Signal, "signals-stored-twice", "a repeated signal is stored once", signal_id=None)
+field_bug(Restart, "signals-read-again", "a restart discards the signals it has read", read=())
 
 
-@_handling(AddSteps, "children-doubled", "a repeated step creates no second child")
+@handler_bug(AddSteps, "children-doubled", "a repeated step creates no second child")
 def _children_doubled(original: Any, state: Any, command: AddSteps) -> Any:
     reply = original(state, command)
     if isinstance(reply, Accepted) and reply.is_duplicate and command.tasks:
         task = state.task(command.task_id)
-        own = steps.of(state, task).by_name
-        earlier = [own[new.name] for new in command.steps if new.task is not None]
+        record = steps.of(state, task).by_name
+        earlier = [record[new.name] for new in command.steps if new.task is not None]
         cancellation.cancel_children(state, task, children_of(earlier), force=False)
         steps.discard(state, task, earlier)
         original(state, command)
     return reply
 
 
-@_around(children, "_child_spec", "tenants-not-inherited", "a child has its parent's tenant")
+@bug_in(children, "_child_spec", "tenants-not-inherited", "a child has its parent's tenant")
 def _tenants_not_inherited(original: Any, parent: Any, spec: Any) -> Any:
     return original(parent, spec)._replace(tenant=spec.tenant)
 
 
-@_around(Steps, "next_signal", "signals-swapped", "signals of one name are stored in order")
-def _signals_swapped(original: Any, own: Steps, name: str) -> str:
-    prefix, _, number = original(own, name).rpartition("#")
+@bug_in(Steps, "next_signal", "signals-swapped", "signals of one name are stored in order")
+def _signals_swapped(original: Any, record: Steps, name: str) -> str:
+    prefix, _, number = original(record, name).rpartition("#")
     swapped = int(number) + 1 if int(number) % 2 else int(number) - 1  # 1 with 2, 3 with 4, ...
     return f"{prefix}#{swapped}"
 
 
-@_around(runs, "_start_over", "unread-signals-lost", "a restart keeps the unread signals")
-def _unread_signals_lost(original: Any, state: Any, task: Any, own: Steps, _read: Any) -> None:
-    original(state, task, own, own.signal_counts or {})
+@bug_in(runs, "_start_over", "unread-signals-lost", "a restart keeps the unread signals")
+def _unread_signals_lost(original: Any, state: Any, task: Any, record: Steps, _read: Any) -> None:
+    original(state, task, record, record.signal_counts or {})
 
 
 # Waiting and waking.
 
-_skipped(endings, "_next_sleep", "sleeps-never-end", "a sleep ends on time")
+skip_bug(endings, "_next_sleep", "sleeps-never-end", "a sleep ends on time")
 
 
-@_around(endings, "_end_ms", "sleeps-cut-short", "a sleep never ends early")
-def _sleeps_cut_short(original: Any, *given: Any) -> Any:
-    return original(*given) - 5
+@bug_in(endings, "_end_ms", "sleeps-cut-short", "a sleep never ends early")
+def _sleeps_cut_short(original: Any, *args: Any) -> Any:
+    return original(*args) - 5
 
 
-@_around(endings, "_tell_parent", "expired-children-missed", "any end of a child ends its step")
+@bug_in(endings, "_tell_parent", "expired-children-missed", "any end of a child ends its step")
 def _expired_children_missed(original: Any, state: Any, child: Any) -> None:
     if child.status != "expired":
         original(state, child)
 
 
-@_handling(Suspend, "suspensions-use-attempts", "a suspension uses no attempt")
+@handler_bug(Suspend, "suspensions-use-attempts", "a suspension uses no attempt")
 def _suspensions_use_attempts(original: Any, state: Any, command: Suspend) -> Any:
     reply = original(state, command)
     if isinstance(reply, Accepted) and not reply.is_duplicate:
@@ -202,31 +204,31 @@ def _suspensions_use_attempts(original: Any, state: Any, command: Suspend) -> An
     return reply
 
 
-@_around(steps, "block", "dependants-start-early", "a dependant waits for its dependencies")
+@bug_in(steps, "block", "dependants-start-early", "a dependant waits for its dependencies")
 def _dependants_start_early(original: Any, state: Any, task: Any, until: Any) -> None:
     original(state, task, until if task.spec.has_steps else ())
 
 
-@_around(steps, "block", "every-step-wakes", "a task waits for all steps of a list")
+@bug_in(steps, "block", "every-step-wakes", "a task waits for all steps of a list")
 def _every_step_wakes(original: Any, state: Any, task: Any, until: Any) -> None:
     singles = [(name,) for names in until for name in names]
     original(state, task, singles if task.spec.has_steps else until)
 
 
-@_around(steps, "block", "races-wait-for-one", "any one list of steps ends a wait")
+@bug_in(steps, "block", "races-wait-for-one", "any one list of steps ends a wait")
 def _races_wait_for_one(original: Any, state: Any, task: Any, until: Any) -> None:
     original(state, task, until[:1])
 
 
-@_around(dependencies, "_step_status", "expiry-is-success", "a step ends as its task did")
+@bug_in(dependencies, "_step_status", "expiry-is-success", "a step ends as its task did")
 def _expiry_is_success(original: Any, status: str) -> Any:
     return original("completed" if status == "expired" else status)
 
 
-_skipped(dependencies, "_earlier_ending", "earlier-ends-missed", "a dependency may have ended")
+skip_bug(dependencies, "_earlier_ending", "earlier-ends-missed", "a dependency may have ended")
 
 
-@_around(dependencies, "copy_ending", "dependants-run-anyway", "a failed dependency cancels")
+@bug_in(dependencies, "copy_ending", "dependants-run-anyway", "a failed dependency cancels")
 def _dependants_run_anyway(original: Any, state: Any, task: Any, *rest: Any) -> None:
     extras = task.extras
     task.extras = extras and extras._replace(runs_anyway=True)
@@ -236,50 +238,50 @@ def _dependants_run_anyway(original: Any, state: Any, task: Any, *rest: Any) -> 
 
 # Cancelling and retrying.
 
-_skipped(cancellation, "cancel_children", "orphans-run-on", "children end with their parent")
-_skipped(
+skip_bug(cancellation, "cancel_children", "orphans-run-on", "children end with their parent")
+skip_bug(
     adding,
     "_has_missed_cancellation",
     "late-children-start",
     "a run that has missed its cancellation starts no children",
 )
-_overridden(Retry, "retry-from-ignored", "`from` discards later steps", from_step=None)
-_overridden(AddSteps, "compensations-skipped", "no retry skips a compensation", continues=True)
+field_bug(Retry, "retry-from-ignored", "`from` discards later steps", from_step=None)
+field_bug(AddSteps, "compensations-skipped", "no retry skips a compensation", continues=True)
 
 
-@_around(cancellation, "cancel_children", "force-is-shallow", "force also ends the descendants")
-def _force_is_shallow(original: Any, *given: Any, **_named: Any) -> None:
-    original(*given, force=False)
+@bug_in(cancellation, "cancel_children", "force-is-shallow", "force also ends the descendants")
+def _force_is_shallow(original: Any, *args: Any, **_kwargs: Any) -> None:
+    original(*args, force=False)
 
 
-@_around(steps, "children_of", "former-children-spared", "force reaches discarded children")
-def _former_children_spared(*_given: Any) -> list[str]:
+@bug_in(steps, "children_of", "former-children-spared", "force reaches discarded children")
+def _former_children_spared(*_args: Any) -> list[str]:
     return []
 
 
-@_around(leases, "ends_cancelled", "compensations-cut", "a compensation survives its worker")
+@bug_in(leases, "ends_cancelled", "compensations-cut", "a compensation survives its worker")
 def _compensations_cut(_original: Any, _task: Any, run: Any) -> Any:
     return run.cancel_requested
 
 
-@_around(steps, "end", "sleeps-not-cancelled", "cancelling a task cancels its sleeps")
+@bug_in(steps, "end", "sleeps-not-cancelled", "cancelling a task cancels its sleeps")
 def _sleeps_not_cancelled(original: Any, state: Any, task: Any, step: Any, *how: Any) -> None:
     if (task.status, step.kind, how[0]) != (BLOCKED, StepKind.SLEEP, StepStatus.CANCELLED):
         original(state, task, step, *how)
 
 
-@_around(step_retries, "_is_lost", "retries-start-over", "a retry keeps the completed steps")
+@bug_in(step_retries, "_is_lost", "retries-start-over", "a retry keeps the completed steps")
 def _retries_start_over(original: Any, step: Any, *rest: Any) -> Any:
     return step.kind is StepKind.FUNCTION or original(step, *rest)
 
 
-@_around(retries, "_forget_attempts", "checkpoints-lost", "a retry keeps the checkpoint")
+@bug_in(retries, "_forget_attempts", "checkpoints-lost", "a retry keeps the checkpoint")
 def _checkpoints_lost(original: Any, state: Any, run: Any) -> None:
     original(state, run)
     run.progress = run.progress and bytes(len(run.progress))
 
 
-@_handling(Retry, "children-retried", "a retried child has a parent that waits for it")
+@handler_bug(Retry, "children-retried", "a retried child has a parent that waits for it")
 def _children_retried(original: Any, state: Any, command: Retry) -> Any:
     task = state.task(command.task_id)
     if task is None or not task.spec.is_child or task.status not in retries.RETRYABLE:
@@ -290,19 +292,21 @@ def _children_retried(original: Any, state: Any, command: Retry) -> Any:
 
 # Other options.
 
-_skipped(holds, "add_children", "descendants-free-keys", "a key is held until all descendants end")
-_skipped(kept_children, "keep", "failed-children-expire", "a workflow keeps its failed children")
-_overridden(Retry, "signals-always-reused", "a retry can discard signals", discards_signals=False)
+skip_bug(holds, "add_children", "descendants-free-keys", "a key is held until all descendants end")
+skip_bug(kept_children, "keep", "failed-children-expire", "a workflow keeps its failed children")
+field_bug(Retry, "signals-always-reused", "a retry can discard signals", discards_signals=False)
 
 
-@_around(duplicates, "_is_cancelled", "dying-tasks-match", "a cancelled task has no duplicates")
+@bug_in(duplicates, "_is_cancelled", "dying-tasks-match", "a cancelled task has no duplicates")
 def _dying_tasks_match(original: Any, state: Any, task: Any) -> Any:
     return task.status.is_final and original(state, task)
 
 
 @planted("results-count-in-full", "stored results count with a part", profile="small-quotas")
 def _results_count_in_full(stack: ExitStack) -> None:
-    replace(stack, step_space, "used", lambda _: lambda _state, own: own.size if own else 0)
+    replace(
+        stack, step_space, "used", lambda _: lambda _state, record: record.size if record else 0
+    )
 
 
 @planted("full-disks-end-parents", "a full disk skips no compensation", profile="full-workflows")
@@ -310,31 +314,31 @@ def _full_disks_end_parents(stack: ExitStack) -> None:
     replace(stack, step_space, "survives_full_cluster", constant(False))
 
 
-@_around(precedence, "started_first", "new-work-first", "started work goes before new tasks")
+@bug_in(precedence, "started_first", "new-work-first", "started work goes before new tasks")
 def _new_work_first(_original: Any, chosen: Any, *_rest: Any) -> Any:
     return chosen
 
 
-_skipped(urgency, "mark", "deadlines-wait", "a timer, a signal or a cancel overtakes children")
+skip_bug(urgency, "mark", "deadlines-wait", "a timer, a signal or a cancel overtakes children")
 
 
-@_around(
+@bug_in(
     urgency,
     "is_urgent",
     "parents-always-first",
     "the end of a child overtakes nobody",
     "crowded-trees",
 )
-def _parents_always_first(*_given: Any) -> bool:
+def _parents_always_first(*_args: Any) -> bool:
     return True
 
 
-@_around(precedence, "_has_turn", "started-work-unfair", "started work waits for its tenant's turn")
-def _started_work_unfair(*_given: Any) -> bool:
+@bug_in(precedence, "_has_turn", "started-work-unfair", "started work waits for its tenant's turn")
+def _started_work_unfair(*_args: Any) -> bool:
     return True
 
 
-@_around(steps, "wake", "sleepers-expire", "`ttl` does not apply to a task with steps")
+@bug_in(steps, "wake", "sleepers-expire", "`ttl` does not apply to a task with steps")
 def _sleepers_expire(original: Any, state: Any, task: Any) -> None:
     original(state, task)
     ttl_ms = task.spec.policy.ttl_ms
@@ -342,21 +346,21 @@ def _sleepers_expire(original: Any, state: Any, task: Any) -> None:
         transitions.expire(state, task)
 
 
-@_around(steps, "block", "sleepers-free-keys", "a blocked task holds its key")
+@bug_in(steps, "block", "sleepers-free-keys", "a blocked task holds its key")
 def _sleepers_free_keys(original: Any, state: Any, task: Any, until: Any) -> None:
     if task.has_key:
         transitions.release_key(state, task)
     original(state, task, until)
 
 
-@_handling(AddSteps, "losses-outlast-steps", "a step resets the count of lost workers")
+@handler_bug(AddSteps, "losses-outlast-steps", "a step resets the count of lost workers")
 def _losses_outlast_steps(original: Any, state: Any, command: AddSteps) -> Any:
     with ExitStack() as stack:
         replace(stack, suspects, "acquit", constant(None))
         return original(state, command)
 
 
-@_handling(PurgeQueue, "sleepers-purged", "a purge leaves tasks with steps alone")
+@handler_bug(PurgeQueue, "sleepers-purged", "a purge leaves tasks with steps alone")
 def _sleepers_purged(original: Any, state: Any, command: PurgeQueue) -> Any:
     for task in list(state.all_tasks()):
         if task.status is BLOCKED and task.spec.queue == command.queue and task.spec.has_steps:
@@ -364,7 +368,7 @@ def _sleepers_purged(original: Any, state: Any, command: PurgeQueue) -> Any:
     return original(state, command)
 
 
-@_around(notifications, "submit", "expiries-unreported", "every kind of end notifies")
+@bug_in(notifications, "submit", "expiries-unreported", "every kind of end notifies")
 def _expiries_unreported(original: Any, state: Any, task: Any, notify: Any) -> None:
     if task.status != "expired":
         original(state, task, notify)
@@ -377,28 +381,28 @@ def _deliveries_notify(stack: ExitStack) -> None:
 
 # Waking.
 
-_skipped(waking, "is_unexpected", "other-signals-ignored", "an unexpected signal wakes a workflow")
+skip_bug(waking, "is_unexpected", "other-signals-ignored", "an unexpected signal wakes a workflow")
 
 
-@_around(waking, "is_unexpected", "each-signal-wakes", "one name of a signal wakes only once")
-def _each_signal_wakes(_original: Any, _state: Any, task: Any, own: Steps, name: str) -> bool:
-    lists = {} if own.wait is None else own.wait.lists
-    return waking.is_wakeable(task) and own.next_signal(name) not in lists
+@bug_in(waking, "is_unexpected", "each-signal-wakes", "one name of a signal wakes only once")
+def _each_signal_wakes(_original: Any, _state: Any, task: Any, record: Steps, name: str) -> bool:
+    lists = {} if record.wait is None else record.wait.lists
+    return waking.is_wakeable(task) and record.next_signal(name) not in lists
 
 
-@_around(waking, "is_wakeable", "dependants-woken", "nothing wakes a task before its dependencies")
+@bug_in(waking, "is_wakeable", "dependants-woken", "nothing wakes a task before its dependencies")
 def _dependants_woken(_original: Any, task: Any) -> bool:
     return task.status is BLOCKED
 
 
-@_handling(Wake, "requests-wake-nothing", "a request wakes a blocked workflow")
+@handler_bug(Wake, "requests-wake-nothing", "a request wakes a blocked workflow")
 def _requests_wake_nothing(original: Any, state: Any, command: Wake) -> Any:
     with ExitStack() as stack:
         replace(stack, waking, "request", constant(None))
         return original(state, command)
 
 
-@_handling(ActOnTasks, "operations-wake-all", "an operation wakes only what its filter selects")
+@handler_bug(ActOnTasks, "operations-wake-all", "an operation wakes only what its filter selects")
 def _operations_wake_all(original: Any, state: Any, command: ActOnTasks) -> Any:
     if command.action is OperationKind.WAKE:
         command = dataclasses.replace(command, filter=command.filter._replace(queue=None))
@@ -407,17 +411,17 @@ def _operations_wake_all(original: Any, state: Any, command: ActOnTasks) -> Any:
 
 # Output across replays.
 
-_skipped(step_output, "pass_on", "replays-lose-output", "a task with steps keeps its output")
-_skipped(step_output, "_remove", "steps-emit-twice", "a step that runs again replaces its values")
-_skipped(step_output, "restarted", "restarts-lose-output", "a restart keeps all values")
-_skipped(step_output, "retried", "retries-keep-output", "a retry replaces the later values")
-_skipped(appending, "_forward", "output-not-forwarded", "a parent gets its child's output")
-_skipped(step_output, "_replace_copies", "children-emit-twice", "a child's new run replaces copies")
+skip_bug(step_output, "pass_on", "replays-lose-output", "a task with steps keeps its output")
+skip_bug(step_output, "_remove", "steps-emit-twice", "a step that runs again replaces its values")
+skip_bug(step_output, "restarted", "restarts-lose-output", "a restart keeps all values")
+skip_bug(step_output, "retried", "retries-keep-output", "a retry replaces the later values")
+skip_bug(appending, "_forward", "output-not-forwarded", "a parent gets its child's output")
+skip_bug(step_output, "_replace_copies", "children-emit-twice", "a child's new run replaces copies")
 
 
-@_around(forwarding, "receivers", "forwarded-only-once", "a parent forwards its children's output")
-def _forwarded_only_once(original: Any, *given: Any) -> Any:
-    return original(*given)[:1]
+@bug_in(forwarding, "receivers", "forwarded-only-once", "a parent forwards its children's output")
+def _forwarded_only_once(original: Any, *args: Any) -> Any:
+    return original(*args)[:1]
 
 
 @planted("replays-emit-twice", "a replay skips the handler's own values", profile=PROFILE)
@@ -425,12 +429,12 @@ def _replays_emit_twice(stack: ExitStack) -> None:
     replace(stack, step_output, "emitted", constant(0))
 
 
-@_around(step_output, "_is_outdated", "saved-steps-lose-output", "a saved step keeps its values")
-def _saved_steps_lose_output(original: Any, source: Source, *given: Any) -> Any:
-    return source.step is not None or original(source, *given)
+@bug_in(step_output, "_is_outdated", "saved-steps-lose-output", "a saved step keeps its values")
+def _saved_steps_lose_output(original: Any, source: Source, *args: Any) -> Any:
+    return source.step is not None or original(source, *args)
 
 
-@_around(Sources, "unchanged_since", "rewinds-too-short", "a reader discards all replaced values")
+@bug_in(Sources, "unchanged_since", "rewinds-too-short", "a reader discards all replaced values")
 def _rewinds_too_short(original: Any, sources: Sources, epoch: int) -> Any:
     return original(sources, epoch) + 1
 

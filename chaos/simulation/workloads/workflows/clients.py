@@ -52,8 +52,8 @@ _RETRYABLE = (TaskStatus.FAILED, TaskStatus.FAILED, TaskStatus.CANCELLED)
 class WorkflowUser(Client):
     """Submits, signals, wakes, cancels and retries workflows, each in a loop with random pauses."""
 
-    def __init__(self, *given: Any) -> None:
-        super().__init__(*given)
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
         self._count = 0
         self._signals: deque[Signal] = deque(maxlen=5)
 
@@ -68,7 +68,12 @@ class WorkflowUser(Client):
         if self.plan.knobs["has_trees"]:
             pauses |= {self._submit: 2.0, self._signal: 2.0, self._retry: 0.15, self._delete: 6.0}
         if self.plan.knobs["has_mending"]:
-            pauses |= {self._submit: 1.0, self._retry: 0.3, self._mend: 0.15, self._erase: 2.0}
+            pauses |= {
+                self._submit: 1.0,
+                self._retry: 0.3,
+                self._retry_children: 0.15,
+                self._erase: 2.0,
+            }
         await asyncio.gather(*(self._repeat(job, seconds) for job, seconds in pauses.items()))
 
     async def _repeat(self, job: Callable[[], Awaitable[None]], pause_seconds: float) -> None:
@@ -79,7 +84,7 @@ class WorkflowUser(Client):
     async def _submit(self) -> None:
         """Submit a few tasks, which may depend on each other and on an older task."""
         rng = self.rng
-        known = await self._some_task((None,))
+        earlier_ids = await self._some_task((None,))
         tasks: list[NewTask] = []
         for _ in range(rng.choice((1, 1, 2, 3))):
             task = new_workflow(
@@ -89,11 +94,11 @@ class WorkflowUser(Client):
                 limits=some_limits(rng),
                 holds_key=rng.random() < 0.1,
                 unique=rng.choice((*[None] * 4, *_UNIQUE)),
-                depends_on=tuple(each for each in known if rng.random() < 0.35),
+                depends_on=tuple(id_ for id_ in earlier_ids if rng.random() < 0.35),
                 runs_anyway=rng.random() < 0.5,
             )
             tasks.append(task)
-            known.append(task.id)
+            earlier_ids.append(task.id)
         await self._send(Submit(tuple(tasks)))
 
     async def _signal(self) -> None:
@@ -112,16 +117,16 @@ class WorkflowUser(Client):
         if not self.knows(WAKING_FROM):
             return
         if self.rng.random() < 0.2:
-            wanted = TaskFilter(TaskStatus.BLOCKED, self.rng.choice(QUEUES))
-            await self._send(ActOnTasks(self._new_name(), OperationKind.WAKE, wanted))
+            selection = TaskFilter(TaskStatus.BLOCKED, self.rng.choice(QUEUES))
+            await self._send(ActOnTasks(self._new_name(), OperationKind.WAKE, selection))
             return
         for task_id in await self._some_task(_UNFINISHED):
             await self._send(Wake(task_id))
 
     async def _cancel(self) -> None:
         # The children of steps that were just discarded may still be undoing their work.
-        recent = [each.asked for each in self.history.attempts[-100:]]
-        discarding = [each for each in recent if isinstance(each, Restart | Retry)]
+        recent = [attempt.asked for attempt in self.history.attempts[-100:]]
+        discarding = [sent for sent in recent if isinstance(sent, Restart | Retry)]
         if discarding and self.rng.random() < 0.3:
             await self._send(Cancel(self.rng.choice(discarding).task_id, force=True))
             return
@@ -142,7 +147,7 @@ class WorkflowUser(Client):
                 retry = await self._with_choices(retry)
             await self._send(retry)
 
-    async def _go_forward(self) -> None:
+    async def _resume_forward(self) -> None:
         if not self.knows(FORWARD_RESUME_FROM):
             return
         for task_id in await self._some_root():
@@ -161,7 +166,7 @@ class WorkflowUser(Client):
             retry = replace(retry, visible=self.rng.choice((None, None, QUEUES[:1])))
         return replace(retry, anew=tuple(anew), keeps_keys=keeps_keys)
 
-    async def _mend(self) -> None:
+    async def _retry_children(self) -> None:
         """Retry a task that is usually a child, or many failed tasks."""
         if not self.knows(CHILD_RETRIES_FROM):
             return
@@ -169,7 +174,7 @@ class WorkflowUser(Client):
         if self.rng.random() < 0.2:
             await self._send(self._bulk_retry())
         if self.rng.random() < 0.3:
-            await self._go_forward()
+            await self._resume_forward()
         for task_id in await self._some_task(_RETRYABLE):
             await self._send(await self._with_choices(Retry(task_id, may_be_alone=is_alone)))
 
@@ -178,8 +183,8 @@ class WorkflowUser(Client):
         kind = self.rng.choice(_BULK_RETRIES)
         if kind is OperationKind.RETRY_DEAD:
             return RetryDead(self._new_name(), keeps_keys=keeps_keys)
-        wanted = TaskFilter(TaskStatus.FAILED)
-        return ActOnTasks(self._new_name(), kind, wanted, keeps_keys=keeps_keys)
+        selection = TaskFilter(TaskStatus.FAILED)
+        return ActOnTasks(self._new_name(), kind, selection, keeps_keys=keeps_keys)
 
     async def _erase(self) -> None:
         if self.knows(CHILD_RETRIES_FROM) and (tenant := self.rng.choice(TENANTS)):
@@ -191,15 +196,15 @@ class WorkflowUser(Client):
 
     async def _some_task(self, statuses: tuple[TaskStatus | None, ...]) -> list[str]:
         """A list with the id of one workflow that has one of the *statuses*, or an empty list."""
-        wanted = TaskFilter(status=self.rng.choice(statuses), type=WORKFLOW)
-        page = (await self.read(ListTasks(wanted, limit=10), kind=RequestKind.STALE)).value
+        selection = TaskFilter(status=self.rng.choice(statuses), type=WORKFLOW)
+        page = (await self.read(ListTasks(selection, limit=10), kind=RequestKind.STALE)).value
         return [self.rng.choice(page.tasks).id] if page is not None and page.tasks else []
 
     async def _some_root(self) -> list[str]:
         """Like `_some_task`, for a retryable task that is no child."""
-        wanted = TaskFilter(status=self.rng.choice(_RETRYABLE), type=WORKFLOW)
-        page = (await self.read(ListTasks(wanted, limit=30), kind=RequestKind.STALE)).value
-        roots = [] if page is None else [each.id for each in page.tasks if not each.spec.is_child]
+        selection = TaskFilter(status=self.rng.choice(_RETRYABLE), type=WORKFLOW)
+        page = (await self.read(ListTasks(selection, limit=30), kind=RequestKind.STALE)).value
+        roots = [] if page is None else [task.id for task in page.tasks if not task.spec.is_child]
         return [self.rng.choice(roots)] if roots else []
 
     async def _send(self, command: Command[Any]) -> None:

@@ -21,50 +21,52 @@ from quorate.cluster.state_machine.workflows.commands import AddSteps
 
 PROFILE = "mending"
 
-_around = partial(workflows._around, profile=PROFILE)
-_overridden = partial(workflows._overridden, profile=PROFILE)
-_skipped = partial(workflows._skipped, profile=PROFILE)
+bug_in = partial(workflows.bug_in, profile=PROFILE)
+field_bug = partial(workflows.field_bug, profile=PROFILE)
+skip_bug = partial(workflows.skip_bug, profile=PROFILE)
 
-_skipped(reopening, "tell", "failures-stay-known", "a parent learns that its child is retried")
-_skipped(reopening, "detach", "lone-children-resumed", "a child that ran alone stays alone")
-_skipped(erased_children, "note", "erased-children-return", "no retry revives an erased child")
-_skipped(step_retries, "warn_of_kept_key", "keys-shared-silently", "a key with other inputs warns")
-_overridden(AddSteps, "stops-come-early", "a stop waits for further children", has_more=False)
-_overridden(Retry, "children-always-alone", "a child runs alone on request", may_be_alone=True)
-_overridden(Retry, "hidden-children-resumed", "a retry keeps to its token's queues", visible=None)
-_overridden(ActOnTasks, "filters-renew-keys", "a retry by filters can keep keys", keeps_keys=False)
-_overridden(AddSteps, "child-ids-random", "a child gets the proposed id", proposed_ids=())
-_skipped(compensations, "against_forward", "undone-goes-forward", "what was undone starts over")
-
-
-@_around(step_retries, "_counted_children", "child-ids-reused", "a new child has a new id")
-def _child_ids_reused(original: Any, state: Any, task: Any, own: Any, lost: Any) -> list[str]:
-    return [name for name in original(state, task, own, lost) if name in (own.resumable or ())]
+skip_bug(reopening, "tell", "failures-stay-known", "a parent learns that its child is retried")
+skip_bug(reopening, "detach", "lone-children-resumed", "a child that ran alone stays alone")
+skip_bug(erased_children, "note", "erased-children-return", "no retry revives an erased child")
+skip_bug(step_retries, "warn_of_kept_key", "keys-shared-silently", "a key with other inputs warns")
+field_bug(AddSteps, "stops-come-early", "a stop waits for further children", has_more=False)
+field_bug(Retry, "children-always-alone", "a child runs alone on request", may_be_alone=True)
+field_bug(Retry, "hidden-children-resumed", "a retry keeps to its token's queues", visible=None)
+field_bug(ActOnTasks, "filters-renew-keys", "a retry by filters can keep keys", keeps_keys=False)
+field_bug(AddSteps, "child-ids-random", "a child gets the proposed id", proposed_ids=())
+skip_bug(compensations, "against_forward", "undone-goes-forward", "what was undone starts over")
 
 
-@_around(child_retries, "_reaction", "reactions-ignored", "a handled failure stays")
+@bug_in(step_retries, "_counted_children", "child-ids-reused", "a new child has a new id")
+def _child_ids_reused(original: Any, state: Any, task: Any, record: Any, lost: Any) -> list[str]:
+    return [
+        name for name in original(state, task, record, lost) if name in (record.resumable or ())
+    ]
+
+
+@bug_in(child_retries, "_reaction", "reactions-ignored", "a handled failure stays")
 def _reactions_ignored(original: Any, state: Any, relatives: Any, parent: Any, child: Any) -> Any:
-    own = steps.of(state, parent)
-    horizon = own.horizon
-    own.horizon = 0
+    record = steps.of(state, parent)
+    horizon = record.horizon
+    record.horizon = 0
     obstacle = original(state, relatives, parent, child)
-    own.horizon = horizon
+    record.horizon = horizon
     return obstacle
 
 
-@_around(
+@bug_in(
     child_retries, "_cancelled_in", "abandoned-siblings-ignored", "they need the parent's retry"
 )
-def _abandoned_siblings_ignored(original: Any, own: Any) -> Any:
-    return original(own)._replace(last_child=0)
+def _abandoned_siblings_ignored(original: Any, record: Any) -> Any:
+    return original(record)._replace(last_child=0)
 
 
-@_around(resuming, "siblings", "stops-hold-siblings", "a stop keeps no sibling from resuming")
-def _stops_hold_siblings(*_given: Any) -> dict[str, None]:
+@bug_in(resuming, "siblings", "stops-hold-siblings", "a stop keeps no sibling from resuming")
+def _stops_hold_siblings(*_args: Any) -> dict[str, None]:
     return {}
 
 
-@_around(step_retries, "_may_have_had_effect", "kept-keys-untraced", "a kept key leaves a trace")
-def _kept_keys_untraced(original: Any, state: Any, task: Any, own: Any, step: Any) -> bool:
+@bug_in(step_retries, "_may_have_had_effect", "kept-keys-untraced", "a kept key leaves a trace")
+def _kept_keys_untraced(original: Any, state: Any, task: Any, record: Any, step: Any) -> bool:
     has_raised = step_retries.needs_new_key(task, step, keeps_keys=False)
-    return not has_raised and original(state, task, own, step)
+    return not has_raised and original(state, task, record, step)

@@ -86,14 +86,14 @@ class StepWorker(Worker):
 
     runs_steps = True
 
-    def __init__(self, *given: Any) -> None:
-        super().__init__(*given)
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
         self.slots = self.rng.choice((1, 2, 6))
         self.copies: dict[str, _Copy] = {}  # Of the tasks that it has suspended.
 
-    def new_run(self, lease: Lease) -> Run:
+    def new_run(self, lease: Lease) -> WorkflowRun:
         """The run that replays the workflow of *lease*."""
-        return Run(self, lease)
+        return WorkflowRun(self, lease)
 
     async def _pause(self) -> None:
         await self.rest(self.plan.pause_seconds / 2)
@@ -115,7 +115,7 @@ class StepWorker(Worker):
             await self.new_run(lease).replay()
 
 
-class Run:
+class WorkflowRun:
     """One run of a workflow's handler, from the top, by the first version of replays."""
 
     def __init__(self, worker: StepWorker, lease: Lease) -> None:
@@ -198,21 +198,21 @@ class Run:
             await self._end(lambda _tag: Release(*self._run))
         missing = {name: kind for name, kind in kinds.items() if name not in self._copy.steps}
         children = [name for name, kind in missing.items() if kind == "child"]
-        news = [NewStep(name, task=number) for number, name in enumerate(children)]
+        new_steps = [NewStep(name, task=number) for number, name in enumerate(children)]
         for name, kind in missing.items():
             length_ms = self._rng.choice(SLEEPS_MS)
             if kind == "sleep":
-                news.append(NewStep(name, sleep_ms=length_ms))
+                new_steps.append(NewStep(name, sleep_ms=length_ms))
             elif kind == "date":
                 now_ms = EPOCH_MS + self._worker.world.real_ms
-                news.append(NewStep(name, until_ms=now_ms + length_ms))
+                new_steps.append(NewStep(name, until_ms=now_ms + length_ms))
         continues = len(missing) < len(kinds)
         due = list(filter(self._must_call, kinds))
-        if news:
-            await self._add(news, continues=continues)
+        if new_steps:
+            await self._add(new_steps, continues=continues)
         if called := [name for name in due if kinds[name] == "function"]:
-            await self._call_all(called, continues=continues or bool(news))
-        if (news or called) and self._is_deadly:
+            await self._call_all(called, continues=continues or bool(new_steps))
+        if (new_steps or called) and self._is_deadly:
             raise Killed
 
     @property
@@ -258,15 +258,17 @@ class Run:
             return
         offset = self._sent
         self._sent += len(names)
-        labels = [f"{self._lease.token}/{each}" for each in range(offset, self._sent)]
+        labels = [f"{self._lease.token}/{number}" for number in range(offset, self._sent)]
         values = tuple(map(self._worker.body, labels))
         batch = Emit(*self._run, offset, values, steps=tuple(names) if any(names) else ())
         await self._send(lambda _tag: batch)
 
-    async def _add(self, news: list[NewStep], *, continues: bool = False) -> None:
-        await self._add_batch(news, continues=continues, has_more=False)
+    async def _add(self, new_steps: list[NewStep], *, continues: bool = False) -> None:
+        await self._add_batch(new_steps, continues=continues, has_more=False)
 
-    async def _add_batch(self, news: list[NewStep], *, continues: bool, has_more: bool) -> None:
+    async def _add_batch(
+        self, new_steps: list[NewStep], *, continues: bool, has_more: bool
+    ) -> None:
         depth, cursor = self._program.depth + 1, self._copy.cursor
         children = [
             new_workflow(
@@ -276,7 +278,7 @@ class Run:
                 seed=self._seed_of(new.name),
                 limits=some_limits(self._rng),
             )
-            for new in news
+            for new in new_steps
             if new.task is not None
         ]
         if self._program.forwards and self._worker.knows(FORWARDING_FROM):
@@ -287,18 +289,18 @@ class Run:
             tasks = tuple(child._replace(id=f"{tag}.{n}") for n, child in enumerate(children))
             return AddSteps(
                 *self._run,
-                tuple(news),
+                tuple(new_steps),
                 tasks,
                 cursor=cursor,
                 continues=continues,
                 has_more=has_more,
-                proposed_ids=self._proposed_ids(news),
+                proposed_ids=self._proposed_ids(new_steps),
             )
 
         await self._send(command)
-        await self._read_on()
+        await self._read_steps()
 
-    def _proposed_ids(self, _news: list[NewStep]) -> tuple[str, ...]:
+    def _proposed_ids(self, _new_steps: list[NewStep]) -> tuple[str, ...]:
         return ()
 
     def _seed_of(self, _name: str) -> int | None:
@@ -314,21 +316,21 @@ class Run:
             kept.take(page)
         else:
             self._copy.cursor = StepCursor(page.next.epoch, 0)
-            await self._read_on(from_start=True)
+            await self._read_steps(from_start=True)
         if page.more:
-            await self._read_on()
+            await self._read_steps()
 
-    async def _read_on(self, *, from_start: bool = False) -> None:
-        known, limit = self._copy.cursor, self._rng.choice((2, 100))
-        query = GetSteps(self._lease.task_id, None if from_start else known, limit)
+    async def _read_steps(self, *, from_start: bool = False) -> None:
+        cursor, limit = self._copy.cursor, self._rng.choice((2, 100))
+        query = GetSteps(self._lease.task_id, None if from_start else cursor, limit)
         page = (await self._worker.read(query, kind=RequestKind.STALE)).value
-        if page is None or (known is not None and page.next.epoch != known.epoch):
+        if page is None or (cursor is not None and page.next.epoch != cursor.epoch):
             raise RunEnded
-        if known is None and (page.restarts or page.discarded):
+        if cursor is None and (page.restarts or page.discarded):
             raise RunEnded  # The lease is lost, and the steps belong to a later run.
         self._copy.take(page)
         if page.more:
-            await self._read_on()
+            await self._read_steps()
 
     async def _suspend(self, until: tuple[tuple[str, ...], ...]) -> NoReturn:
         cursor = self._rng.choice((None, self._copy.cursor))

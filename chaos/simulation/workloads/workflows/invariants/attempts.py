@@ -26,7 +26,7 @@ from quorate.cluster.state_machine.workflows.commands import (
 
 _COUNTED = "each failed attempt of a function counts once"
 _SURVIVES = "a function fails its step, and not its task"
-_NEWS = "no backoff of a function delays the other steps"
+_NO_DELAY = "no backoff of a function delays the other steps"
 
 
 class AttemptPromises:
@@ -45,18 +45,20 @@ class AttemptPromises:
         """Check one change."""
         command = change.accepted
         for event in change.events:
-            yield from self._event(change, event)
+            yield from self._check_event(change, event)
         if isinstance(change.command, AddSteps) and not isinstance(change.reply, Refused):
-            yield from self._added(change.command, change)
+            yield from self._check_added(change.command, change)
         elif isinstance(command, Fail) and command.step is not None:
-            yield from self._blamed(command, command.step, change)
+            yield from self._check_failure(command, command.step, change)
         elif isinstance(command, Suspend | Restart):
             self._unexplained.discard(command.task_id)
         yield from self._check_backoffs(change)
         if change.is_settled:
-            yield from ((_NEWS, task_id) for task_id, is_due in self._retrying.items() if is_due)
+            yield from (
+                (_NO_DELAY, task_id) for task_id, is_due in self._retrying.items() if is_due
+            )
 
-    def _event(self, change: Change, event: Event) -> Iterator[Finding]:
+    def _check_event(self, change: Change, event: Event) -> Iterator[Finding]:
         task_id, command = event.task_id or "", change.accepted
         old, new = change.before.get(task_id), change.after.get(task_id)
         if new is None or event.status != RETRYING:
@@ -72,7 +74,7 @@ class AttemptPromises:
             return
         begun = self._begun[event.lease_token]
         if event.error == "timeout" or (isinstance(command, Fail) and command.has_crashed):
-            yield from _cut_off(old, new, begun)
+            yield from _check_cut_off(old, new, begun)
             if begun:
                 self._retrying[task_id] = event.lease_token in self._missed
             else:
@@ -82,27 +84,27 @@ class AttemptPromises:
         if begun and event.kind == "failed":
             yield _SURVIVES, f"{task_id} failed in {list(begun)}: {event.error}"
 
-    def _added(self, command: AddSteps, change: Change) -> Iterator[Finding]:
+    def _check_added(self, command: AddSteps, change: Change) -> Iterator[Finding]:
         old, new = change.before[command.task_id], change.after[command.task_id]
         begun = self._begun[command.lease_token]
-        for given in change.stored:
-            step, now = old.steps.get(given.name), new.steps[given.name]
-            attempt, what = given.attempt, f"{old.id}: after {given}, {step} became {now}"
+        for sent in change.stored:
+            step, now = old.steps.get(sent.name), new.steps[sent.name]
+            attempt, what = sent.attempt, f"{old.id}: after {sent}, {step} became {now}"
             if attempt is None:
-                begun.pop(given.name, None)
-                is_saved = (now.result, now.error) == (given.result, given.error)
-                if given.name in old.functions() and not (is_saved and now.position):
+                begun.pop(sent.name, None)
+                is_saved = (now.result, now.error) == (sent.result, sent.error)
+                if sent.name in old.functions() and not (is_saved and now.position):
                     yield "an outcome ends an open function", what
                 continue
-            failed = self._unsaved(old, given, attempt) if step is None else step.failed_attempts
-            if step is None or (old.needs_worker(given.name) and attempt.number > failed):
-                if given.error is not None:
-                    begun.pop(given.name, None)
+            failed = self._unsaved(old, sent, attempt) if step is None else step.failed_attempts
+            if step is None or (old.needs_worker(sent.name) and attempt.number > failed):
+                if sent.error is not None:
+                    begun.pop(sent.name, None)
                     failed = attempt.number - (not attempt.counts)
                     if (now.until_ms or 0) - change.date_ms not in _delays(old, attempt):
                         yield "a function has its own backoff", what
-                elif given.name not in begun:
-                    begun[given.name] = attempt
+                elif sent.name not in begun:
+                    begun[sent.name] = attempt
                     self._missed.discard(command.lease_token)
             elif bool(now.until_ms) != bool(step.until_ms):
                 yield _COUNTED, what
@@ -111,12 +113,12 @@ class AttemptPromises:
         if change.adds_steps:
             self._unexplained.discard(old.id)
 
-    def _unsaved(self, task: TaskCopy, given: NewStep, attempt: NewAttempt) -> int:
+    def _unsaved(self, task: TaskCopy, sent: NewStep, attempt: NewAttempt) -> int:
         """How many attempts of a new function count as cut off. It always keeps one."""
-        may_have_run = task.id in self._unexplained and not given.compensates
+        may_have_run = task.id in self._unexplained and not sent.compensates
         return int(may_have_run and _attempts_max(task, attempt) > 1)
 
-    def _blamed(self, command: Fail, name: str, change: Change) -> Iterator[Finding]:
+    def _check_failure(self, command: Fail, name: str, change: Change) -> Iterator[Finding]:
         old, new = change.before[command.task_id], change.after[command.task_id]
         step, what = new.steps[name], f"{old.id} is {new.status} after {command}"
         if new.status is not RETRYING or new.attempts >= new.spec.policy.max_attempts:
@@ -138,14 +140,14 @@ class AttemptPromises:
             steps = task.functions().values()
             if steps and task.status.is_final:
                 yield "the functions of a task end with it", task.id
-            if ends := {each.name: each.until_ms - offset_ms for each in steps if each.until_ms}:
+            if ends := {step.name: step.until_ms - offset_ms for step in steps if step.until_ms}:
                 self._backoffs[task.id] = ends
         for task_id, ends in self._backoffs.items():
             if change.is_settled and min(ends.values()) <= change.wall_ms:
                 yield "a backoff ends on time", f"{task_id}: {ends}"
 
 
-def _cut_off(old: TaskCopy, new: TaskCopy, begun: dict[str, NewAttempt]) -> Iterator[Finding]:
+def _check_cut_off(old: TaskCopy, new: TaskCopy, begun: dict[str, NewAttempt]) -> Iterator[Finding]:
     for name, step in old.functions().items():
         now = new.steps[name]
         failed = step.failed_attempts + (name in begun)

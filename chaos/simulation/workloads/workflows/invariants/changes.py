@@ -130,16 +130,14 @@ class Change(NamedTuple):
     @property
     def stored(self) -> Sequence[NewStep]:
         """The steps of a worker's command that the cluster must have stored."""
-        given = self.command.steps if isinstance(self.command, AddSteps) else ()
+        sent = self.command.steps if isinstance(self.command, AddSteps) else ()
         if isinstance(self.command, AddSteps) and self.command.has_more:
             task = self.after[self.command.task_id]
-            return [
-                new for new in given if new.name in task.steps or new.name not in task.resumable
-            ]
+            return [new for new in sent if new.name in task.steps or new.name not in task.resumable]
         if not self.is_stop:
-            return given
+            return sent
         return [
-            new for new in given if new.cancel or new.result or new.error or self._is_sibling(new)
+            new for new in sent if new.cancel or new.result or new.error or self._is_sibling(new)
         ]
 
     def _is_sibling(self, new: NewStep) -> bool:
@@ -167,7 +165,7 @@ class Change(NamedTuple):
             return False
         old, new = self.before[command.task_id], self.after[command.task_id]
         is_over = new.is_stopped or (new.lease_token != old.lease_token and not new.status.is_final)
-        return is_over and any(each.name in old.resumable for each in command.steps)
+        return is_over and any(step.name in old.resumable for step in command.steps)
 
     @property
     def receivers(self) -> list[str | None]:
@@ -284,17 +282,17 @@ class _Replay:
         if task is None:
             return None
         run = task.run or _NO_RUN
-        own = run.steps or Steps(0)
+        steps = run.steps or Steps(0)
         page = None if run.steps is None else self._machine.answer(GetSteps(task_id))
         view = self._machine.answer(GetTask(task_id))
         assert view is not None, "the task exists"
         has_late_token = run.late_token and self._machine.version >= 9
         lasting = frozenset(
             step.name
-            for step in own.by_name.values()
+            for step in steps.by_name.values()
             if step.stake == ERASED
             or step.fate == DETACHED
-            or (own.is_resume and step.fate == WITHDRAWN)
+            or (steps.is_resume and step.fate == WITHDRAWN)
         )
         return TaskCopy(
             id=task_id,
@@ -318,14 +316,14 @@ class _Replay:
             discarded={} if page is None else dict(page.discarded),
             seen=None if page is None else page.seen,
             blocked_on=view.blocked_on,
-            resumable=frozenset(own.resumable or ()),
-            uncertain=frozenset(step.name for step in own.by_name.values() if step.is_uncertain),
-            keeps_keys=own.keeps_keys,
+            resumable=frozenset(steps.resumable or ()),
+            uncertain=frozenset(step.name for step in steps.by_name.values() if step.is_uncertain),
+            keeps_keys=steps.keeps_keys,
             is_stopped=task.status is TaskStatus.FAILED and (run.error or "").startswith(STOPPED),
             code_version=run.code_version,
-            was_cut_off=bool(run.losses or own.was_cut_off or has_late_token),
+            was_cut_off=bool(run.losses or steps.was_cut_off or has_late_token),
             doubts_code=run.other_code_was_cut_off,
-            is_alone=own.is_alone,
+            is_alone=steps.is_alone,
             lasting=lasting,
         )
 

@@ -46,8 +46,8 @@ class FamilyPromises:
     def _check_key(self, event: Event, task: TaskCopy) -> Iterator[Finding]:
         if event.kind == "submitted" and task.extras.parent is not None:
             parent = self._tasks[task.extras.parent]
-            own = {(parent.spec.queue, parent.extras.key): parent.id}
-            self._keys[task.id] = self._keys.get(parent.id, {}) | own
+            parent_key = {(parent.spec.queue, parent.extras.key): parent.id}
+            self._keys[task.id] = self._keys.get(parent.id, {}) | parent_key
         elif event.kind in ("completed", "failed", "cancelled", "expired", "removed"):
             self._keys.pop(task.id, None)
         elif event.kind == "leased" and task.extras.key is not None:

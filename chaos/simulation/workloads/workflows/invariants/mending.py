@@ -51,9 +51,9 @@ class MendingPromises:
         for task_id, new in change.after.items():
             yield from self._check_keys(change.before.get(task_id, new), new)
             if change.is_retried(task_id):
-                yield from self._retried(change, new)
+                yield from self._check_retry(change, new)
             if names := change.reopened(task_id):
-                yield from self._reopened(change.before[task_id], new, names)
+                yield from self._check_reopened(change.before[task_id], new, names)
             if new.status.is_final:
                 self._abandoned.update(new.awaited_tasks().values())
             for name in new.awaited_tasks():
@@ -61,15 +61,15 @@ class MendingPromises:
                     yield rule, f"{name} of {task_id}"
 
     def _check_keys(self, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
-        for name in [each for each in new.steps if each not in old.steps]:
+        for name in [key for key in new.steps if key not in old.steps]:
             if lost := old.steps.get(name.removeprefix(BEGUN_PREFIX)):
                 is_uncertain = lost.name in old.uncertain
                 self._inputs[new.id, lost.name] = lost.inputs if is_uncertain else None
             elif BEGUN_PREFIX + name in old.steps and new.steps[name].inputs:
                 before = self._inputs.pop((new.id, name), None)
-                is_told = any(f"{name!r} has the step_key" in each for each in new.warnings)
-                has_room = len(new.warnings) < WARNINGS_MAX
-                if before not in (None, new.steps[name].inputs) and has_room and not is_told:
+                is_warned = any(f"{name!r} has the step_key" in text for text in new.warnings)
+                can_warn = len(new.warnings) < WARNINGS_MAX
+                if before not in (None, new.steps[name].inputs) and can_warn and not is_warned:
                     yield "a kept key with other inputs gives a warning", f"{name} of {new.id}"
 
     def _close(self, child: TaskCopy, rule: str) -> None:
@@ -81,7 +81,7 @@ class MendingPromises:
     def _forget(self, task_id: str | None) -> None:
         self._closed = {step: rule for step, rule in self._closed.items() if step[0] != task_id}
 
-    def _retried(self, change: Change, task: TaskCopy) -> Iterator[Finding]:
+    def _check_retry(self, change: Change, task: TaskCopy) -> Iterator[Finding]:
         command = change.command
         self._abandoned.discard(task.id)
         self._visible[task.id] = command.visible if isinstance(command, Retry) else None
@@ -99,7 +99,7 @@ class MendingPromises:
         if task.is_alone:
             self._close(task, "a parent never learns of a child that ran alone")
 
-    def _reopened(self, old: TaskCopy, new: TaskCopy, names: list[str]) -> Iterator[Finding]:
+    def _check_reopened(self, old: TaskCopy, new: TaskCopy, names: list[str]) -> Iterator[Finding]:
         if new.status is PROCESSING and new.lease_token == old.lease_token:
             yield "no run goes on with a failure that was taken back", new.id
         is_revived = (old.status, new.status) == (FAILED, BLOCKED)

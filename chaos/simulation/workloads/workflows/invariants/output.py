@@ -62,12 +62,12 @@ class OutputPromises:
     def _receive(self, change: Change, command: Emit) -> None:
         task = change.after[command.task_id]
         names = command.steps or (None,) * len(command.values)
-        known = self._received[command.lease_token] - command.offset
-        new = list(zip(command.values, names, strict=True))[known:]
+        known_count = self._received[command.lease_token] - command.offset
+        new = list(zip(command.values, names, strict=True))[known_count:]
         self._received[command.lease_token] += len(new)
         self._values[task.id] += [_Value(content, step, _positions(task)) for content, step in new]
         for parent, step in _receivers(change, task):
-            self._values[parent] += [_Value(each, step, set(), is_copy=True) for each, _ in new]
+            self._values[parent] += [_Value(data, step, set(), is_copy=True) for data, _ in new]
 
     def _follow(self, change: Change, task: TaskCopy) -> None:
         values = self._values[task.id]
@@ -85,8 +85,8 @@ class OutputPromises:
         }
         unsettled = (value for value in values if not value.is_settled)
         replaced = {value.content for value in unsettled if value.step in anew}
-        for each in (task.id, *(parent for parent, _ in _receivers(change, task))):
-            for value in self._values[each]:
+        for task_id in (task.id, *(parent for parent, _ in _receivers(change, task))):
+            for value in self._values[task_id]:
                 value.is_replaced |= value.content in replaced
         if "leased" in kinds:
             lost = {value.content for value in values if not value.stays(task)}
@@ -104,9 +104,9 @@ class OutputPromises:
         steps = [value.step for value in values]
         if ([source.step for source in page.sources] or [None] * len(values)) != steps:
             yield "each value names its step", f"{task.id} has {page.sources} instead of {steps}"
-        own = sum(value.step is None and not value.is_settled for value in values)
-        if page.sources and task.emitted not in (None, own):
-            what = f"{task.id} skips {task.emitted} instead of {own}"
+        by_handler = sum(value.step is None and not value.is_settled for value in values)
+        if page.sources and task.emitted not in (None, by_handler):
+            what = f"{task.id} skips {task.emitted} instead of {by_handler}"
             yield "a replay skips the handler's own values that are stored", what
         if not task.lease_token:
             return

@@ -43,7 +43,7 @@ class ReplayPromises:
         if isinstance(command, Register):
             self._versions |= Counter({command.worker_id: command.replay})
         elif isinstance(command, AddSteps) and not isinstance(change.reply, Refused):
-            yield from self._added(command, change)
+            yield from self._check_added(command, change)
         yield from self._check_versions(change)
         for task_id, old in change.before.items():
             new = change.after.get(task_id)
@@ -51,15 +51,15 @@ class ReplayPromises:
                 continue  # `steps.py` checks this.
             if new and change.is_retried(task_id):
                 start = command.from_step if isinstance(command, Retry) else None
-                yield from _retried(old, new, old.start_of_retry(start))
+                yield from _check_retry(old, new, old.start_of_retry(start))
                 if change.version >= UNSEEN_ENDS_FROM and start is None:
-                    yield from _unseen_ends(old, new)
+                    yield from _check_unseen_ends(old, new)
             elif new and CANCEL in new.steps.keys() - old.steps.keys() and not new.status.is_final:
-                yield from _cancelled(old, new, is_by_timer=command is None)
+                yield from _check_cancellation(old, new, is_by_timer=command is None)
         if isinstance(done := change.accepted, Suspend):
             seen = change.after[done.task_id].seen
-            known = (change.before[done.task_id].seen, done.seen)
-            if seen != max((each for each in known if each is not None), default=None):
+            marks = (change.before[done.task_id].seen, done.seen)
+            if seen != max((mark for mark in marks if mark is not None), default=None):
                 yield "a task keeps what its handler has seen", f"{seen} after {done}"
 
     def _check_versions(self, change: Change) -> Iterator[Finding]:
@@ -67,7 +67,9 @@ class ReplayPromises:
         if isinstance(command, AddSteps | Suspend | Restart):
             old, new = change.before[command.task_id].spec, change.after[command.task_id].spec
             if isinstance(command, Restart):
-                ended = (each for each in change.events if each.lease_token == command.lease_token)
+                ended = (
+                    event for event in change.events if event.lease_token == command.lease_token
+                )
                 # After an upgrade, a worker may use a version before it has registered with it.
                 expected = max(old.replay, self._versions[next(ended).worker_id])
             else:
@@ -79,23 +81,23 @@ class ReplayPromises:
             if task and task.spec.replay > max(FIRST_REPLAY, self._versions[event.worker_id]):
                 yield "a workflow needs a worker with its version of replays", f"{event}"
 
-    def _added(self, command: AddSteps, change: Change) -> Iterator[Finding]:
+    def _check_added(self, command: AddSteps, change: Change) -> Iterator[Finding]:
         old, new = change.before[command.task_id], change.after[command.task_id]
-        of_keys = [each for each in new.warnings if "has the step_key" in each]  # See `mending.py`.
+        of_keys = [text for text in new.warnings if "has the step_key" in text]  # See `mending.py`.
         expected = tuple(dict.fromkeys((*old.warnings, *of_keys, *command.warnings)))
         is_noted = change.is_stop or any("runs in its place" in text for text in new.warnings[-1:])
         kept = new.warnings[: len(expected)] if is_noted else new.warnings
         if kept != expected[:WARNINGS_MAX] and not (self._has_quota and kept == old.warnings):
             yield "a task keeps each warning once", f"{old.id} has {new.warnings}"
-        for given in (each for each in change.stored if each.name not in old.steps):
-            step = new.steps[given.name]
-            if (step.inputs, step.compensates) != (given.inputs, given.compensates):
+        for sent in (item for item in change.stored if item.name not in old.steps):
+            step = new.steps[sent.name]
+            if (step.inputs, step.compensates) != (sent.inputs, sent.compensates):
                 yield "an accepted step is stored", f"{old.id}: {step}"
-            if given.compensates and not given.cancel and step.status is StepStatus.CANCELLED:
+            if sent.compensates and not sent.cancel and step.status is StepStatus.CANCELLED:
                 yield _SPARED, f"{step.name} of {old.id}"
 
 
-def _cancelled(old: TaskCopy, new: TaskCopy, *, is_by_timer: bool) -> Iterator[Finding]:
+def _check_cancellation(old: TaskCopy, new: TaskCopy, *, is_by_timer: bool) -> Iterator[Finding]:
     """Check which steps a cancellation ends. A timer may have changed a backoff just before."""
     for name, step in old.steps.items():
         if step.status is not OPEN or step.task_id or (is_by_timer and not step.compensates):
@@ -105,20 +107,20 @@ def _cancelled(old: TaskCopy, new: TaskCopy, *, is_by_timer: bool) -> Iterator[F
             yield _SPARED if goes_on else "a cancellation ends backoffs", f"{name} of {old.id}"
 
 
-def _unseen_ends(old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
+def _check_unseen_ends(old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
     """Check that a retry does not mark a step as seen that ended after all discarded work."""
-    last = next((each for each in old.steps.values() if each.position == new.seen), None)
+    last = next((step for step in old.steps.values() if step.position == new.seen), None)
     if last is None or new.seen == old.seen:
         return
-    lost = [each for name, each in old.steps.items() if name not in new.steps]
-    failures = [each for each in lost if each.status is StepStatus.FAILED or each.name == CANCEL]
+    lost = [step for name, step in old.steps.items() if name not in new.steps]
+    failures = [step for step in lost if step.status is StepStatus.FAILED or step.name == CANCEL]
     times = [step.created_at_ms for step in lost] + [step.finished_at_ms or 0 for step in failures]
-    is_later = failures and all((each.position or 0) < (new.seen or 0) for each in failures)
+    is_later = failures and all((step.position or 0) < (new.seen or 0) for step in failures)
     if is_later and (last.finished_at_ms or 0) > max(times):
         yield "a retry counts no later end as seen", f"{old.id}: {last}"
 
 
-def _retried(old: TaskCopy, new: TaskCopy, start: StepView | None) -> Iterator[Finding]:
+def _check_retry(old: TaskCopy, new: TaskCopy, start: StepView | None) -> Iterator[Finding]:
     is_first = old.spec.replay == FIRST_REPLAY
     renewed = Counter(new.discarded) - Counter(old.discarded)
     for name, step in old.steps.items():

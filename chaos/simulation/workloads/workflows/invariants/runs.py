@@ -35,7 +35,7 @@ class RunPromises:
         self._forced: set[str] = set()  # The tasks that may end without a compensation.
         self._stepped_ms: dict[int | None, int] = {}  # From when each lease's timeout counts.
         # The tasks that must be cancelled soon, with the rule and the index from which it applies.
-        self._doomed: dict[tuple[str, str], int] = {}
+        self._must_cancel: dict[tuple[str, str], int] = {}
         self._deletions: set[tuple[str | None, tuple[str, ...]]] = (
             set()
         )  # Filter's and token's queues.
@@ -45,19 +45,19 @@ class RunPromises:
         """Check one change."""
         self._note_hidden(change)
         self._note_orphans(change)
-        yield from self._command(change)
+        yield from self._check_command(change)
         for task_id in change.before:
             del self._tasks[task_id]
         self._tasks.update(change.after)
         for event in change.events:
             if task := change.after.get(event.task_id or ""):
-                yield from self._event(change, event, task)
+                yield from self._check_event(change, event, task)
         self._order.note(change)
-        for (task_id, rule), index in list(self._doomed.items()):
+        for (task_id, rule), index in list(self._must_cancel.items()):
             task = self._tasks.get(task_id)
             is_excused = task is not None and (task.cancel_requested or task_id in self._hidden)
             if task is None or task.status.is_final or (rule == _ORPHANS and is_excused):
-                del self._doomed[task_id, rule]
+                del self._must_cancel[task_id, rule]
             elif change.is_settled and index < change.log_index:
                 yield rule, f"{task_id} is still {task.status}"
 
@@ -81,7 +81,7 @@ class RunPromises:
                 self._hidden.add(child.id)
 
     def _note_orphans(self, change: Change) -> None:
-        given_up = [each.name for each in change.stored if each.cancel]
+        given_up = [step.name for step in change.stored if step.cancel]
         for old in change.before.values():
             new = change.after.get(old.id)
             is_cancelled = new and new.cancel_requested and not old.cancel_requested
@@ -92,9 +92,9 @@ class RunPromises:
                 if name in given_up and old.id == getattr(change.accepted, "task_id", None):
                     is_awaited = False
                 if not is_awaited and not name.startswith(DEPENDENCY_PREFIX):
-                    self._doomed.setdefault((child, _ORPHANS), change.log_index)
+                    self._must_cancel.setdefault((child, _ORPHANS), change.log_index)
 
-    def _command(self, change: Change) -> Iterator[Finding]:
+    def _check_command(self, change: Change) -> Iterator[Finding]:
         command = change.command
         if isinstance(command, Cancel) and command.force and isinstance(change.reply, Accepted):
             self._force(command.task_id, change.log_index)
@@ -122,19 +122,19 @@ class RunPromises:
         """Force need not pass through a task that is removed, or has ended and is discarded."""
         self._forced.add(task_id)
         if is_certain:
-            self._doomed.setdefault((task_id, _FORCED), index)
+            self._must_cancel.setdefault((task_id, _FORCED), index)
         named = {step.task_id for step in self._tasks[task_id].steps.values()}
         for child in filter(None, map(self._tasks.get, self._children[task_id])):
             is_linked = child.id in named or not child.status.is_final
             self._force(child.id, index, is_certain=is_certain and is_linked)
 
-    def _event(self, change: Change, event: Event, task: TaskCopy) -> Iterator[Finding]:
+    def _check_event(self, change: Change, event: Event, task: TaskCopy) -> Iterator[Finding]:
         if event.kind == "submitted":
             self._children.pop(task.id, None)  # Those of an earlier task with this id.
             if task.extras.parent is not None:
-                yield from self._born(task, self._tasks[task.extras.parent])
+                yield from self._check_new_child(task, self._tasks[task.extras.parent])
         elif event.kind == "leased":
-            yield from self._leased(change, event, task)
+            yield from self._check_lease(change, event, task)
         elif change.is_retried(task.id):
             self._forced.discard(task.id)
             parent = change.after.get(task.extras.parent or "")
@@ -154,7 +154,7 @@ class RunPromises:
             if since_ms < (task.spec.policy.timeout_ms or 0):
                 yield "a timeout counts anew after a step", f"{task.id} after {since_ms} ms"
 
-    def _born(self, child: TaskCopy, parent: TaskCopy) -> Iterator[Finding]:
+    def _check_new_child(self, child: TaskCopy, parent: TaskCopy) -> Iterator[Finding]:
         self._children[parent.id].append(child.id)
         if parent.id in self._forced:
             self._forced.add(child.id)
@@ -164,7 +164,7 @@ class RunPromises:
         if child.extras.key is not None and lock == (parent.spec.queue, parent.extras.key):
             yield "no child waits for its parent's key", child.id
 
-    def _leased(self, change: Change, event: Event, task: TaskCopy) -> Iterator[Finding]:
+    def _check_lease(self, change: Change, event: Event, task: TaskCopy) -> Iterator[Finding]:
         if event.worker_id in self._incapable and task.spec.has_steps:
             yield "a task with steps needs a worker that runs them", f"{event}"
         # A new task may go first if a worker without steps asks for it, or if a limit saves units.

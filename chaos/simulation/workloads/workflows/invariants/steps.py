@@ -41,7 +41,7 @@ class StepPromises:
         # The tasks and names of signals that a retry has kept. They may still count as later.
         self._reused: set[tuple[str, str]] = set()
         # The leases during which their task was asked to cancel.
-        self._surprised: set[int | None] = set()
+        self._cancelled_leases: set[int | None] = set()
 
     def check(self, change: Change) -> Iterator[Finding]:
         """Check one change."""
@@ -53,58 +53,58 @@ class StepPromises:
                 self._signal_ids.pop(task_id, None)
                 self._handled.pop(task_id, None)
             elif isinstance(command, Restart) and (task_id, "restarted") in kinds:
-                yield from _restarted(command, old, new)
+                yield from _check_restart(command, old, new)
             elif names := change.reopened(task_id):
-                yield from self._reopened(old, new, names)
+                yield from self._check_reopened(old, new, names)
             elif change.is_retried(task_id) and change.goes_forward:
-                yield from self._retried_signals(change, old, new)
-                yield from _went_forward(old, new)
+                yield from self._check_retried_signals(change, old, new)
+                yield from _check_forward_resume(old, new)
             elif change.is_retried(task_id):
                 start = command.from_step if isinstance(command, Retry) else None
-                yield from self._retried_signals(change, old, new)
-                yield from self._retried(old, new, old.start_of_retry(start))
+                yield from self._check_retried_signals(change, old, new)
+                yield from self._check_retry(old, new, old.start_of_retry(start))
             elif isinstance(failure := change.accepted, Fail) and failure.task_id == task_id:
-                yield from self._failed(failure, old, new)
+                yield from self._check_failure(failure, old, new)
             else:
-                yield from _kept(old, new, list(old.steps))
+                yield from _check_kept(old, new, list(old.steps))
         requests = (event for event in change.events if event.kind == "cancel_requested")
-        self._surprised |= {event.lease_token for event in requests}
+        self._cancelled_leases |= {event.lease_token for event in requests}
         if isinstance(command, AddSteps) and not isinstance(change.reply, Refused):
-            yield from self._added(command, change)
+            yield from self._check_added(command, change)
         elif isinstance(command, Signal) and command.task_id in change.before:
-            yield from self._signalled(command, change)
+            yield from self._check_signal(command, change)
 
-    def _reopened(self, old: TaskCopy, new: TaskCopy, names: list[str]) -> Iterator[Finding]:
+    def _check_reopened(self, old: TaskCopy, new: TaskCopy, names: list[str]) -> Iterator[Finding]:
         first = min(old.steps[name].position or 0 for name in names)
         if first <= self._handled.get(old.id, 0):
             yield "a retry never resumes behind a compensation", f"{names} of {old.id}"
         for name, step in old.steps.items():
             is_loser = step.status is StepStatus.CANCELLED and step.task_id is None
             if name not in names and not (is_loser and (step.position or 0) > first):
-                yield from _kept(old, new, [name])
+                yield from _check_kept(old, new, [name])
             elif name not in names and name in new.steps:
                 yield "a retry discards the steps that must run again", f"{name} of {old.id}"
 
-    def _added(self, command: AddSteps, change: Change) -> Iterator[Finding]:
+    def _check_added(self, command: AddSteps, change: Change) -> Iterator[Finding]:
         old, new = change.before[command.task_id], change.after[command.task_id]
         what = f"{old.id} with lease {command.lease_token}"
         if old.lease_token != command.lease_token:
             yield "only the current lease adds steps", what
-        added = [given for given in change.stored if given.name not in old.steps]
-        is_unaware = command.lease_token in self._surprised and (
+        added = [sent for sent in change.stored if sent.name not in old.steps]
+        is_unaware = command.lease_token in self._cancelled_leases and (
             CANCEL not in old.steps or (command.cursor or (0, 0))[1] < old.steps[CANCEL].added
         )
         stopping = new.awaited_tasks() if new.spec.replay >= THIRD_REPLAY else {}
-        for given in change.stored:
-            must_end = given.cancel and given.name not in stopping
-            if given.name not in new.steps or (must_end and not new.has_ended(given.name)):
-                yield "an accepted step is stored", f"{what}: {given}"
-        for given in added:
-            step = new.steps[given.name]
+        for sent in change.stored:
+            must_end = sent.cancel and sent.name not in stopping
+            if sent.name not in new.steps or (must_end and not new.has_ended(sent.name)):
+                yield "an accepted step is stored", f"{what}: {sent}"
+        for sent in added:
+            step = new.steps[sent.name]
             if step.kind is StepKind.FUNCTION:
-                if (step.result, step.error) != (given.result, given.error):
+                if (step.result, step.error) != (sent.result, sent.error):
                     yield "an accepted step is stored", f"{what}: {step}"
-            elif is_unaware and not given.compensates and step.status is not StepStatus.CANCELLED:
+            elif is_unaware and not sent.compensates and step.status is not StepStatus.CANCELLED:
                 yield "a run that missed its cancellation starts nothing", f"{what}: {step.name}"
         children = {
             task_id
@@ -112,10 +112,10 @@ class StepPromises:
             if task_id not in change.before or change.is_retried(task_id)
             if task.extras.parent == old.id
         }
-        started = [given.name for given in added if given.name not in new.lasting]
+        started = [sent.name for sent in added if sent.name not in new.lasting]
         if children != {new.steps[name].task_id for name in started} - {None}:
             yield "a step creates exactly one child", f"{what} created {sorted(children)}"
-        if new.attempts and any(given.attempt is None for given in added):
+        if new.attempts and any(sent.attempt is None for sent in added):
             yield "attempts count anew after a step", what
         if added and not (command.continues or is_unaware):
             self._handled[old.id] = max((s.position or 0 for s in old.steps.values()), default=0)
@@ -123,17 +123,17 @@ class StepPromises:
             before = (new.steps[CANCEL].position or 0) - 1
             self._handled[old.id] = max(self._handled.get(old.id, 0), before)
 
-    def _failed(self, command: Fail, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
+    def _check_failure(self, command: Fail, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
         is_stopped = command.is_cancelled and old.cancel_requested
         has_raised = command.started and not (command.step or command.has_crashed or is_stopped)
         for name, step in old.steps.items():
             is_unhandled = (step.position or 0) > self._handled.get(old.id, 0)
             if not (has_raised and is_unhandled and name.startswith(TIMER_PREFIX)):
-                yield from _kept(old, new, [name])
+                yield from _check_kept(old, new, [name])
             elif name in new.steps:
                 yield "a handler that raises gets its timeouts anew", f"{name} of {old.id}"
 
-    def _signalled(self, command: Signal, change: Change) -> Iterator[Finding]:
+    def _check_signal(self, command: Signal, change: Change) -> Iterator[Finding]:
         old, new = change.before[command.task_id], change.after[command.task_id]
         ids, what = self._signal_ids[old.id], f"{command.signal_id} for {old.id}: {change.reply}"
         added = {name: step.result for name, step in new.steps.items() if name not in old.steps}
@@ -155,7 +155,9 @@ class StepPromises:
             if added != {signal_step(command.name, count + 1): command.payload}:
                 yield "a signal is stored after the earlier ones of its name", what
 
-    def _retried_signals(self, change: Change, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
+    def _check_retried_signals(
+        self, change: Change, old: TaskCopy, new: TaskCopy
+    ) -> Iterator[Finding]:
         command, start = change.command, None
         if isinstance(command, Retry) and command.discards_signals:
             start = old.start_of_retry(command.from_step)
@@ -164,10 +166,12 @@ class StepPromises:
                 if step.name in new.steps:
                     yield "a retry can discard the later signals", f"{step.name} of {old.id}"
             elif start is None or (old.id, name) not in self._reused:
-                yield from _kept(old, new, [step.name])
+                yield from _check_kept(old, new, [step.name])
         self._reused.update((old.id, name) for name, _ in _signals(new))
 
-    def _retried(self, old: TaskCopy, new: TaskCopy, start: StepView | None) -> Iterator[Finding]:
+    def _check_retry(
+        self, old: TaskCopy, new: TaskCopy, start: StepView | None
+    ) -> Iterator[Finding]:
         handled = self._handled.get(old.id, 0)
         later = {name for name, step in old.steps.items() if start and step.added >= start.added}
         if start is not None:
@@ -183,7 +187,7 @@ class StepPromises:
             if step.kind is StepKind.SIGNAL:
                 continue
             if is_success and (name not in later or is_dependency):
-                yield from _kept(old, new, [name])
+                yield from _check_kept(old, new, [name])
             elif name not in later and step.position is not None and step.position <= handled:
                 if not is_kept:
                     yield "a retry never resumes behind a compensation", what
@@ -195,13 +199,13 @@ class StepPromises:
             yield "a retry keeps the checkpoint", old.id
 
 
-def _went_forward(old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
+def _check_forward_resume(old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
     for name, step in old.steps.items():
         what = f"{name} of {old.id}"
         is_completed = step.status is StepStatus.COMPLETED
         is_trace = name.startswith(BEGUN_PREFIX)
         if step.compensates in (None, CLEANUP):
-            yield from _kept(old, new, [name] if is_completed and name != CANCEL else [])
+            yield from _check_kept(old, new, [name] if is_completed and name != CANCEL else [])
         elif is_completed and step.kind is not StepKind.SLEEP and not is_trace:
             yield "a resume does not go forward after a compensation", what
         elif name in new.steps:
@@ -212,7 +216,7 @@ def _went_forward(old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
         yield "a resume that goes forward keeps all keys", old.id
 
 
-def _kept(old: TaskCopy, new: TaskCopy, names: list[str]) -> Iterator[Finding]:
+def _check_kept(old: TaskCopy, new: TaskCopy, names: list[str]) -> Iterator[Finding]:
     for name in names:
         step, now = old.steps[name], new.steps.get(name)
         if now is None and (name in new.resumable or name in old.resumable):
@@ -225,7 +229,7 @@ def _kept(old: TaskCopy, new: TaskCopy, names: list[str]) -> Iterator[Finding]:
             yield "an ended step never changes", f"{old.id}: {step} became {now}"
 
 
-def _restarted(command: Restart, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
+def _check_restart(command: Restart, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
     expected = {
         name: step.result for name, step in old.steps.items() if name.startswith(DEPENDENCY_PREFIX)
     }

@@ -71,20 +71,20 @@ class TreePromises:
             if new := change.after.get(task_id):
                 yield from _check_cut_off(change, old, new)
                 if change.is_retried(task_id):
-                    yield from self._retried(change, old, new)
+                    yield from self._check_retry(change, old, new)
                 for name in change.reopened(task_id):
                     self._earlier[task_id].pop(name, None)
                     self._hidden.discard(new.steps[name].task_id or "")
                     if old.status.is_final:
                         self._resumed.pop(task_id, None)
-                    self._uncertain -= {(task_id, each) for each in old.steps.keys() - new.steps}
+                    self._uncertain -= {(task_id, lost) for lost in old.steps.keys() - new.steps}
         for task_id in change.erased:
             self._above_erased.update(self._lineage(change.before[task_id]))
         if isinstance(change.command, AddSteps) and not isinstance(change.reply, Refused):
-            yield from self._added(change, change.command)
+            yield from self._check_added(change, change.command)
         for event in change.events:
             if task := change.after.get(event.task_id or ""):
-                yield from self._event(event.kind, task)
+                yield from self._check_event(event.kind, task)
         for task in change.after.values():
             yield from self._check_hidden(task)
 
@@ -97,14 +97,14 @@ class TreePromises:
         return [task.id] if parent is None else [task.id, *self._lineage(parent)]
 
     def _is_named(self, parent: TaskCopy, child: str | None) -> bool:
-        is_named = any(child in self._anew[each] for each in self._lineage(parent))
+        is_named = any(child in self._anew[task_id] for task_id in self._lineage(parent))
         return is_named and child not in self._above_erased
 
-    def _event(self, kind: str, task: TaskCopy) -> Iterator[Finding]:
+    def _check_event(self, kind: str, task: TaskCopy) -> Iterator[Finding]:
         if kind in ("submitted", "restarted"):
             self._earlier.pop(task.id, None)
             self._resumed.pop(task.id, None)
-            self._uncertain -= {each for each in self._uncertain if each[0] == task.id}
+            self._uncertain -= {key for key in self._uncertain if key[0] == task.id}
         if kind not in ("failed", "cancelled"):
             return
         steps = task.steps.values()
@@ -114,7 +114,7 @@ class TreePromises:
             self._with_results.add(task.id)
         is_stuck = self._resumed.pop(task.id, None) == _positions(task)
         has_reacted = CANCEL in task.steps or (
-            task.status is FAILED and any(each.status is StepStatus.FAILED for each in steps)
+            task.status is FAILED and any(step.status is StepStatus.FAILED for step in steps)
         )
         if task.is_stopped or (is_stuck and has_reacted and task.id not in self._above_erased):
             self._hidden.add(task.id)
@@ -128,7 +128,7 @@ class TreePromises:
             if step.task_id in self._hidden and step.status not in (OPEN, StepStatus.COMPLETED):
                 yield "no handler sees that a child cannot go on", f"{step.name} of {task.id}"
 
-    def _retried(self, change: Change, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
+    def _check_retry(self, change: Change, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
         command = change.command if isinstance(change.command, Retry) else Retry(old.id)
         start = old.start_of_retry(command.from_step)
         if change.goes_forward:  # Without its compensations, it is like a plain retry.
@@ -136,8 +136,8 @@ class TreePromises:
             kept = {name: step for name, step in steps if step.compensates in (None, CLEANUP)}
             old, start = old._replace(steps=kept), None
         # If several operations have run, any of them may have retried the task.
-        asked = {each in self._bulk_keeping for each in change.operations} or {command.keeps_keys}
-        keeps_keys = asked.pop() if len(asked) == 1 else new.keeps_keys
+        choices = {id_ in self._bulk_keeping for id_ in change.operations} or {command.keeps_keys}
+        keeps_keys = choices.pop() if len(choices) == 1 else new.keeps_keys
         if isinstance(change.command, AddSteps):
             self._resumed[old.id] = _positions(new)
             keeps_keys = old.extras.parent in self._keeping
@@ -179,27 +179,27 @@ class TreePromises:
             if is_renewed and old.id in self._keeping:
                 yield "a retry can keep all keys", f"{name} of {old.id}"
 
-    def _added(self, change: Change, command: AddSteps) -> Iterator[Finding]:
+    def _check_added(self, change: Change, command: AddSteps) -> Iterator[Finding]:
         old, new = change.before[command.task_id], change.after[command.task_id]
-        for given in command.steps:
-            step, now = old.steps.get(given.name), new.steps.get(given.name)
-            what = f"{given.name} of {old.id}"
+        for sent in command.steps:
+            step, now = old.steps.get(sent.name), new.steps.get(sent.name)
+            what = f"{sent.name} of {old.id}"
             if step is None and now and (now.error or "").startswith("tenant_erasing"):
                 self._above_erased.update(self._lineage(new))
             if now is None or new.spec.replay < THIRD_REPLAY:
                 continue
-            if step is None and given.task is not None and command.proposed_ids:
-                own, proposed = command.tasks[given.task].id, command.proposed_ids[given.task]
-                if now.task_id == own and proposed not in self._tasks:
+            if step is None and sent.task is not None and command.proposed_ids:
+                sent_id, proposed = command.tasks[sent.task].id, command.proposed_ids[sent.task]
+                if now.task_id == sent_id and proposed not in self._tasks:
                     yield "a child gets the id that its worker proposes", what
-            if given.is_uncertain and now != step:
-                self._uncertain.add((old.id, given.name))
+            if sent.is_uncertain and now != step:
+                self._uncertain.add((old.id, sent.name))
             was_open_child = step and step.task_id and step.status is OPEN
-            if given.cancel and was_open_child and now.status is not OPEN:
+            if sent.cancel and was_open_child and now.status is not OPEN:
                 yield "the step of a cancelled child is open until the child ends", what
-            if given.name in new.lasting or "token may not use" in (now.error or ""):
+            if sent.name in new.lasting or "token may not use" in (now.error or ""):
                 continue  # `mending.py` checks these.
-            if step is None and now.task_id and given in change.stored:
+            if step is None and now.task_id and sent in change.stored:
                 yield from self._check_child(new, now, what)
             elif step is None and self._is_named(new, now.task_id):
                 yield "a child starts anew if the retry says so", what
@@ -223,8 +223,8 @@ def _positions(task: TaskCopy) -> set[int | None]:
 
 
 def _children(task: TaskCopy) -> list[StepView]:
-    own = (step for step in task.steps.values() if not step.name.startswith("dependency:"))
-    return [step for step in own if step.task_id is not None]
+    steps = (step for step in task.steps.values() if not step.name.startswith("dependency:"))
+    return [step for step in steps if step.task_id is not None]
 
 
 def _check_traces(old: TaskCopy, new: TaskCopy, start: StepView | None) -> Iterator[Finding]:
@@ -253,6 +253,6 @@ def _check_cut_off(change: Change, old: TaskCopy, new: TaskCopy) -> Iterator[Fin
         if new.doubts_code != (old.doubts_code or (old.was_cut_off and is_other)):
             yield _CUT_OFF, f"{old.id} went from {old.code_version} to {new.code_version}"
     elif isinstance(command := change.accepted, AddSteps) and command.task_id == old.id:
-        has_result = any(each.result and not old.has_ended(each.name) for each in command.steps)
+        has_result = any(sent.result and not old.has_ended(sent.name) for sent in command.steps)
         if has_result and new.doubts_code:
             yield _CUT_OFF, f"{old.id} has saved a step since"

@@ -45,7 +45,7 @@ class WaitPromises:
         self._removed: set[str] = set()
         self._until: dict[str, Sequence[Sequence[str]]] = {}  # As in `Suspend`, by blocked task.
         # The runs that were asked to cancel, and may have suspended before they knew.
-        self._surprised: set[int | None] = set()
+        self._cancelled_leases: set[int | None] = set()
 
     def check(self, change: Change) -> Iterator[Finding]:
         """Check one change."""
@@ -137,12 +137,12 @@ class WaitPromises:
         for event in change.events:
             task = change.after.get(event.task_id or "")
             if event.kind == "cancel_requested" and event.lease_token is not None:
-                self._surprised.add(event.lease_token)
+                self._cancelled_leases.add(event.lease_token)
             if task is None or event.status != BLOCKED or event.kind in ("step", "output"):
                 continue
             if event.kind == "woken":
                 self._until.pop(task.id, None)  # `waking.py` checks the reason.
-            elif event.lease_token in self._surprised:
+            elif event.lease_token in self._cancelled_leases:
                 self._until.pop(task.id, None)  # Whether `until` counts depends on what it knew.
             elif event.kind == "blocked" and isinstance(command, Suspend):
                 self._until[task.id] = command.until
@@ -153,7 +153,7 @@ class WaitPromises:
                 self._until[task.id] = [names]
         for task_id in self._until.keys() & change.after.keys():
             if names := change.reopened(task_id):
-                self._until[task_id] = [[*each, *names] for each in self._until[task_id]]
+                self._until[task_id] = [[*all_of, *names] for all_of in self._until[task_id]]
 
     def _check_wait(self, change: Change, task: TaskCopy) -> Iterator[Finding]:
         until = self._until.get(task.id)

@@ -52,7 +52,7 @@ def _check_signal(change: Change, command: Signal, *, is_woken: bool) -> Iterato
     if len(task.blocked_on) == BLOCKED_ON_MAX:
         return  # It may wait for the signal too.
     prefix = f"{SIGNAL_PREFIX}{command.name}#"
-    earlier = [each.position or 0 for name, each in task.steps.items() if name.startswith(prefix)]
+    earlier = [view.position or 0 for name, view in task.steps.items() if name.startswith(prefix)]
     is_first = all(position <= (task.seen or 0) for position in earlier)
     is_due = _may_be_woken(change, task) and step not in task.blocked_on and is_first
     if is_woken != is_due:
