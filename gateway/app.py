@@ -156,7 +156,7 @@ def open_app(
 
 
 def _log_failure(task: asyncio.Task[None]) -> None:
-    """Otherwise nobody would learn of it before the node stops."""
+    """Log a failed background task at once, since it is awaited only when the node stops."""
     if not task.cancelled() and (error := task.exception()):
         _log.error("a background task of the gateway has failed", exc_info=error)
 
@@ -184,6 +184,8 @@ def _without_words(path: str) -> str:
 
 
 def _bound(route: Route) -> HttpHandler:
+    """The aiohttp handler that authenticates a request and calls *route*."""
+
     async def answer(request: web.Request) -> web.StreamResponse:
         state = request.app[_STATE]
         service = state.service
@@ -214,6 +216,8 @@ def _streamed(handler: StreamHandler, roles: Roles) -> HttpHandler:
 
 
 def _negotiated(answer_once: HttpHandler, stream_events: HttpHandler) -> HttpHandler:
+    """A handler that chooses between the two by the `Accept` header."""
+
     async def answer(request: web.Request) -> web.StreamResponse:
         header = header_of(request)
         prefers_events = weight(header, EVENT_STREAM) > max(weight(header, each) for each in Format)
@@ -237,7 +241,10 @@ async def _measured(request: web.Request, handler: HttpHandler) -> web.StreamRes
 
 
 async def _name_cluster(request: web.Request, response: web.StreamResponse) -> None:
-    """Clients check the id before they write. Only a heartbeat may be a first contact."""
+    """Add the cluster's id to the responses to GETs and heartbeats.
+
+    Clients check the id before they write. The only write that may come first is a heartbeat.
+    """
     service = request.app[_STATE].service
     is_contact = request.method == "GET" or request.path.endswith("/heartbeat")
     if is_contact and service is not None and (cluster_id := service.replica.cluster_id):

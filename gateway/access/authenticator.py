@@ -39,6 +39,8 @@ _log = logging.getLogger(__name__)
 
 
 class _Trusted(NamedTuple):
+    """The content of the tokens file."""
+
     static: KnownTokens
     issuers: tuple[Issuer, ...]
 
@@ -67,7 +69,7 @@ class Authenticator:
         if fixed:
             self._file = WatchedFiles(OPTION, (), lambda: _Trusted(KnownTokens(fixed), ()))
         self._changes = TokenChanges()
-        self._expired: set[Token] = set()
+        self._expired: set[Token] = set()  # Static tokens whose expiry has been logged.
         self._downloads: set[int] = set()  # The `id` of each request, which has no hash.
         self.signed = SignedTokens(self._changes.notify)
         if (file := self._file) is not None:
@@ -99,7 +101,7 @@ class Authenticator:
         return expiries
 
     def faults(self, audited: Sequence[str]) -> dict[str, int]:
-        """Counts of what does not work as the operator meant. *audited* has patterns of names."""
+        """Count configuration faults by kind. *audited* has the patterns of `audit_reads_by`."""
         if self._file is None:
             return {}
         return {
@@ -125,7 +127,8 @@ class Authenticator:
             return
         self._file.refresh()
         self.signed.expire()
-        now_ms, expired_before = wall_ms(), self._expired
+        now_ms = wall_ms()
+        expired_before = self._expired
         self._expired = {
             token for token in self._file.value.static.expiring if token.has_expired(now_ms)
         }
@@ -186,10 +189,12 @@ class Authenticator:
 
 
 def _may_match(pattern: str, trusted: _Trusted) -> bool:
-    """Whether a static token, or some person of an issuer, can have such a name."""
+    """Whether *pattern* can match the name of a static token or of an issuer's user."""
     start, wildcard, _ = pattern.partition("*")
     prefixes = [issuer.name_of("") for issuer in trusted.issuers]
-    return any(matches((pattern,), name) for name in trusted.static.names) or any(
+    if any(matches((pattern,), name) for name in trusted.static.names):
+        return True
+    return any(
         start.startswith(prefix) or (wildcard and prefix.startswith(start)) for prefix in prefixes
     )
 

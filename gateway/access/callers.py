@@ -26,12 +26,13 @@ class Caller(NamedTuple):
     name: str
     roles: frozenset[Role]  # The token's roles, plus implied ones: `operate` implies `read`.
     queues: tuple[str, ...] | None = None  # Patterns of the allowed queues. None allows all.
-    sees_content: bool = True  # Whether it may see what users have put into all these queues.
-    grants: tuple[Grant, ...] = ()  # All of the token's, if it has several.
+    sees_content: bool = True  # Whether it may see user data, such as results, in all `queues`.
+    grants: tuple[Grant, ...] = ()  # The token's grants. Empty if it has only one.
     acting_in: Roles = ()  # With several grants, the roles for which `queues` are valid.
-    expires_ms: int = 0  # Only for a signed token, which its owner replaces in time.
-    plain_name: str = ""  # Likewise: `name` before it was escaped and shortened.
-    claims: str = ""  # Likewise: a JSON object.
+    # The remaining fields are set only for a token that an OpenID Connect issuer has signed.
+    expires_ms: int = 0
+    plain_name: str = ""  # `name` before it was escaped and shortened.
+    claims: str = ""  # A JSON object.
 
     @property
     def is_limited(self) -> bool:
@@ -138,7 +139,7 @@ class Caller(NamedTuple):
 
 
 def invalid_token(detail: str, description: str | None = None) -> Problem:
-    """A client whose WebSocket is refused sees no body, but *description* (RFC 6750, §3)."""
+    """A 401. *description* goes in a header (RFC 6750, §3): a refused WebSocket shows no body."""
     parameter = "" if description is None else f', error_description="{description}"'
     headers = {"WWW-Authenticate": f'{REALM}, error="invalid_token"{parameter}'}
     return Problem("unauthorized", detail, headers=headers)
@@ -180,7 +181,8 @@ def _shows_content(grants: Sequence[Grant]) -> bool:
     others = _queues_of(grant for grant in grants if Role.MONITOR not in grant.roles)
     if others is None:
         return True
-    # Only a `*` of the other pattern can match a `*`, so a match covers all that it stands for.
+    # Patterns are matched as if they were names. Only a `*` can match a `*`, so a match proves
+    # that the other grants cover every queue of the monitored pattern.
     return monitored is not None and all(map(_pattern(others).fullmatch, monitored))
 
 

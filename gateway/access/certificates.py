@@ -15,7 +15,7 @@ from quorate.protocol.wire import timestamps
 
 _PEM = re.compile(rb"-----BEGIN (?:TRUSTED )?CERTIFICATE-----([^-]+)-----END")
 _VERSION, _UTC_TIME, _LONG_FORM = 0xA0, 0x17, 0x80  # Tags and lengths in DER (X.690).
-_ISSUER, _VALIDITY, _SUBJECT = 2, 3, 4  # Their positions, after the serial number and algorithm.
+_ISSUER, _VALIDITY, _SUBJECT = 2, 3, 4  # Field positions, not counting the version.
 
 
 class _Certificate(NamedTuple):
@@ -32,8 +32,8 @@ def chain_expiry_ms(path: Path) -> int | None:
 def authority_expiry_ms(path: Path, *, used_by: Path | None = None) -> int | None:
     """When the first authority in a chain of this file expires.
 
-    The chain is that of the certificate in the file *used_by*. If that is unknown, each chain
-    counts, but only under the root that lasts longest: while one is replaced, a file has both.
+    The chain is that of the certificate in the file *used_by*. If that is unknown, all chains
+    under the root that expires last count: while a root is replaced, the file has the old one too.
     """
     by_name = {cert.subject: cert for cert in sorted(_read(path), key=lambda cert: cert.expiry_ms)}
     issuers = [cert.issuer for cert in _read(used_by)] if used_by else []
@@ -48,7 +48,7 @@ def authority_expiry_ms(path: Path, *, used_by: Path | None = None) -> int | Non
 
 
 def _chain(name: bytes, by_name: Mapping[bytes, _Certificate]) -> list[_Certificate]:
-    """The authority of this name, the one that has issued it, and so on."""
+    """The authority with this name, its issuer, that issuer's issuer, and so on."""
     chain: list[_Certificate] = []
     while name in by_name and by_name[name] not in chain:
         chain.append(by_name[name])
@@ -83,7 +83,8 @@ def _parse(der: bytes) -> _Certificate | None:
 def _elements(der: bytes) -> Iterator[tuple[int, bytes]]:
     """The tag and the content of each element."""
     while der:
-        tag, size, start = der[0], der[1], 2
+        tag, size = der[0], der[1]
+        start = 2  # Where the content begins.
         if size >= _LONG_FORM:
             start += size - _LONG_FORM
             size = int.from_bytes(der[2:start], "big")

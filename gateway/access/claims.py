@@ -1,4 +1,4 @@
-"""Turns the claims of a token into a caller, or says which claim stands in the way.
+"""Turns the claims of a signed token into a caller, or explains why they are refused.
 
 The signature has been checked. A refusal may quote claims, because their owner can read them
 anyway. It never quotes the values of rules, which may name other people.
@@ -32,8 +32,8 @@ _SCOPES = {
 class TokenRefused(Problem):
     """A 401, or a 403 if the token is valid and gives the caller *name* no role.
 
-    *reason* continues the words "the token", and *cause* has the values. Both are also in a
-    header, because a client whose WebSocket is refused sees no body.
+    *reason* completes the sentence "the token ...", and *cause* has the details. Both are also in
+    a header, because a client whose WebSocket is refused sees no body.
     """
 
     def __init__(
@@ -57,7 +57,7 @@ class TokenRefused(Problem):
 
     @classmethod
     def merge(cls, refusals: Sequence[TokenRefused]) -> TokenRefused:
-        """One refusal for those of several entries. That of an entry with a name comes first."""
+        """Merge the refusals of several `[[issuer]]` entries. A 403 takes precedence over a 401."""
         first = max(refusals, key=lambda refusal: bool(refusal._name))
         causes = ". Also, ".join(dict.fromkeys(refusal._cause for refusal in (first, *refusals)))
         return cls(first._reason, causes, first._claims, name=first._name)
@@ -67,7 +67,7 @@ def caller_from(issuer: Issuer, claims: Claims) -> Caller:
     """The caller with these claims, even if they have expired.
 
     Raises:
-        TokenRefused: they are not valid for this entry, or no rule matches.
+        TokenRefused: they are not valid for this issuer, or no rule matches.
     """
     _check_audience(issuer, claims)
     expires_ms = _expiry_ms(claims)
@@ -106,12 +106,13 @@ def _json(value: object) -> str:
 
 
 def _check_audience(issuer: Issuer, claims: Claims) -> None:
-    """OpenID Connect Core 1.0, §3.1.3.7.
+    """Refuse a token that is meant for another application (OpenID Connect Core 1.0, §3.1.3.7).
 
     Keycloak lists in `aud` every client for which a person has a role. So the `client_id` is also
     in the tokens that other applications get, and only `azp` tells them apart.
     """
-    audiences, login = as_list(claims.get("aud")), issuer.login
+    audiences = as_list(claims.get("aud"))
+    login = issuer.login
     if issuer.audience is not None and issuer.audience in audiences:
         return
     if login is None or login.client_id not in audiences:
@@ -132,7 +133,8 @@ def _check_audience(issuer: Issuer, claims: Claims) -> None:
 
 
 def _expiry_ms(claims: Claims) -> int:
-    expires, begins, now_ms = claims.get("exp"), claims.get("nbf", 0), wall_ms()
+    expires, begins = claims.get("exp"), claims.get("nbf", 0)
+    now_ms = wall_ms()
     if not _is_time(expires):
         raise TokenRefused("has no valid time of expiry", _describe_claims(claims, ("exp",)))
     if not _is_time(begins):
@@ -156,7 +158,10 @@ def _why_no_rule(issuer: Issuer, claims: Claims) -> str:
 
 
 def _scope_advice(issuer: Issuer, claims: Claims, *paths: tuple[str, ...]) -> str:
-    """Vault and Dex send `groups` only for a scope of that name. Others refuse unknown scopes."""
+    """Suggest the scopes that may supply the missing claims, for a message.
+
+    Vault and Dex send `groups` only for a scope of that name. Others refuse unknown scopes.
+    """
     login = issuer.login
     if login is None or login.client_id not in as_list(claims.get("aud")):
         return ""
@@ -174,13 +179,14 @@ def _scope_advice(issuer: Issuer, claims: Claims, *paths: tuple[str, ...]) -> st
 
 
 def _paths(when: Claims) -> Iterator[tuple[str, ...]]:
+    """The path of each claim that a rule tests. A nested claim has a path of several names."""
     for name, expected in when.items():
         for rest in _paths(expected) if isinstance(expected, dict) else [()]:
             yield name, *rest
 
 
 def _describe_claims(claims: Claims, *paths: tuple[str, ...]) -> str:
-    """What the token has at these places."""
+    """Describe the claims at these paths, for a message."""
     names = (
         ".".join(format_claim(part) if "." in part else part for part in path) for path in paths
     )
@@ -196,6 +202,7 @@ def _describe_claims(claims: Claims, *paths: tuple[str, ...]) -> str:
 
 
 def _describe_claim(claims: Claims, name: str, path: tuple[str, ...]) -> str | None:
+    """Describe the claim at *path*; None if it is missing for no known reason."""
     value: Any = verified(claims)
     for part in path:
         value = value.get(part, _MISSING) if isinstance(value, dict) else _MISSING
@@ -205,7 +212,8 @@ def _describe_claim(claims: Claims, name: str, path: tuple[str, ...]) -> str | N
         return f"the claim {name} is {format_claim(value)}"
     if name == "email" and claims.get("email"):
         return "the claim email is ignored, because email_verified is false"
-    if isinstance(elsewhere := claims.get("_claim_names"), dict) and name in elsewhere:
+    omitted = claims.get("_claim_names")
+    if isinstance(omitted, dict) and name in omitted:
         return (
             f"the provider has left out the claim {name}, as Entra ID does above 200 groups:"
             " use app roles, or let it send only the application's groups"

@@ -1,7 +1,4 @@
-"""Grants, which give roles in some queues or in all, and their form in the tokens file.
-
-It knows nothing about who has a grant.
-"""
+"""Grants, which give roles in some queues or in all, and how the tokens file spells them."""
 
 from __future__ import annotations
 

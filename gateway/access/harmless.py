@@ -2,7 +2,7 @@
 
 A text belongs here only if a node writes it, or if it names a part of the application, such as a
 queue. Digests of content do not, because they confirm guesses. `docs/reference/tokens.md` promises
-this list to users. The operator can add members of `meta` and the names of steps.
+this list to users. The operator can add keys of `meta` and the names of steps.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from quorate.protocol import types
 
 HIDDEN = "(hidden)"  # Stands in place of content.
 
-# The fields of responses that are shown whole.
+# The fields of responses that are not redacted.
 FIELDS: Mapping[type, tuple[str, ...]] = {
     types.Access: ("name", "queues", "warning", "cluster_name", "monitor_meta"),
     types.AttemptException: ("type", "code_version"),
@@ -83,19 +83,13 @@ FOR_READERS: Mapping[type, tuple[str, ...]] = {
     types.Cluster: ("cluster_id", "old_nodes"),
     types.Member: ("other_cluster",),
 }
-# Such a monitor gets these records whole, if it may read their `queue` or all their `queues`.
-QUEUE_RECORDS = frozenset(
-    {
-        types.Task,
-        types.Schedule,
-        types.ErrorGroup,
-        types.FailureGroup,
-        types.WaitGroup,
-        types.WorkProblem,
-    }
-)
+# Such a monitor gets these records unredacted, if it may read their `queue` or all their `queues`.
+QUEUE_RECORDS = frozenset({
+    types.Task, types.Schedule, types.ErrorGroup, types.FailureGroup, types.WaitGroup,
+    types.WorkProblem,
+})  # fmt: skip
 
-# The parameters of queries.
+# The query parameters that a monitor may use.
 PARAMETERS = frozenset({
     "children", "code_version", "consistency", "created_after", "created_before", "cursor",
     "finished_after", "finished_before", "from", "kind", "last_event_id", "limit", "min_index",
@@ -103,7 +97,7 @@ PARAMETERS = frozenset({
     "tenant", "type", "wait", "worker",
 })  # fmt: skip
 
-# The labels of metrics.
+# The labels of metrics that a monitor may see.
 LABELS = frozenset({
     "code", "code_version", "evictable", "kind", "le", "level", "limit", "member", "method",
     "node_id", "operation", "option", "outcome", "queue", "route", "status", "token", "type",
@@ -123,14 +117,15 @@ _OTHER_WAITS = {
 
 
 def _task_stand_ins(task: types.Task) -> dict[str, object]:
-    reason, detail = (task["waiting_for"] or "").partition(":")[0], task["waiting_detail"]
+    reason = (task["waiting_for"] or "").partition(":")[0]
+    detail = task["waiting_detail"]
     if detail is not None and reason not in _PLAIN_WAITS:
         detail = _OTHER_WAITS.get(reason, HIDDEN)
     return {"waiting_detail": detail, "content_hidden": True}
 
 
 def _step_stand_ins(step: types.Step) -> dict[str, object]:
-    """Workflows often name steps after their items. Readers still need distinct names."""
+    """Number the step instead of naming it, because workflows often put content into names."""
     if step["name"] == f"{DEPENDENCY_PREFIX}{step['task_id']}":
         return {"name": step["name"]}
     prefix = "child#" if step["kind"] == "task" else f"{step['kind']} "
@@ -143,8 +138,11 @@ def _schedule_stand_ins(schedule: types.Schedule) -> dict[str, object]:
 
 
 def _problem_stand_ins(problem: types.WorkProblem) -> dict[str, object]:
-    """Without their errors, the filters find more tasks. With `HIDDEN`, they would be refused."""
-    filters = [{n: v for n, v in each.items() if n in PARAMETERS} for each in problem["filters"]]
+    """Drop the parameters that search for content. With `HIDDEN`, a filter would be refused."""
+    filters = [
+        {name: value for name, value in query.items() if name in PARAMETERS}
+        for query in problem["filters"]
+    ]
     return {"filters": filters}
 
 

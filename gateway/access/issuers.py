@@ -40,7 +40,7 @@ _FLOW_PARAMETERS = re.compile(
 
 
 class Rule(NamedTuple):
-    """A grant for those who have certain claims."""
+    """Gives *grant* to the tokens whose claims match *when*."""
 
     when: Claims
     grant: Grant
@@ -58,12 +58,12 @@ class Source(NamedTuple):
 
 
 class Login(NamedTuple):
-    """The client with which people log in."""
+    """The OAuth client with which people log in."""
 
     client_id: str
     secret_file: Path | None
     parameters: Mapping[str, str]  # Of the authorization request, such as `scope`.
-    other_clients: tuple[str, ...]  # Their tokens for the audience `client_id` count too.
+    other_clients: tuple[str, ...]  # Their tokens for the audience `client_id` are accepted too.
 
 
 class Issuer(NamedTuple):
@@ -79,7 +79,8 @@ class Issuer(NamedTuple):
     def rules_for(self, claims: Claims) -> dict[int, Rule]:
         """The rules that match, by their numbers, which count from 1."""
         usable = verified(claims)
-        return {n: rule for n, rule in enumerate(self.rules, 1) if _matches(rule.when, usable)}
+        numbered = enumerate(self.rules, 1)
+        return {number: rule for number, rule in numbered if _matches(rule.when, usable)}
 
     def name_of(self, person: str) -> str:
         """The caller's name for a value of `name_claim`, such as `sso/ann@example.com`.
@@ -93,7 +94,8 @@ class Issuer(NamedTuple):
 def is_named(pattern: str, name: str) -> bool:
     """Whether a pattern that somebody has typed matches a caller's name.
 
-    Nobody knows how a provider capitalizes a person's name, or how `Issuer.name_of` escapes it.
+    For an issuer's user, case and the escaping of `Issuer.name_of` are ignored, because whoever
+    types the pattern does not know them.
     """
     if "/" not in name:
         return matches((pattern,), name)
@@ -102,7 +104,7 @@ def is_named(pattern: str, name: str) -> bool:
 
 
 def verified(claims: Claims) -> Claims:
-    """The claims without an email address that anybody may have typed."""
+    """The claims, without `email` if the issuer says that the address is not verified."""
     if claims.get("email_verified") not in (False, "false"):
         return claims
     return {name: value for name, value in claims.items() if name != "email"}
@@ -132,7 +134,7 @@ def read(entries: object, folder: Path) -> tuple[Issuer, ...]:
 
 
 def checked_url(field: str, url: object, *, allows_loopback: bool = True) -> str:
-    """Return a URL whose answers nobody on the network can change.
+    """Return the URL if it uses HTTPS or the loopback address, so nobody can forge responses.
 
     Raises:
         ConfigurationError: it is no such URL.
@@ -140,7 +142,7 @@ def checked_url(field: str, url: object, *, allows_loopback: bool = True) -> str
     if isinstance(url, str) and url.isascii() and url.isprintable():
         try:
             parts = urlsplit(url)
-            host, _ = parts.hostname, parts.port
+            host, _ = parts.hostname, parts.port  # An invalid port raises `ValueError`.
             if host and "@" not in parts.netloc and not parts.fragment:
                 is_plain = allows_loopback and parts.scheme == "http"
                 if parts.scheme == "https" or (is_plain and _is_loopback(host)):
@@ -154,7 +156,7 @@ def checked_url(field: str, url: object, *, allows_loopback: bool = True) -> str
 
 
 def _check_distinct(earlier: Issuer, new: Issuer) -> None:
-    """A token gets the rules of only one entry, so two must not be for the same tokens."""
+    """Refuse two issuers that accept the same tokens, since a token gets the rules of only one."""
     if new.name == earlier.name:
         raise ConfigurationError(f"an earlier issuer has the same name, {new.name}")
     if new.source.url != earlier.source.url:
@@ -204,7 +206,8 @@ def _read_issuer(table: Mapping[str, Any], folder: Path) -> Issuer:
         raise ConfigurationError(
             f"name: must be 1 to 32 letters, digits, '.', '_' or '-', not {name!r:.64}"
         )
-    source, audience = _read_source(table, folder), _text(table, "audience")
+    source = _read_source(table, folder)
+    audience = _text(table, "audience")
     if audience is None and "client_id" not in table:
         raise ConfigurationError("audience is missing; for people who log in, give client_id")
     rules = []
@@ -244,8 +247,9 @@ def _read_source(table: Mapping[str, Any], folder: Path) -> Source:
 def _read_login(table: Mapping[str, Any], folder: Path) -> Login | None:
     client_id = _text(table, "client_id")
     if client_id is None:
-        if field := next((client for client in _LOGIN_FIELDS if client in table), None):
-            raise ConfigurationError(f"{field} needs client_id")
+        for field in _LOGIN_FIELDS:
+            if field in table:
+                raise ConfigurationError(f"{field} needs client_id")
         return None
     parameters = table.get("login_parameters", {})
     if not isinstance(parameters, dict):

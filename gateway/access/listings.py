@@ -1,7 +1,7 @@
 """Lists and counts for callers whose token is valid for some queues only.
 
-Hidden records are left out before a page is cut, so that neither its cursor nor its length tells
-of them. The state machine skips only so many records in one step; this module takes further steps.
+Hidden records are left out before a page is cut, so that neither its cursor nor its length reveals
+them. One query skips only a limited number of records, so this module repeats the query.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.tasks.queries import Counts
 from quorate.gateway.schema.queries import LIST_LIMIT_MAX, STALE, Reading
 
 Read = Callable[[Query[Any], Reading], Awaitable[QueryResult[Any]]]
-Listing = Any  # A query with `cursor` and `limit`, whose answer is a page `(records, next)`.
+Listing = Any  # A query with `cursor` and `limit`, whose result is a page `(records, next)`.
 
 
 async def visible_page(read: Read, query: Listing, reading: Reading) -> QueryResult[Any]:
@@ -32,7 +32,8 @@ async def visible_page(read: Read, query: Listing, reading: Reading) -> QueryRes
         return result
     following = replace(query, cursor=page.next, limit=1)
     more = await _first_nonempty_page(read, following, Reading(Consistency.STALE, result.index))
-    return result if more.value[0] else replace(result, value=page._replace(next=None))
+    next_records = more.value[0]
+    return result if next_records else replace(result, value=page._replace(next=None))
 
 
 async def visible_counts(read: Read, sees: Sees, reading: Reading) -> QueryResult[Counts]:
@@ -75,7 +76,7 @@ async def _first_nonempty_page(read: Read, query: Listing, reading: Reading) -> 
     """Skip the empty pages, whose cursors name hidden records."""
     result = await read(query, reading)
     while not result.value[0] and result.value.next is not None:
-        await asyncio.sleep(0)  # Let the node do other work between two steps.
+        await asyncio.sleep(0)  # Let the node do other work between two pages.
         query = replace(query, cursor=result.value.next)
         result = await read(query, Reading(Consistency.STALE, result.index))
     return result

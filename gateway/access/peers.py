@@ -38,7 +38,7 @@ class Peers:
     ) -> None:
         """*trust* names the certificate files for TLS connections to the other nodes.
 
-        What was signed with *second_secret* is accepted too.
+        Signatures made with *second_secret* are accepted too.
         """
         self._node_id = node_id
         self._secret = secret

@@ -1,4 +1,4 @@
-"""The rights of a request while it is in progress, and the request that is being answered.
+"""Permits: the rights of a request in progress. A context variable holds the current permit.
 
 The tokens file can change at any time. So a request renews its permit before each step, and a
 request that waits is interrupted when it loses its rights. A write that was already handed to the
@@ -22,7 +22,7 @@ class TokenChanges:
 
     def __init__(self) -> None:
         self.count = 0
-        self.listeners: dict[Callable[[], None], None] = {}
+        self.listeners: dict[Callable[[], None], None] = {}  # An ordered set.
 
     def notify(self) -> None:
         """Report a change."""
@@ -40,8 +40,8 @@ class Permit:
         """*admit* returns the request's caller according to the present tokens, or raises."""
         self._admit = admit
         self._changes = changes
-        self._seen = changes.count
-        self._narrowed: dict[Roles, Permit] = {}
+        self._seen = changes.count  # The number of token changes at the last renewal.
+        self._narrowed: dict[Roles, Permit] = {}  # The cache of `acting_as`.
         self.caller = admit()  # As of the last renewal.
 
     def renew(self) -> Caller:
@@ -132,7 +132,7 @@ def current_caller() -> Caller | None:
 
 
 def may_name(queue: str | None) -> bool:
-    """Whether a response may tell the caller of *queue*. None names no queue."""
+    """Whether a response may reveal the name *queue* to the caller. None is always allowed."""
     caller = current_caller()
     return caller is None or queue is None or caller.may_use(queue)
 

@@ -32,11 +32,11 @@ if TYPE_CHECKING:
 
 Object = dict[str, Any]
 
-WAIT_SECONDS = 2.0  # Requests wait only for this first part of a fetch. Clients wait 3 seconds.
+WAIT_SECONDS = 2.0  # Requests wait for a fetch until it is this old. Clients wait 3 seconds.
 REQUEST_SECONDS = 5.0
 PAUSE_SECONDS = 10.0  # From the start of one fetch to that of the next.
 FRESH_SECONDS = 300.0  # After this time, a node notices that a key was withdrawn.
-LOGINS_MAX = 16  # At a time. Anybody may try to log in.
+LOGINS_MAX = 16  # Concurrent logins, which need no token.
 RESPONSE_BYTES_MAX = 1 << 20
 _BASIC, _POST = "client_secret_basic", "client_secret_post"
 
@@ -44,7 +44,7 @@ _log = logging.getLogger(__name__)
 
 
 class _Failed(Exception):
-    """The provider gave no usable answer."""
+    """The provider gave no usable response."""
 
 
 class Endpoints(NamedTuple):
@@ -68,9 +68,10 @@ class Provider:
         self.fetching: asyncio.Task[None] | None = None
         self._on_withdrawn = on_withdrawn
         self._endpoints: Endpoints | None = None
-        self._began_at = -math.inf
-        self._logins = 0
-        self._quiet_until: dict[bool, float] = {}  # By whether the client is at fault.
+        self._began_at = -math.inf  # When the last fetch began, by the event loop's clock.
+        self._logins = 0  # In progress.
+        # Until when refusals are not logged, by whether the OAuth client's settings are at fault.
+        self._quiet_until: dict[bool, float] = {}
 
     def fetch_if_old(self) -> None:
         """Begin to fetch the keys, if that is due."""
@@ -101,7 +102,7 @@ class Provider:
         }
 
     async def redeem(self, login: Login, form: Mapping[str, str]) -> Object:
-        """Send a code or a refresh token to the token endpoint, and return its answer.
+        """Send a code or a refresh token to the token endpoint, and return its response.
 
         Raises:
             Problem: 401 if the provider refuses it, 429, or 503.
@@ -134,7 +135,7 @@ class Provider:
         )
 
     def _refusal(self, login: Login, method: str, status: int, response: Object) -> Problem:
-        """Anybody can cause a refusal, so the log gets each kind only once in a while."""
+        """The error for a refused login. Anybody can cause one, so its logging is rate-limited."""
         parts = filter(None, map(response.get, ("error", "error_description")))
         message = ": ".join(map(str, parts)) or f"HTTP {status}"
         why = f"the issuer {self.issuer.name} says {message!r:.400}"
@@ -166,7 +167,8 @@ class Provider:
             self.fetching = asyncio.create_task(self._fetch())
 
     async def _fetch(self) -> None:
-        source, name = self.issuer.source, self.issuer.name
+        source = self.issuer.source
+        name = self.issuer.name
         try:
             if source.keys_url is None:
                 await self._fetch_keys(_same_host_keys_url(source, await self._discover()))
@@ -221,8 +223,9 @@ class Provider:
     async def _request(
         self, url: str, headers: Mapping[str, str], form: Mapping[str, str] | None = None
     ) -> tuple[int, Object]:
-        """The status and the JSON object of the answer. Anything else counts as an empty object."""
-        ca_file, content = self.issuer.source.ca_file, bytearray()
+        """The response's status and JSON object. Any other body counts as an empty object."""
+        ca_file = self.issuer.source.ca_file
+        content = bytearray()
         try:
             tls = Credentials(ca_file=None if ca_file is None else str(ca_file)).tls
             async with (
@@ -260,7 +263,8 @@ def refused_login(why: str) -> Problem:
 
 
 def _endpoints_in(source: Source, description: Object) -> Endpoints:
-    field, is_local = "authorization_endpoint", urlsplit(source.url).scheme == "http"
+    field = "authorization_endpoint"
+    is_local = urlsplit(source.url).scheme == "http"
     methods = as_list(description.get("token_endpoint_auth_methods_supported"))
     return Endpoints(
         checked_url(field, description.get(field), allows_loopback=is_local),
@@ -271,7 +275,7 @@ def _endpoints_in(source: Source, description: Object) -> Endpoints:
 
 
 def _endpoint_url(source: Source, description: Object, field: str) -> str:
-    """An address of the description. If it is on the host of `url`, `internal_url` applies."""
+    """The URL in *field*. If it is on the issuer's host, it is rewritten to `internal_url`."""
     public, internal = source.url, source.internal_url or source.url
     url = description.get(field)
     for start_of in (lambda each: f"{each.rstrip('/')}/", _root_of):
@@ -287,7 +291,7 @@ def _root_of(url: str) -> str:
 
 
 def _describe_failure(source: Source, error: Exception) -> str:
-    """It never quotes the proxy's URL, which may have a password."""
+    """Explain *error* without quoting the proxy's URL, which may have a password."""
     if isinstance(error, aiohttp.InvalidURL):
         return "this URL or that of the proxy is invalid"
     reason = why_not(error, seconds=REQUEST_SECONDS).replace(CA_FILE, "ca_file")

@@ -1,8 +1,9 @@
 """Keeps content from the role `monitor`: in responses, in searches and in metrics.
 
-A response is rebuilt from its type. A value is copied only if its type declares a number, a truth
-value, a fixed word, an id or a time, or if `harmless.py` lists its field. A monitor that has the
-role `read` in some queues gets the records of those whole.
+Content is user data, such as arguments, results and error messages. A response is rebuilt from its
+type. A value is copied only if its type declares a number, a boolean, a fixed word, an id or a
+time, or if `harmless.py` lists its field. A monitor that has the role `read` in some queues gets
+the records of those queues unredacted.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ from quorate.protocol.validation.fields import Shape
 
 Redactor = Callable[[Any], Any]
 
-_FORMATS = (get_args(Id)[1], get_args(Time)[1])
+_FORMATS = (get_args(Id)[1], get_args(Time)[1])  # The annotations that mark ids and times.
 
 
 def hides_content() -> bool:
@@ -65,11 +66,14 @@ def searched_content(shape: Shape, query: Iterable[str], shared: SharedSettings)
     """The first parameter that the role `monitor` may not use."""
     refused = {field.name for field in shape.fields} - harmless.PARAMETERS
     listed = [f"meta.{name}" for name in shared.monitor_meta]
-    return next((e for e in query if e.partition(".")[0] in refused and e not in listed), None)
+    for name in query:
+        if name.partition(".")[0] in refused and name not in listed:
+            return name
+    return None
 
 
 def readable_queues() -> tuple[str, ...]:
-    """The patterns of the queues whose content the caller gets, although `hides_content`."""
+    """The patterns of the queues whose content the caller gets even if `hides_content()`."""
     caller = current_caller()
     if caller is None or caller.sees_content or Role.READ not in caller.roles:
         return ()
@@ -83,7 +87,7 @@ def has_several_grants() -> bool:
 
 
 def has_harmless_labels(family: Metric) -> bool:
-    """Whether the role may see this metric."""
+    """Whether the role `monitor` may see this metric."""
     return all(harmless.LABELS.issuperset(sample.labels) for sample in family.samples)
 
 
@@ -96,18 +100,14 @@ def redactor(
     if type_ in (int, float, bool) or origin is Literal:
         return _keep
     if origin in (Annotated, NotRequired):
-        return (
-            _keep
-            if any(each in _FORMATS for each in arguments)
-            else redactor(arguments[0], shared, readable)
-        )
+        is_id_or_time = any(argument in _FORMATS for argument in arguments)
+        return _keep if is_id_or_time else redactor(arguments[0], shared, readable)
     if origin in (Union, UnionType):
-        return _union_redactor(
-            {redactor(each, shared, readable) for each in arguments if each is not NoneType}
-        )
+        options = [option for option in arguments if option is not NoneType]
+        return _union_redactor({redactor(option, shared, readable) for option in options})
     if origin in (list, Sequence):
-        item = redactor(arguments[0], shared, readable)
-        return _keep if item is _keep else lambda items: [item(each) for each in items]
+        redact = redactor(arguments[0], shared, readable)
+        return _keep if redact is _keep else lambda items: [redact(item) for item in items]
     if origin in (dict, Mapping):
         return lambda _mapping: {}  # Its keys are texts too.
     return _record_redactor(type_, shared, readable) if is_typeddict(type_) else _hide
@@ -119,7 +119,8 @@ def _union_redactor(choices: set[Redactor]) -> Redactor:
 
 
 def _record_redactor(type_: type, shared: SharedSettings, readable: tuple[str, ...]) -> Redactor:
-    listed, stand_ins = harmless.FIELDS.get(type_, ()), harmless.STAND_INS.get(type_)
+    stand_ins = harmless.STAND_INS.get(type_)
+    listed = harmless.FIELDS.get(type_, ())
     listed += harmless.FOR_READERS.get(type_, ()) if readable else ()
     add_listed = harmless.ADDITIONS.get(type_)
     fields = {

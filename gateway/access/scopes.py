@@ -2,13 +2,13 @@
 
 - A request that names another queue is refused.
 - Tasks, schedules, operations and workers of other queues are hidden: lists do not contain them,
-  and requests for them get the same answer as for an unknown id. A caller sees a worker only if the
-  token is valid for all queues of the worker.
+  and requests for them get the same response as for an unknown id. A caller sees a worker only if
+  the token is valid for all queues of the worker.
 - Requests that change many tasks, or list dead letters, must name a queue.
 - A task is checked with the options that it gets from its type. Its queue, `notify` and `meta` are
   then written into the command, so that the task cannot follow its type elsewhere later. The same
-  holds for the queue of the type in `notify`. That needs an up-to-date state. Submissions save this
-  read: the state machine checks what they get from their types again (`Submit.visible`).
+  holds for the queue of the type in `notify`. That needs an up-to-date state. Submissions skip this
+  read, because the state machine checks their types' options again (`Submit.visible`).
 
 Each command and query declares what it touches (`cluster/state_machine/scope.py`).
 """
@@ -24,12 +24,7 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency, QueryResult
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
-from quorate.cluster.state_machine.new_task import (
-    NewTask,
-    Notify,
-    TaskSpec,
-    replaceable_values,
-)
+from quorate.cluster.state_machine.new_task import NewTask, Notify, TaskSpec, replaceable_values
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.rule_versions import HIDDEN_OPTIONS_FROM
@@ -69,6 +64,7 @@ A = TypeVar("A")
 R = TypeVar("R")
 
 _CHECKED_OPTIONS = QUEUE_LEFT_OUT | NOTIFY_LEFT_OUT | META_LEFT_OUT
+# For each error code that reports an unknown record, the query that reads such a record.
 _QUERY_BY_ERROR: Mapping[str, Callable[[str], Query[Any]]] = {
     "task_unknown": GetStatus,
     "schedule_unknown": GetSchedule,
@@ -88,12 +84,12 @@ def submitter(caller: Caller, command: Command[Any]) -> Caller:
 
 
 def is_limited(caller: Caller, command: Command[Any]) -> bool:
-    """Whether *command* needs `allowed`."""
+    """Whether the caller's queues limit *command*, so that `allowed` must check it."""
     return caller.is_limited or (bool(caller.grants) and submitter(caller, command).is_limited)
 
 
 def is_allowed_as_given(replica: Replica, caller: Caller, command: Command[Any]) -> bool:
-    """Whether *command* is a submission that needs no `allowed`, however old the local state is."""
+    """Whether *command* is a submission that may skip `allowed`, however old the local state is."""
     machine = replica.machine
     if not isinstance(command, Submit | SubmitEach) or machine.version < HIDDEN_OPTIONS_FROM:
         return False
@@ -274,12 +270,13 @@ async def check_worker(replica: Replica, caller: Caller, worker_id: str) -> None
 
 
 async def check_unlisted(replica: Replica, problem: Problem, name: str) -> None:
-    """Do not let *problem* call a record unknown that another grant of the caller lists.
+    """Raise 403 in place of the 404 *problem* if another grant lets the caller see the record.
 
     Raises:
         Problem: 403.
     """
-    caller, query = current_caller(), _QUERY_BY_ERROR.get(problem.code)
+    caller = current_caller()
+    query = _QUERY_BY_ERROR.get(problem.code)
     if query is None or caller is None or not (caller.grants and caller.is_limited):
         return
     record = (await replica.read(query(name), consistency=Consistency.STALE)).value
@@ -311,7 +308,7 @@ async def read_visible(
     """Answer *query* with *read*, as if there were only the caller's queues.
 
     Raises:
-        Problem: as `allowed`, or 403 if the answer cannot be limited to the caller's queues.
+        Problem: as `allowed`, or 403 if the result cannot be limited to the caller's queues.
     """
     declared = QUERIES[type(query)]
     for item in declared.scope(query):
@@ -326,14 +323,14 @@ async def read_visible(
     try:
         result = await read(limited, reading)
     except BodyUnavailable:
-        if Hides.ANSWER in declared.hides:  # The error must not tell of a hidden task.
+        if Hides.ANSWER in declared.hides:  # The error must not reveal a hidden task.
             await check_task(replica, caller, limited.task_id)
         raise
     return replace(result, value=visible_value(caller, query, result.value))
 
 
 def visible_value(caller: Caller, query: Query[A], value: A) -> A | None:
-    """The answer to *query*, or None if it is a single record that the caller may not see."""
+    """The result of *query*, or None if it is a single record that the caller may not see."""
     is_record = value is not None and Hides.ANSWER in QUERIES[type(query)].hides
     return None if is_record and not _sees(caller, value) else value
 

@@ -18,7 +18,7 @@ class SharedSettings(NamedTuple):
     """Each field is an option of `quorate node`."""
 
     cluster_name: str | None = None
-    monitor_meta: tuple[str, ...] = ()  # The members of `meta` that the role `monitor` may see.
+    monitor_meta: tuple[str, ...] = ()  # The keys of `meta` that the role `monitor` may see.
     monitor_steps: tuple[str, ...] = ()  # Patterns of the types whose step names it may see.
     audit_reads_by: tuple[str, ...] = ()  # Patterns of the callers whose reads are recorded.
 
@@ -29,8 +29,9 @@ class SharedSettings(NamedTuple):
     def records_reads(self, caller: Caller, listed: Iterable[str] = ()) -> bool:
         """Whether the audit trail records the content that *caller* reads.
 
-        A mere `*` needs the role `read`, which leaves out programs that only submit or work.
-        *listed* has the queues of the tasks in a list, of which a monitor may read some.
+        The pattern `*` matches only callers with the role `read`, which leaves out programs that
+        only submit or work. If the response is a list of tasks, *listed* has their queues: a
+        monitor may have the role `read` in some of them.
         """
         is_reader = Role.READ in caller.roles
         patterns = tuple(pattern for pattern in self.audit_reads_by if is_reader or pattern != "*")

@@ -30,14 +30,13 @@ def signed(command: Command[R], caller: Caller, *, rules: int) -> Command[R]:
     *rules* is the state machine version that the cluster uses. If it is below `SIGNED_FROM`, only
     submissions get the name, because old nodes cannot read a `Signed` command.
     """
-    if command.op == Announce.op:  # Its record has the name, and must not count as done.
+    if command.op == Announce.op:  # Its audit record has the name, and must not count as done.
         return command
     declared = COMMANDS[type(command)]
     if declared.scope is new_tasks or (isinstance(command, AddSteps) and command.tasks):
-        visible = (submitter(caller, command) if caller.grants else caller).queues
-        return _signed_tasks(
-            command, caller.name, visible if rules >= DUPLICATE_SCOPES_FROM else None
-        )
+        sender = submitter(caller, command) if caller.grants else caller
+        visible = sender.queues if rules >= DUPLICATE_SCOPES_FROM else None
+        return _signed_tasks(command, caller.name, visible)
     return Signed(command, caller.name) if declared.is_signed and rules >= SIGNED_FROM else command
 
 
@@ -51,7 +50,7 @@ def _signed_tasks(command: Any, name: str, visible: Patterns) -> Command[Any]:
 
 
 def _signed_task(new: NewTask, name: str) -> NewTask:
-    """This is three times as fast as `_replace`."""
+    """Return *new* with `submitted_by` set. This is three times as fast as `_replace`."""
     extras: list[object] = [*(new.extras or NO_EXTRAS)]
     values: list[object] = [*new]
     extras[_SUBMITTED_BY] = name

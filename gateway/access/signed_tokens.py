@@ -1,6 +1,6 @@
 """Checks the tokens that OpenID Connect issuers have signed, and remembers the valid ones.
 
-The node checks each by itself, and the cluster stores nothing about them. A refusal may quote
+Each node checks tokens by itself, and the cluster stores nothing about them. A refusal may quote
 claims, but never the token itself.
 """
 
@@ -26,7 +26,7 @@ from quorate.protocol.wire.ids import wall_ms
 if TYPE_CHECKING:
     from quorate.protocol import types
 
-ACCEPTED_MAX = 10_000  # An older token is checked again.
+ACCEPTED_MAX = 10_000  # The size of the cache. An evicted token is checked again.
 # Only those with public keys. With a shared secret, whoever can check a token can also make one.
 ALGORITHMS = (
     "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA",
@@ -36,7 +36,7 @@ _log = logging.getLogger(__name__)
 
 
 class KeyUnknown(Problem):
-    """The issuer may have a new key. If it has not, this is the answer."""
+    """No known key verifies a token. The client gets this error if fetching keys does not help."""
 
     def __init__(self, provider: Provider, problem: Problem) -> None:
         super().__init__(problem.code, problem.detail, headers=problem.headers)
@@ -51,7 +51,7 @@ class SignedTokens:
         self.accepted: dict[str, Caller] = {}  # Some may have expired.
         self._on_change = on_change
         self._providers: dict[str, Provider] = {}  # By name, in the order of the file.
-        self._expiries_ms: set[int] = set()  # Also of tokens that `accepted` has no room for.
+        self._expiries_ms: set[int] = set()  # Also of tokens that were evicted from `accepted`.
 
     @property
     def providers(self) -> list[Provider]:
@@ -80,11 +80,14 @@ class SignedTokens:
         self.accepted.clear()
 
     def expire(self) -> None:
-        """Report it if a token has expired."""
+        """Forget the tokens that have expired, and call `on_change` if there are any."""
         now_ms = wall_ms()
         if past := {expiry_ms for expiry_ms in self._expiries_ms if expiry_ms <= now_ms}:
             self._expiries_ms -= past
-            for token in [token for token, its in self.accepted.items() if its.expires_ms in past]:
+            expired = [
+                token for token, caller in self.accepted.items() if caller.expires_ms in past
+            ]
+            for token in expired:
                 del self.accepted[token]
             self._on_change()
 
@@ -115,7 +118,8 @@ class SignedTokens:
                 f"its claim iss is {format_claim(url)}, and the issuer's url must be exactly that",
             )
         caller = _first_caller(providers, token, header, claims)
-        if caller.expires_ms <= (now_ms := wall_ms()):
+        now_ms = wall_ms()
+        if caller.expires_ms <= now_ms:
             if may_have_expired:
                 return caller
             raise TokenRefused(
@@ -129,7 +133,7 @@ class SignedTokens:
         return caller
 
     async def refetch_keys(self, unknown: KeyUnknown) -> None:
-        """Fetch the keys that may help, as `Provider.refetch_keys` does."""
+        """Fetch the keys of the issuers that may have the *unknown* key."""
         concerned = (each for each in self.providers if each.issuer.source.url == unknown.url)
         await asyncio.gather(*(each.refetch_keys() for each in concerned))
 
@@ -167,7 +171,8 @@ class SignedTokens:
             newest = str(response.get("refresh_token") or form["refresh_token"])
             retry_form = {**form, "refresh_token": newest, "scope": login.parameters["scope"]}
             response |= await provider.redeem(login, retry_form)
-        token, refresh_token = str(response.get("id_token")), response.get("refresh_token")
+        token = str(response.get("id_token"))
+        refresh_token = response.get("refresh_token")
         try:
             caller = await self._check_id_token(provider.issuer, token, nonce)
         except Problem as problem:
@@ -187,9 +192,10 @@ class SignedTokens:
         if parts is None:
             raise refused_login(f"the issuer {issuer.name} has sent no signed ID token")
         _, claims = parts
-        if claims.get("iss") != issuer.source.url:
+        url = claims.get("iss")
+        if url != issuer.source.url:
             raise refused_login(
-                f"the ID token is from another issuer: its claim iss is {format_claim(claims.get('iss'))},"
+                f"the ID token is from another issuer: its claim iss is {format_claim(url)},"
                 f" but the url of {issuer.name} is {format_claim(issuer.source.url)}"
             )
         if nonce is not None and claims.get("nonce") != nonce:
@@ -208,7 +214,7 @@ class SignedTokens:
         if caller is None:
             raise refused_login(f"the issuer {issuer.name} was just removed")
         if not caller.name.startswith(issuer.name_of("")):
-            caller_from(issuer, claims)  # If this entry refuses the token, it says why.
+            caller_from(issuer, claims)  # Raises the reason, if this issuer refuses the token.
             raise refused_login(
                 f"an earlier issuer than {issuer.name} takes the token, as {caller.name}: give it"
                 " another audience, or move it down"
@@ -227,7 +233,7 @@ def check_installed() -> None:
 
 
 def _decode_unverified(token: str) -> tuple[Object, Object] | None:
-    """The header and the claims, which nobody has checked yet."""
+    """The header and the claims, without verifying the signature; None if it is no JWT."""
     import jwt  # noqa: PLC0415 - It is in an extra.
 
     try:
@@ -271,7 +277,7 @@ def _check_signature(token: str, header: Object, provider: Provider) -> None:
 def _first_caller(
     providers: Sequence[Provider], token: str, header: Object, claims: Object
 ) -> Caller:
-    """The first entry that accepts the token counts. Otherwise the refusal has all reasons."""
+    """The caller for the first issuer that accepts the token. A refusal has all their reasons."""
     refusals = []
     for provider in providers:
         _check_signature(token, header, provider)

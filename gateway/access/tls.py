@@ -21,7 +21,7 @@ class TlsFiles(NamedTuple):
 
 
 class LoadedTls(NamedTuple):
-    """What the files had when they were read."""
+    """The content of the files when they were last read."""
 
     context: ssl.SSLContext
     expiries_ms: dict[str, int | None]  # In Unix time, by the option that names the file.

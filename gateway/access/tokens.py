@@ -150,14 +150,15 @@ def read_variable(text: str) -> tuple[Token, ...]:
 
 
 def _parse_entry(entry: str) -> Token:
-    """A name is shorter than any token, so a token in its place is not shown as a task's owner."""
+    """Parse one entry. Names are shorter than tokens, so a misplaced token is never a name."""
     parts = _ENTRY.fullmatch(entry)
     if parts is None:
         raise ConfigurationError(
             "write it as TOKEN or as NAME:ROLE+ROLE:TOKEN. A name has up to 23 characters, and a"
             " token has only letters, digits and . _ ~ + / = -"
         )
-    name, roles, token = parts[1] or "admin", (parts[2] or "admin").split("+"), parts[3]
+    name, joined_roles, token = parts.groups(default="admin")
+    roles = joined_roles.split("+")
     if len(token) < _CHARACTERS_MIN:
         raise ConfigurationError(
             f"its token has {len(token)} characters, but needs at least {_CHARACTERS_MIN}: create"
@@ -186,7 +187,8 @@ def token_of(
     """
     table = {"name": name, "sha256": digest.hex(), "expires": expires}
     further = {"grants": [_table(*grant) for grant in grants]} if grants else {}
-    return _read_token(table | (_table(roles, queues) if roles or queues else {}) | further)
+    main_grant = _table(roles, queues) if roles or queues else {}
+    return _read_token(table | main_grant | further)
 
 
 def _table(roles: Sequence[str], queues: Sequence[str]) -> dict[str, list[str]]:
@@ -210,7 +212,8 @@ def _read_token(table: Mapping[str, Any]) -> Token:
     try:
         name = _check_name(table["name"])
     except Invalid as error:
-        raise ConfigurationError(f"name: {error.errors[0][1]}") from None
+        _, message = error.errors[0]
+        raise ConfigurationError(f"name: {message}") from None
     digest = table["sha256"]
     if not isinstance(digest, str) or not _DIGEST.fullmatch(digest.lower()):
         raise ConfigurationError(f"sha256 of {name}: must be the 64 hexadecimal digits of a digest")

@@ -47,7 +47,7 @@ class WatchedFiles(Generic[T]):
         self._listeners.append(listener)
 
     async def watch(self) -> None:
-        """Look for changes until cancelled."""
+        """Poll for changes until cancelled."""
         while True:
             await asyncio.sleep(POLL_SECONDS)
             self.refresh()

@@ -1,6 +1,7 @@
-"""Says whether anything waits for a result. If nothing does, it may share the next log entry.
+"""Decides whether anything waits for a task's result.
 
-A wrong answer only delays a result, or costs an entry: see `cluster/replication/lingering.py`.
+If nothing does, the result may be held back briefly to share a log entry with the next write (see
+`cluster/replication/lingering.py`). A wrong guess only delays a result, or costs an extra entry.
 """
 
 from __future__ import annotations
@@ -25,11 +26,12 @@ def _holds_others_up(state: State, task_id: str) -> bool:
     task = state.task(task_id)
     if task is None or task.run is None or task.run.worker_id is None:
         return True
-    spec, worker = task.spec, state.tables.workers.get(task.run.worker_id)
+    spec = task.spec
+    worker = state.tables.workers.get(task.run.worker_id)
     return (
         worker is None
         or not worker.free_slots  # A task may wait for its slot, or the worker is stopping.
-        or not worker.is_standing  # It asks for its next task only after the answer.
+        or not worker.is_standing  # It asks for its next task only after the reply.
         or task.has_key
         or spec.has_limiters
         or spec.is_child

@@ -35,7 +35,10 @@ class Cleanups:
     async def finished(self, worker_id: str, *, timeout_seconds: float) -> bool:
         """Wait until the cleanups of a worker have ended. Returns False on timeout."""
         tasks = self._by_worker.get(worker_id)
-        return not tasks or not (await asyncio.wait(tasks, timeout=timeout_seconds))[1]
+        if not tasks:
+            return True
+        _, pending = await asyncio.wait(tasks, timeout=timeout_seconds)
+        return not pending
 
     async def close(self, *, timeout_seconds: float) -> None:
         """Wait for all cleanups, and cancel those that take longer than the time limit."""

@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.memory import disk_quota
 _log = logging.getLogger(__name__)
 
 WARNING_PAUSE_MS = 60_000  # The shortest time between two warnings of a limit, in cluster time.
+# The limit that caused an eviction, by the `error` of its `removed` event.
 _LIMITS: dict[str | None, str] = {"evicted": "memory", disk_quota.EVICTED: "disk"}
 
 

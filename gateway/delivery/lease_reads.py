@@ -1,4 +1,4 @@
-"""Reads leases with their bodies, for any way of delivering them.
+"""Reads leases with their bodies (values that are stored in files), for long polls and pushes.
 
 A task whose bodies cannot be read must not keep its worker's slot. It is put back as a task that
 could not start: it uses no attempt, is tried again later, and becomes a dead letter in the end.
@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.scheduling.queries import HeldLeases, WorkerLeases
 from quorate.cluster.state_machine.tasks.commands import Fail
 
-# The share of a heartbeat interval for which bodies are waited for. After a whole interval, a lease
+# How long to wait for bodies, as a share of the heartbeat interval. After a whole interval, a lease
 # that has not arrived is revoked, and its task would be the next to be leased again.
 WAITED_SHARE = 0.5
 
@@ -44,8 +44,8 @@ def with_arriving(
 ) -> tuple[int, ...]:
     """The *tokens* that a worker has listed, and those that are still on their way to it.
 
-    A connection delivers leases in the order of their tokens. So while the worker sees that it
-    delivers, those *after* the last one are slow, and not lost.
+    A connection delivers leases in the order of their tokens. While data is still arriving, the
+    worker sends the last token that it got as *after*. Later leases are then slow, but not lost.
     """
     if after is None or replica.is_out:
         return tokens
@@ -60,7 +60,7 @@ def _needing(
     for lease in machine.answer(HeldLeases(query.worker_id, query.above)):
         if query.skips is not None and query.skips(lease.token):
             continue
-        try:
+        try:  # Read only this lease, to learn which bodies it lacks.
             machine.answer(replace(query, above=lease.token - 1, skips=lease.token.__ne__))
         except BodiesMissing as missing:
             if not bodies.isdisjoint(missing.bodies):

@@ -1,4 +1,4 @@
-"""Leased tasks as their worker gets them, by a long poll or by a push."""
+"""Serializes leased tasks for their worker, and estimates their size."""
 
 from __future__ import annotations
 
@@ -27,13 +27,15 @@ def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
     return fitting_count(map(_lease_bytes_max, leases), bytes_max)
 
 
-# Copying this is much quicker than building so large a dict for each task.
+# Copying this template is much faster than building so large a dict for each task. The deleted keys
+# are sent only if they have a value.
 _EMPTY = cast("types.LeasedTask", dict.fromkeys(types.LeasedTask.__annotations__))
 del _EMPTY["data_bytes"], _EMPTY["batch"], _EMPTY["other_code_was_cut_off"], _EMPTY["origin_tenant"]
 del _EMPTY["holds_units"], _EMPTY["first_attempt"], _EMPTY["baggage"], _EMPTY["created_at"]
 
 
 def serialize_lease(given: Lease) -> types.LeasedTask:
+    """The leased task as its worker gets it, by a long poll or by a push."""
     shown = _EMPTY.copy()
     shown["id"] = given.task_id
     shown["lease_token"] = given.token
@@ -58,9 +60,11 @@ def serialize_lease(given: Lease) -> types.LeasedTask:
     if given.created_at_ms is not None:
         shown["created_at"] = timestamps.format_ms(given.created_at_ms)
     if given.payload_bytes:
-        shown["data"], shown["data_bytes"] = None, given.payload_bytes
+        shown["data"] = None
+        shown["data_bytes"] = given.payload_bytes
     if given.batch is not None:
-        shown["batch"] = {"id": given.batch[0], "more": given.batch[1]}
+        batch_id, has_more = given.batch
+        shown["batch"] = {"id": batch_id, "more": has_more}
     if given.other_code_was_cut_off:
         shown["other_code_was_cut_off"] = True
     if given.holds_units:
@@ -72,7 +76,7 @@ def serialize_lease(given: Lease) -> types.LeasedTask:
     if given.progress is not None:
         shown["progress"] = stored(given.progress, given.progress_content_type)
     if given.scheduled_for_ms is not None or SCHEDULED_FOR_META in shown["meta"]:
-        # A copy has the time of its original. An invalid one is left out.
+        # A copied task has its original's time in `meta`. An invalid time is left out.
         due_ms = given.scheduled_for_ms
         due_ms = timestamps.parse(shown["meta"][SCHEDULED_FOR_META]) if due_ms is None else due_ms
         shown["scheduled_for"] = timestamps.format_ms(due_ms)

@@ -49,7 +49,7 @@ _log = logging.getLogger(__name__)
 
 SIGNS_OF_LIFE_FROM = 3  # From this state machine version on, a heartbeat need not list the leases.
 # The node remembers each worker's latest request, so that a retry of the request gets the same
-# answer. This is the maximum number of workers that it remembers.
+# response. This is the maximum number of workers that it remembers.
 REMEMBERED_MAX = 10_000
 # The number of random bits in an epoch. They keep the epochs distinct if two nodes start polls for
 # the same worker at the same log index.
@@ -92,7 +92,7 @@ class Poll:
 
 
 class Known(NamedTuple):
-    """A worker's latest answered request, kept so that a retry gets the same answer."""
+    """A worker's latest answered request, kept so that a retry gets the same response."""
 
     request_id: str | None
     tokens: frozenset[int]
@@ -143,7 +143,7 @@ class Polls:
     async def _in_turn(
         self, worker_id: str, wanted: PollRequest, until: float, seconds: float
     ) -> Given:
-        # After a new offer, the leases of an abandoned poll could no longer be told from others.
+        # After a new offer, the leases of an abandoned poll could no longer be identified.
         if not await self._cleanups.finished(worker_id, timeout_seconds=seconds):
             raise NoQuorum("the worker's previous lease request could not be closed in time")
         if again := await self._answered_before(worker_id, wanted.request_id, seconds):
@@ -243,7 +243,8 @@ class Polls:
             )
         epoch = (answered.index << _DRAWN_BITS | random_bits(_DRAWN_BITS)) << 1
         held = self._replica.machine.answer(HeldLeases(worker_id))
-        return Poll(worker_id, epoch, slots, held[-1].token if held else 0, seconds)
+        held_token = held[-1].token if held else 0
+        return Poll(worker_id, epoch, slots, held_token, seconds)
 
     async def _answered_before(
         self, worker_id: str, request_id: str | None, seconds: float

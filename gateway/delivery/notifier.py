@@ -36,8 +36,7 @@ class Wakeup:
         self._matches = matches
         self._is_woken = False
         self._waiting: asyncio.Future[None] | None = None
-        # Log index of the newest matching event. The woken caller must read a state that includes
-        # it.
+        # Log index of the newest matching event, which the woken caller's read must include.
         self.index = 0
 
     def on_event(self, event: Event) -> None:
@@ -125,6 +124,7 @@ class Notifier:
                     for subscriber in by_worker[event.worker_id]:
                         subscriber.on_event(event)
                 if by_key and event.kind in KEY_EVENT_KINDS:
+                    # An event of the store has its bucket in `queue`, and its key in `error`.
                     for subscriber in by_key.get(f"{event.queue}/{event.error}", ()):
                         subscriber.on_event(event)
         except Exception as error:  # noqa: BLE001 - A subscriber's bug must not stop the node.
@@ -145,11 +145,11 @@ class Notifier:
         if events and events[0].index <= self._counted_after:
             events = [event for event in events if event.index > self._counted_after]
         removed, failed = self.event_counts["removed"], self.event_counts["failed"]
-        for key, equal in groupby(map(_queue_and_kind, events)):
-            count = len(list(equal))
-            self.event_counts[key[1]] += count
-            if key[1] in _FLOWS:
-                self.flows[key] += count
+        for (queue, kind), group in groupby(map(_queue_and_kind, events)):
+            count = len(list(group))
+            self.event_counts[kind] += count
+            if kind in _FLOWS:
+                self.flows[queue, kind] += count
         if self.event_counts["removed"] > removed:
             self.evictions.on_event(event for event in events if event.kind == "removed")
         if self.event_counts["failed"] > failed:
@@ -216,7 +216,7 @@ class Notifier:
         for key in keys:
             subscribers.setdefault(key, []).append(subscriber)
         if subscribers is self._by_task and self._replica is not None:
-            self._replica.hurry()  # The task's result may be lingering.
+            self._replica.hurry()  # The result may be held back: see `awaited_results.py`.
         if self._is_closed:
             subscriber.wake()
         try:

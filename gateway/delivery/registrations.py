@@ -1,7 +1,7 @@
 """Store what workers register besides their sessions: options of types, and their abilities.
 
-What the cluster's state machine version does not have yet is kept in memory here, and proposed
-after the cluster upgrade.
+If the cluster's state machine version does not support an option or ability yet, the command that
+stores it is kept in memory here, and proposed after the cluster upgrade.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions, Get
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY, newest_replay
 from quorate.gateway.schema.outcomes import after_step
 
-LOOK_SECONDS = 0.25
+LOOK_SECONDS = 0.25  # How often to check whether the cluster was upgraded.
 WAITING_MAX = 1_000  # For each kind of waiting command. If there are more, the oldest is dropped.
 
 _log = logging.getLogger(__name__)
@@ -58,7 +58,7 @@ _LATER_OPTIONS = {"batch": BATCH_HANDLERS_FROM, "notify": STEPS_FROM}
 
 
 class _Waiting(NamedTuple):
-    """Commands of one kind that wait for a version, by what they change."""
+    """Commands of one kind that wait for a state machine *version*, keyed by what they change."""
 
     version: int
     commands: dict[Hashable, _Make]
@@ -136,10 +136,12 @@ class Registrations:
         return command
 
     def _completed(self, known: TypeOptions, options: TypeOptions) -> SetTypeOptions | None:
+        """The command that stores the full *options*, unless other ones were stored meanwhile."""
         is_replaced = known not in self._replica.machine.answer(GetTypeOptions((options.type,)))
         return None if is_replaced else SetTypeOptions((options.type,), (options,))
 
     def _enabled(self, worker_id: str, abilities: Abilities) -> Register | None:
+        """The command that registers the worker again with *abilities*, if it still lacks them."""
         worker = self._replica.machine.answer(GetWorker(worker_id))
         if worker is None or abilities.are_known_of(worker) or worker.status is WorkerStatus.LOST:
             return None

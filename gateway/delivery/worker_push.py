@@ -45,13 +45,19 @@ from quorate.protocol.wire.encoding import Format, serialize
 from quorate.protocol.wire.send_buffer import SendBuffer
 
 LEASED_BYTES_AIMED = 1 << 20  # Target size of a frame with leases; a larger lease is sent alone.
-# While this much waits for the link, no more leases are read. Replies and orders then wait behind
-# little, and a lease that ends meanwhile is never sent.
+# While this many bytes are unsent, no more leases are read. So replies and orders never queue
+# behind much data, and a lease that ends meanwhile is never sent.
 UNSENT_BYTES_MAX = 256 << 10
 
 _ENDED_BY_WORKER = frozenset({"completed", "blocked", "restarted"})
 _ENDS_BY_ITSELF = frozenset({"retrying", "snoozed", "failed", "cancelled", "blocked"})
 _GONE = {"worker_left": Refusal.WORKER_UNKNOWN, "worker_lost": Refusal.WORKER_LOST}
+# How long a stopping node waits for withdrawals. An offer that is not withdrawn by then stays in
+# effect until its worker makes another, or its session ends.
+WITHDRAWAL_SECONDS = 1.0
+
+R = TypeVar("R")
+_log = logging.getLogger(__name__)
 
 
 class Offering(NamedTuple):
@@ -81,11 +87,11 @@ class Pusher:
         self._newest_token = 0  # The newest token among the leases read so far.
         self._granted_token = 0  # The newest token that the worker was granted.
         self._is_behind = True  # If true, `_known` must be compared with the state again.
-        self._cancel: list[str] = []
-        self._lost: list[int] = []
+        self._cancel: list[str] = []  # Ids of the tasks to cancel, not yet sent.
+        self._lost: list[int] = []  # Tokens of lost leases, not yet sent.
         self._is_draining = False
         self._is_drain_sent = False
-        self._gone: str | None = None
+        self._gone: str | None = None  # Once the worker has left or is lost: the refusal's code.
 
     def restate(self, tokens: Iterable[int] | None, arriving_after: int | None = None) -> None:
         """Compare the state with the leases that the worker holds, and send the missing ones.
@@ -106,7 +112,7 @@ class Pusher:
             self._granted_token = event.lease_token or 0
             self._woken.set()
             return
-        if kind in _ENDED_BY_WORKER and event.error is None:  # It need not be told.
+        if kind in _ENDED_BY_WORKER and event.error is None:  # The worker knows already.
             self._known.pop(event.lease_token or 0, None)
             return
         if kind == "cancel_requested" and event.task_id is not None:
@@ -187,16 +193,19 @@ class Pusher:
             current[token].task_id for token in self._known if current[token].cancel_requested
         ]
         self._is_draining = worker.status is WorkerStatus.DRAINING
-        self._newest_token, self._granted_token = 0, max(current, default=0)
+        self._newest_token = 0
+        self._granted_token = max(current, default=0)
 
     async def _send_leases(self, leases: list[Lease]) -> None:
-        for part in _parts(leases) if len(leases) > 1 else [leases]:
+        parts = _parts(leases) if len(leases) > 1 else [leases]
+        for part in parts:
             if len(part) < len(leases):
                 await time_slices.next_step()
             content = await serialize([serialize_lease(lease) for lease in part], Format.MSGPACK)
             await self._buffer.send(frames.packed_push("leased", content))
 
     def _send_orders(self) -> None:
+        """Tell the worker which tasks to cancel, which leases it has lost, and whether to drain."""
         is_drain_new = self._is_draining and not self._is_drain_sent
         if not (self._cancel or self._lost or is_drain_new):
             return
@@ -212,15 +221,6 @@ def _parts(leases: list[Lease]) -> Iterator[list[Lease]]:
         count = leases_fitting(leases, LEASED_BYTES_AIMED)
         yield leases[:count]
         leases = leases[count:]
-
-
-R = TypeVar("R")
-
-# How long a stopping node waits for withdrawals. An offer that is not withdrawn by then stays in
-# effect until its worker makes another, or its session ends.
-WITHDRAWAL_SECONDS = 1.0
-
-_log = logging.getLogger(__name__)
 
 
 class Session:
@@ -335,7 +335,7 @@ class Sessions:
                 index = await self._propose(offer, seconds)
             finally:
                 if not renewing.cancel():
-                    renewing.exception()
+                    renewing.exception()  # Retrieve it, so that asyncio does not log it.
         # With `min_index`, the read waits until this node has applied the offer.
         stale = Consistency.STALE
         worker = await self._replica.read(GetWorker(worker_id), consistency=stale, min_index=index)

@@ -87,7 +87,8 @@ def add_dashboard(app: web.Application, nodes: Urls) -> None:
 
 async def _file(request: web.Request) -> web.Response:
     """`GET /dashboard/{digest}/{path}`: a script, a style sheet or a picture."""
-    files, path = _files(), request.match_info["path"]
+    files = _files()
+    path = request.match_info["path"]
     if path not in files.by_path or path == _PAGE:
         raise web.HTTPNotFound
     # During an upgrade, a load balancer may send this node a request for another version's file.
@@ -101,7 +102,8 @@ def _response(request: web.Request, file: _File, headers: dict[str, str]) -> web
     headers = {**_HEADERS, "Vary": "Accept-Encoding", **headers}
     body = file.content
     if "gzip" in request.headers.get("Accept-Encoding", ""):
-        headers["Content-Encoding"], body = "gzip", file.gzipped
+        headers["Content-Encoding"] = "gzip"
+        body = file.gzipped
     return web.Response(body=body, content_type=file.type, charset="utf-8", headers=headers)
 
 

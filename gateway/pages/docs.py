@@ -45,6 +45,10 @@ curl 'http://127.0.0.1:5000/tasks/TASK_ID?wait=30'
 """
 
 
+_BOUNDS = ("minimum", "maximum", "minLength", "maxLength", "minItems", "maxItems")
+_NO_SCRIPT = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'"
+
+
 @cache
 def document() -> Mapping[str, Any]:
     """The OpenAPI document. It is cached, so callers must not change it."""
@@ -113,7 +117,7 @@ def _call(method: str, path: str, operation: Mapping[str, Any]) -> str:
 def _answer(response: Mapping[str, Any]) -> str:
     names = {_name_in(content["schema"]) for content in response.get("content", {}).values()}
     if names == {_link("Problem")}:
-        codes = response["description"].split("`")[1::2]
+        codes = response["description"].split("`")[1::2]  # The texts between backquotes.
         return ", ".join(f'<a href="#{code}">{code}</a>' for code in codes)
     return ", ".join(sorted(name for name in names if name)) or escape(response["description"])
 
@@ -121,13 +125,8 @@ def _answer(response: Mapping[str, Any]) -> str:
 def _object(name: str, schema: Mapping[str, Any]) -> str:
     required = schema.get("required", ())
     rows = [
-        (
-            member,
-            "yes" if member in required else "",
-            _limits(each),
-            each.get("description", ""),
-        )
-        for member, each in schema["properties"].items()
+        (field, "yes" if field in required else "", _limits(each), each.get("description", ""))
+        for field, each in schema["properties"].items()
     ]
     title = f'<h3 id="object-{escape(name)}"><code>{escape(name)}</code></h3>'
     if not rows:
@@ -165,9 +164,6 @@ def _limits(schema: Mapping[str, Any]) -> str:
     return f"{kind}{limits}{default}"
 
 
-_BOUNDS = ("minimum", "maximum", "minLength", "maxLength", "minItems", "maxItems")
-
-
 def _table(heads: Iterable[str], rows: Iterable[Iterable[str]], *, is_html: bool = False) -> str:
     head = "".join(f"<th>{each}</th>" for each in heads)
     body = "".join(
@@ -192,9 +188,6 @@ def _referred(schema: Mapping[str, Any]) -> str:
 
 def _link(name: str) -> str:
     return f'<a href="#object-{escape(name)}">{escape(name)}</a>'
-
-
-_NO_SCRIPT = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'"
 
 
 async def description(_request: web.Request) -> web.Response:

@@ -45,6 +45,10 @@ from quorate.protocol.validation.task_options import check_name
 
 # How many encoded events are cached, so that readers can share the encoding work.
 FRAMES_REMEMBERED_MAX = 4_096
+READERS_MAX = 100  # How many clients may stream events from one node at the same time.
+KEEP_ALIVE_SECONDS = 15.0  # Many proxies close connections that are silent for 30 seconds.
+BATCH_MAX = 2_000  # The most events sent in one loop iteration. Sending them takes about 15 ms.
+PACE_SECONDS = 0.05  # Pause after each batch, so that more events collect for the next one.
 
 
 class EventFilter(NamedTuple):
@@ -71,7 +75,7 @@ class EventFilter(NamedTuple):
 def frame(
     happened: Event, cluster_prefix: str, date_ms: int | None, *, is_redacted: bool = False
 ) -> bytes:
-    """Encode *happened* as a server-sent event."""
+    """Encode *event* as a server-sent event."""
     members = serialize_event(happened, cluster_prefix, date_ms)
     if is_redacted:
         members = redactor(types.Event)(members)
@@ -141,17 +145,11 @@ def asked(
         try:
             after = positions.check(seen)
         except field_types.Invalid as error:
-            members.refuse(LAST_SEEN, error.errors[0][1])
+            _, message = error.errors[0]
+            members.refuse(LAST_SEEN, message)
     problems.raise_errors(members)
     values = {name: members[field] for name, field in _FILTERS.items() if members.has(field)}
     return after, EventFilter(values, members.get(KIND, None))
-
-
-READERS_MAX = 100  # How many clients may stream events from one node at the same time.
-KEEP_ALIVE_SECONDS = 15.0  # Many proxies close connections that are silent for 30 seconds.
-# The maximum number of events sent in one loop iteration. Sending them takes about 15 ms.
-BATCH_MAX = 2_000
-PACE_SECONDS = 0.05  # Pause after each batch, so that more events collect for the next one.
 
 
 @stream(
@@ -210,7 +208,8 @@ class _EventStream:
         self._response = response
         self._watch = watch
         self._wanted = wanted
-        self._hides_content, self._readable = hides_content(), readable_queues()
+        self._hides_content = hides_content()
+        self._readable = readable_queues()
         self._service = service
         self._loop = asyncio.get_running_loop()
         self._reached = watch.start  # All events up to this position were sent or filtered out.
@@ -221,8 +220,7 @@ class _EventStream:
         # before the first event.
         await self._write(f"retry: {RETRY_MS}\n".encode() + self._position_frame())
         while not self._watch.is_closed:
-            # Send keep-alives even while events arrive, because the client's filters may drop every
-            # event.
+            # Send keep-alives even while events arrive, because the filters may drop them all.
             if self._loop.time() >= self._keep_alive_at:
                 await self._write(b": alive\n" + self._position_frame())
             try:
@@ -239,7 +237,8 @@ class _EventStream:
 
     async def _send_events(self, events: list[Event]) -> None:
         self._reached = events[-1].position
-        prefix, state = self._service.cluster_prefix, self._service.replica.machine.state
+        prefix = self._service.cluster_prefix
+        state = self._service.replica.machine.state
         frames = [
             frame(event, prefix, event_dates.date_ms(state, event), is_redacted=self._hides(event))
             for event in events
@@ -268,10 +267,9 @@ async def _opened(service: Service, after: ClusterPosition | From) -> Watch:
     if isinstance(after, ClusterPosition) and not after.is_of(service.cluster_prefix):
         span = (await service.read(GetEventSpan(), STALE)).value
         raise _gone("the position belongs to another cluster", span.oldest, service.cluster_prefix)
+    start = after.position if isinstance(after, ClusterPosition) else after
     try:
-        return service.replica.watch(
-            after.position if isinstance(after, ClusterPosition) else after
-        )
+        return service.replica.watch(start)
     except EventsLost as lost:
         raise _lost(lost, service.cluster_prefix) from None
 
@@ -292,7 +290,6 @@ def _lost_frame(lost: EventsLost, cluster_prefix: str) -> bytes:
 
     The event's data is the same as the body of a 410 response.
     """
-    content = json.dumps(
-        _lost(lost, cluster_prefix).body(), ensure_ascii=False, separators=(",", ":")
-    )
+    body = _lost(lost, cluster_prefix).body()
+    content = json.dumps(body, ensure_ascii=False, separators=(",", ":"))
     return f"event: lost\ndata: {content}\n\n".encode()

@@ -47,7 +47,7 @@ async def scrape(request: web.Request, service: Service) -> web.StreamResponse:
 
 
 async def read_families(service: Service, *, has_state: bool) -> list[Metric]:
-    """Quorate's own metrics. Those of the replicated state are left out unless it *has_state*."""
+    """Quorate's own metrics. Those of the replicated state are included only with *has_state*."""
     return [
         *_node_metrics(service),
         _upkeep_metric(service),
@@ -59,7 +59,7 @@ async def read_families(service: Service, *, has_state: bool) -> list[Metric]:
 
 
 def _registry(families: Iterable[Metric], cluster_name: str | None) -> CollectorRegistry:
-    """Every series has the cluster's name, so that no alert needs a join to show it."""
+    """Add process metrics, and label all series with the cluster's name so alerts need no join."""
     families = [*families, *ProcessCollector(registry=None).collect()]
     if cluster_name is not None:
         named = {CLUSTER_LABEL: cluster_name}
@@ -329,9 +329,7 @@ def _response_metrics(measures: Measures) -> Iterator[Metric]:
         requests.add_metric([method, route, str(status)], _buckets(seconds), seconds.sum_seconds)
     yield requests
     calls = HistogramMetricFamily(
-        "quorate_call_duration_seconds",
-        "Duration of calls over /connect.",
-        labels=["operation"],
+        "quorate_call_duration_seconds", "Duration of calls over /connect.", labels=["operation"]
     )
     for name, seconds in measures.calls.items():
         calls.add_metric([name], _buckets(seconds), seconds.sum_seconds)

@@ -61,8 +61,10 @@ async def task_result(request: web.Request, service: Service) -> web.StreamRespo
 
 async def _answer(request: web.Request, service: Service, shape: Shape) -> web.StreamResponse:
     members = problems.parse(shape, HttpCall(service, request).query)
-    task_id, reading = TASK_ID.read(request.match_info["id"]), queries.reading_of(members)
-    query = GetChunk(task_id, 0, shape is _OF_RESULT, members.get(STEP, None))
+    task_id = TASK_ID.read(request.match_info["id"])
+    reading = queries.reading_of(members)
+    is_result = shape is _OF_RESULT
+    query = GetChunk(task_id, 0, is_result, members.get(STEP, None))
     answered = await read_unless_large(service, query, reading)
     sends_large = answered.value.is_skipped and request.method != "HEAD"
     with service.transfers.responses.taken() if sends_large else nullcontext():
@@ -78,12 +80,12 @@ async def _answer(request: web.Request, service: Service, shape: Shape) -> web.S
         except (Problem, QuorateError, Undecodable, ConnectionError) as error:
             _log.info("a value of task %s was not sent completely: %s", task_id, error)
             if request.transport is not None:
-                request.transport.abort()  # A part must not look like the whole.
+                request.transport.abort()  # A partial response must not look complete.
     return response
 
 
 def _media_for(request: web.Request, chunk: Chunk) -> str:
-    """JSON is never converted, because msgpack needs the length of a list before its items."""
+    """The response's media type. JSON cannot be streamed as msgpack, which needs lengths first."""
     if chunk.content_type != Format.MSGPACK:
         return chunk.content_type or Format.JSON.value
     return max(Format, key=partial(weight, header_of(request))).value
@@ -99,10 +101,11 @@ async def _send(
     numbers = iter(range(first.chunks))
 
     async def read() -> bytes:
-        number, chunk = next(numbers, None), first
+        number = next(numbers, None)
         if number is None:
             return b""
-        if number:
+        chunk = first
+        if number > 0:
             wanted = replace(query, number=number)
             chunk = (await read_large(service, wanted, is_stream=True)).value
         if service.is_stopping or chunk.digest != first.digest:

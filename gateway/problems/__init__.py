@@ -1,1 +1,1 @@
-"""Judges the work, once. The dashboard, `quorate doctor` and a metric show the result."""
+"""Rates the problems of tasks and workers, for the dashboard, `quorate doctor` and a metric."""

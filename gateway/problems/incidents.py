@@ -1,4 +1,4 @@
-"""Joins the tasks that retry and those that have failed, if they have the same error.
+"""Groups retrying and failed tasks into incidents: one incident for each error.
 
 A plain task, a step, a child and the workflow that fails with it all belong to one incident.
 """
@@ -18,8 +18,8 @@ from quorate.protocol.wire import timestamps
 
 INCIDENTS_MAX = 20_000  # Further errors are counted as one incident.
 _UNUSUAL_MIN = 3  # With fewer failed attempts, the cause may be chance.
-_RECENT_MS = 600_000
-_KEY_CHARACTERS = 120  # A step's error is cut earlier than a task's.
+_RECENT_MS = 600_000  # Dead letters are a warning for this long after the last one.
+_KEY_CHARACTERS = 120  # Errors are compared by this prefix: a step's is cut before a task's.
 
 
 class Incident(Tally):
@@ -43,7 +43,8 @@ class Incident(Tally):
         self.error = error
         self.failed = self.children = 0  # Dead letters, and failed children.
         self.queues: set[str] = set()
-        self._unusual = self._polling = self._last_ms = 0
+        self._unusual = self._polling = 0  # The sums of these fields of `Retrying`.
+        self._last_ms = 0  # When the last task failed.
         self._failed_causes: dict[Cause, int] = {}  # With the time of the first failure.
         self._retrying_causes: dict[Cause, None] = {}
         self._step_types: dict[str, None] = {}
@@ -57,7 +58,10 @@ class Incident(Tally):
         return "warning" if self.children or now_ms - self._last_ms <= _RECENT_MS else "notice"
 
     def filters(self, calendar_offset_ms: int) -> list[types.WorkFilter]:
-        """No filter finds a task by the error of a step, so these are found by their type."""
+        """The search filters that find the incident's tasks.
+
+        No filter matches the error of a step, so tasks with a retrying step are found by type.
+        """
         found: list[types.WorkFilter] = [
             {"status": "retrying", **_of_cause(cause)} for cause in self._retrying_causes
         ]
@@ -65,8 +69,10 @@ class Incident(Tally):
         for cause, first_ms in self._failed_causes.items():
             after = timestamps.format_ms(first_ms + calendar_offset_ms)
             found.append({"status": "failed", **_of_cause(cause), "finished_after": after})
-        for each in found if len(self.queues) == 1 else ():
-            each["queue"] = min(self.queues)
+        if len(self.queues) == 1:
+            (queue,) = self.queues
+            for work_filter in found:
+                work_filter["queue"] = queue
         return found
 
     def add_retrying(self, key: Group, group: Retrying) -> None:
@@ -83,7 +89,8 @@ class Incident(Tally):
 
     def add_failed(self, share: Share, *, are_children: bool) -> None:
         """Add dead letters, or failed children."""
-        first_ms, (last_ms, task_id, _) = min(share.times), share.last
+        first_ms = min(share.times)
+        last_ms, task_id, _ = share.last
         self._add(share.queue, len(share.times), first_ms, task_id)
         self.types.update(share.types)
         self.tenants.update(filter(None, share.tenants))
@@ -92,9 +99,8 @@ class Incident(Tally):
         else:
             self.failed += len(share.times)
         self._last_ms = max(self._last_ms, last_ms)
-        self._failed_causes[share.cause] = min(
-            first_ms, self._failed_causes.get(share.cause, first_ms)
-        )
+        earlier_ms = self._failed_causes.get(share.cause, first_ms)
+        self._failed_causes[share.cause] = min(first_ms, earlier_ms)
 
     def _add(self, queue: str, count: int, since_ms: int, task_id: str | None) -> None:
         self.count += count
@@ -112,7 +118,7 @@ class Incidents:
         self.failed: Counter[tuple[str, str, str]] = Counter()
 
     def of(self, error: str) -> Incident:
-        """The incident of the first line of an error."""
+        """Return or create the incident for *error*, which is the first line of an error."""
         error, cause = _root_of(error)
         if cause not in self.by_cause and len(self.by_cause) >= INCIDENTS_MAX:
             return self.by_cause.setdefault(None, Incident("(many other errors)"))
@@ -122,7 +128,8 @@ class Incidents:
 
     def add_failed(self, kind: str, share: Share) -> None:
         """Add failed tasks, which count as this *kind* of symptom."""
-        self.of(share.last[2]).add_failed(share, are_children=kind == "failed_children")
+        _, _, error = share.last
+        self.of(error).add_failed(share, are_children=kind == "failed_children")
         for type_, count in Counter(share.types).items():
             self.failed[kind, share.queue, type_] += count
 
@@ -135,5 +142,5 @@ def _root_of(line: str) -> tuple[str, Cause]:
 
 
 def _of_cause(cause: Cause) -> types.WorkFilter:
-    """A URL leaves out empty filters, so a space stands for no error."""
+    """The filter for *cause*. A space stands for no error, since URLs omit empty filters."""
     return {"error_group": cause.group or " ", "error_variant": cause.variant}

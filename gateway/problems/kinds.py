@@ -1,4 +1,4 @@
-"""For each kind of problem: how serious it is, its words, and the filter that finds its tasks."""
+"""For each kind of problem: how serious it is, its texts, and the filter that finds its tasks."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ _RUN_NOW = (
 
 
 class Kind(NamedTuple):
-    """The texts have no names, so that a bundle for a bug report may have them."""
+    """One kind of problem. Its summary and advice name nothing, so bug reports may include them."""
 
     level: types.WorkProblemLevel
-    one: str  # What follows the count 1.
-    many: str
+    one: str  # The summary after the count, in the singular.
+    many: str  # The same in the plural.
     advice: str
-    status: types.TaskStatus | None = None
-    name: str = ""  # The words for `Subject.name`, with places for it and for a worker's id.
-    name_filter: str | None = None
+    status: types.TaskStatus | None = None  # The status by which to search for the tasks.
+    name: str = ""  # A format string that gets `Subject.name` and the worker's id.
+    name_filter: str | None = None  # The search parameter that takes `Subject.name`.
 
 
 # The most serious come first.
@@ -184,7 +184,7 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
 
 
 def incident_advice(retrying: int, failed: int, children: int) -> str:
-    """It names only the commands that find some of the incident's tasks."""
+    """The advice for an incident. It names only the commands that apply to some of its tasks."""
     parts = ((_RUN_NOW, retrying), (_ERRORS, failed), (_CHILDREN, children))
     return " ".join([KINDS["failing_tasks"].advice, *(text for text, count in parts if count)])
 

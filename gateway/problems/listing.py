@@ -23,21 +23,23 @@ from quorate.protocol.wire import timestamps
 NAMES_MAX = 5
 FILTERS_MAX = 50
 _LEVELS = ("error", "warning", "notice")
-_ORDER = {kind: at for at, kind in enumerate(KINDS)}
+_ORDER = {kind: position for position, kind in enumerate(KINDS)}
 
 
 class Counts(NamedTuple):
-    """All that was counted."""
+    """The findings about the cluster's tasks and workers, from which the list is made."""
 
     found: Found
     incidents: Incidents
     symptoms: Symptoms
-    unchecked: tuple[str, ...]
+    unchecked: tuple[str, ...]  # The kinds of problems that were not checked.
     now_ms: int  # Wall time.
     calendar_offset_ms: int
 
 
 class _Judged(NamedTuple):
+    """A problem with its level of severity."""
+
     kind: types.WorkProblemKind
     level: types.WorkProblemLevel
     subject: Subject
@@ -61,14 +63,17 @@ async def listed(counts: Counts, limit: int) -> types.WorkProblems:
             omitted[each.kind, each.level] += 1
     return {
         "problems": await time_slices.each(lambda each: _shown(each, counts), shown),
-        "omitted": [{"kind": kind, "level": at, "count": n} for (kind, at), n in omitted.items()],
+        "omitted": [
+            {"kind": kind, "level": level, "count": count}
+            for (kind, level), count in omitted.items()
+        ],
         "unchecked": [kind for kind in KINDS if kind in counts.unchecked],
         "checked": [kind for kind in KINDS if kind not in counts.unchecked],
     }
 
 
 def metric(found: types.WorkProblems) -> Metric:
-    """A problem of several queues or types has the label of none of them."""
+    """Count the problems in a gauge. One with several queues or types gets the label `OTHER`."""
     family = GaugeMetricFamily(
         "quorate_work_problems",
         "Problems of tasks, queues, schedules and workers, as `GET /statistics/problems` lists "
@@ -83,7 +88,8 @@ def metric(found: types.WorkProblems) -> Metric:
     for more in found["omitted"]:
         counts[more["kind"], more["level"], OTHER, OTHER] += more["count"]
     for labels, count in counts.items():
-        if count or labels[0] not in found["unchecked"]:  # Otherwise 0 would reassure.
+        kind = labels[0]
+        if count or kind not in found["unchecked"]:  # A 0 for an unchecked kind would mislead.
             family.add_metric(labels, count)
     return family
 
@@ -101,7 +107,8 @@ def _judged(counts: Counts) -> Iterator[_Judged]:
         if level := incident.level(counts.now_ms):
             yield _Judged("failing_tasks", level, Subject("", name=incident.error), incident)
     for group, count in counts.symptoms.counts.items():
-        kind, tally = cast("types.WorkProblemKind", group.kind), Tally()
+        kind = cast("types.WorkProblemKind", group.kind)
+        tally = Tally()
         tally.count = count - counts.incidents.failed[group.kind, group.queue, group.type]
         if tally.count > 0:
             yield _Judged(kind, KINDS[kind].level, Subject(*group), tally)
@@ -121,7 +128,7 @@ def _level_of(kind: types.WorkProblemKind, tally: Tally, now_ms: int) -> types.W
 def _shown(judged: _Judged, counts: Counts) -> types.WorkProblem:
     kind, level, subject, tally = judged
     by_type = Counter({subject.type: tally.count}) if subject.type else tally.types
-    since_ms, queues = tally.since_ms, [subject.queue] if subject.queue else []
+    since_ms = tally.since_ms
     problem: types.WorkProblem = {
         "kind": kind,
         "level": level,
@@ -129,9 +136,9 @@ def _shown(judged: _Judged, counts: Counts) -> types.WorkProblem:
         "subject": "",
         "advice": KINDS[kind].advice,
         "count": tally.count,
-        "since": (since_ms and timestamps.format_ms(since_ms + counts.calendar_offset_ms)) or None,
+        "since": timestamps.format_ms(since_ms + counts.calendar_offset_ms) if since_ms else None,
         "task_id": tally.task_id,
-        "queues": queues,
+        "queues": [subject.queue] if subject.queue else [],
         "type_count": len(by_type),
         "types": most_common(by_type),
         "tenant_count": len(tally.tenants),
@@ -147,9 +154,8 @@ def _shown(judged: _Judged, counts: Counts) -> types.WorkProblem:
         _add_incident(problem, tally, counts)
     else:
         problem["filters"] = [_filter_of(kind, subject)]
-    problem["subject"] = _subject_of(
-        problem, KINDS[kind].name.format(subject.name, subject.worker_id) if subject.name else ""
-    )
+    name = KINDS[kind].name.format(subject.name, subject.worker_id) if subject.name else ""
+    problem["subject"] = _subject_of(problem, name)
     match tally:
         case Stall():
             wording.add_stall(problem, tally)
@@ -165,24 +171,31 @@ def _shown(judged: _Judged, counts: Counts) -> types.WorkProblem:
 def _subject_of(problem: types.WorkProblem, name: str) -> str:
     names = wording.named([each["name"] for each in problem["types"]], problem["type_count"])
     where = wording.named(problem["queues"])
-    place = where and f"the queue{'s' * (len(problem['queues']) > 1)} {where}"
+    plural = "s" if len(problem["queues"]) > 1 else ""
+    place = f"the queue{plural} {where}" if where else ""
     if problem["kind"] == "lost_worker" and problem["count"] > 1:
         name = f"last {name}"
-    return " in ".join(filter(None, (names, place))) + name or "further types"
+    text = " in ".join(filter(None, (names, place))) + name
+    return text or "further types"
 
 
 def _add_incident(problem: types.WorkProblem, incident: Incident, counts: Counts) -> None:
     failed, children = incident.failed, incident.children
     retrying = incident.count - failed - children
-    parts = (
-        retrying and f"{retrying:,} {'task is' if retrying == 1 else 'tasks are'} retrying",
-        failed and counted("failing_tasks", failed),
-        children and counted("failed_children", children),
-    )
-    problem["summary"] = ", and ".join(each for each in parts if isinstance(each, str))
+    parts = []
+    if retrying:
+        parts.append(f"{retrying:,} {'task is' if retrying == 1 else 'tasks are'} retrying")
+    if failed:
+        parts.append(counted("failing_tasks", failed))
+    if children:
+        parts.append(counted("failed_children", children))
+    problem["summary"] = ", and ".join(parts)
     problem["advice"] = incident_advice(retrying, failed, children)
-    problem["error"], problem["queues"] = incident.error, sorted(incident.queues)
-    problem["retrying"], problem["failed"], problem["failed_children"] = retrying, failed, children
+    problem["error"] = incident.error
+    problem["queues"] = sorted(incident.queues)
+    problem["retrying"] = retrying
+    problem["failed"] = failed
+    problem["failed_children"] = children
     problem["filters"] = incident.filters(counts.calendar_offset_ms)[:FILTERS_MAX]
 
 

@@ -1,6 +1,6 @@
-"""The words for the problems of progress, whose texts have figures. It judges nothing.
+"""Adds durations and rates to the texts of stalls, long runs, slow runs and backlogs.
 
-As in `kinds.py`, a summary has no names. No text has an ordering key, which is a task's content.
+As in `kinds.py`, a summary names nothing. No text has an ordering key, because that is user data.
 """
 
 from __future__ import annotations
@@ -31,9 +31,10 @@ _HELD = {
 
 
 def add_stall(problem: types.WorkProblem, stall: Stall) -> None:
-    """Say what is in the way, and make the task that holds it the example."""
+    """Say what the tasks wait for, and use a task that holds it as the problem's example."""
     worst = stall.worst
-    quiet, held = _duration(worst.quiet_ms), _HELD[worst.kind].format(worst.name)
+    quiet = _duration(worst.quiet_ms)
+    held = _HELD[worst.kind].format(worst.name)
     if worst.is_retrying:
         problem["summary"] += f" behind a task that has been retrying for {quiet}"
         problem["advice"] = "Mend the cause of its error, or cancel it to free the key."
@@ -56,9 +57,10 @@ def add_stall(problem: types.WorkProblem, stall: Stall) -> None:
 
 
 def add_long_runs(problem: types.WorkProblem, runs: LongRuns, now_ms: int) -> None:
-    """Without a history, only state the fact."""
+    """Say how long the tasks have run, and compare that with recent runs if there are any."""
     ran_ms = now_ms - (runs.since_ms or 0)
-    problem["summary"] += f" for {'up to ' * (runs.count > 1)}{_duration(ran_ms)}"
+    up_to = "up to " if runs.count > 1 else ""
+    problem["summary"] += f" for {up_to}{_duration(ran_ms)}"
     if _duration(runs.quiet_ms) != _duration(ran_ms):
         problem["summary"] += f", the last {_duration(runs.quiet_ms)} without progress"
     if runs.longest_ms is not None:
@@ -93,7 +95,7 @@ def add_backlog(problem: types.WorkProblem, backlog: Backlog) -> None:
 
 
 def named(names: Iterable[str], count: int | None = None) -> str:
-    """The first three of *count* names."""
+    """Join the first three names, and say how many more there are. *count* is the total."""
     listed = list(names)
     others = (len(listed) if count is None else count) - len(listed[:3])
     return ", ".join(listed[:3]) + (f" and {others:,} more" if others > 0 else "")
@@ -112,7 +114,8 @@ def _holders(obstacle: Obstacle, held: str) -> str:
 
 
 def _rates(flow: Flow) -> str:
-    came, ended = max(0, flow.ended + flow.growth) / TREND_MINUTES, flow.ended / TREND_MINUTES
+    came = max(0, flow.ended + flow.growth) / TREND_MINUTES
+    ended = flow.ended / TREND_MINUTES
     tasks = "1 task" if _figure(came) == "1" else f"{_figure(came)} tasks"
     has_just_stopped = flow.ended and flow.has_stopped
     stop = f", but none in the last {_duration(flow.quiet_ms)}" if has_just_stopped else ""

@@ -45,6 +45,7 @@ _NOT_PASSED_ON = frozenset(
     {"connection", "keep-alive", "proxy-connection", "te", "trailer", "transfer-encoding"}
     | {"upgrade", "host", "content-length", "expect", "origin"}
 )
+# aiohttp would add these headers to a request that lacks them.
 _NOT_MADE_UP = ("Accept", "Accept-Encoding", "Content-Type", "User-Agent")
 _FOR_ACCESS = ("Accept", "Authorization")
 _NOT_PASSED_BACK = _NOT_PASSED_ON | {"date", "server"}

@@ -25,6 +25,7 @@ from quorate.protocol.wire.headers import CLUSTER_ID
 
 ALIVE_SECONDS = 20.0  # Time between two pings, to the client and to the node.
 _CHALLENGE = "WWW-Authenticate"
+_CLOSE_REASON_BYTES_MAX = 123  # RFC 6455, §5.5.
 _UNSENDABLE = frozenset({1005, 1006, 1015})  # Close codes that must not be sent (RFC 6455, §7.4.1).
 _DATA = (WSMsgType.BINARY, WSMsgType.TEXT)
 _SIGNS_OF_LIFE = (WSMsgType.PING, WSMsgType.PONG)
@@ -47,7 +48,7 @@ async def tunnel(
     """
     if not can_upgrade(request, web.WebSocketResponse(protocols=_offered(request))):
         raise Problem("upgrade_required", f"{PATH} accepts only WebSocket connections")
-    challenge = {}  # It says why a node cannot check the token.
+    challenge = {}  # The header in which a node says why it cannot check the token.
     for upstream in upstreams.in_turn():
         try:
             node = await _connect(request, upstream, session, upstreams.tls)
@@ -59,8 +60,7 @@ async def tunnel(
             if is_unauthorized(refusal):
                 raise _unauthorized(refusal) from None
             raise Problem(
-                "upgrade_required",
-                f"{upstream} refused the WebSocket with status {refusal.status}",
+                "upgrade_required", f"{upstream} refused the WebSocket with status {refusal.status}"
             ) from None
         except (aiohttp.ClientError, TimeoutError) as error:
             upstream.mark_unreachable(error)
@@ -212,4 +212,4 @@ async def _end(source: Socket, target: Socket, message: aiohttp.WSMessage) -> No
     if code is None or code in _UNSENDABLE:
         code = WSCloseCode.GOING_AWAY
     reason = message.extra if message.type is WSMsgType.CLOSE and message.extra else ""
-    await target.close(code=code, message=reason.encode()[:123])
+    await target.close(code=code, message=reason.encode()[:_CLOSE_REASON_BYTES_MAX])

@@ -106,14 +106,8 @@ class Upstream:
         if is_up == self.is_up:
             return  # Log only changes.
         self.is_up = is_up
-        _log.log(
-            logging.INFO if is_up else logging.WARNING,
-            "%s at %s is %s: %s",
-            self.name,
-            self,
-            "up" if is_up else "down",
-            why,
-        )
+        level = logging.INFO if is_up else logging.WARNING
+        _log.log(level, "%s at %s is %s: %s", self.name, self, "up" if is_up else "down", why)
 
 
 class Upstreams:
