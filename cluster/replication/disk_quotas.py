@@ -24,7 +24,7 @@ from quorate.cluster.state_machine.commands import Command, Tick
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.memory import disk_quota
-from quorate.cluster.state_machine.records.disk_use import RESERVED_BYTES, room_of
+from quorate.cluster.state_machine.records.disk_use import RESERVED_BYTES, capacity_of
 from quorate.cluster.state_machine.rule_versions import DISK_QUOTA_FROM
 from quorate.cluster.state_machine.state import State
 
@@ -39,7 +39,7 @@ _TOLERATED_SHARE = 0.95
 def harmless_quota(state: State, node: str, measured: int) -> int:
     """The quota that *node* may propose: *measured*, or more if that could remove tasks."""
     quotas, used = state.disk.quotas, disk_quota.used(state)
-    if node not in quotas and used <= room_of(measured) // EMPTY_PARTS:
+    if node not in quotas and used <= capacity_of(measured) // EMPTY_PARTS:
         return measured
     if quotas:
         return max(measured, min(quotas.values()))

@@ -198,7 +198,7 @@ class StateMachine:
         event_dates.note_lead(state)
         timers.run_timers(state)
         if state.groups.reporting:
-            scheduler.lease_ahead(state)
+            scheduler.prefetch(state)
         if state.of(Workflows).replaced:
             step_output.remove_replaced_copies(state)
         state.ring.extend(state.events, erases=state.machine_version >= ERASING_FROM)

@@ -21,7 +21,7 @@ NEWEST_VERSION: Final = 10  # The newest version that this program supports.
 # Features. Under earlier rules, their commands and fields are refused or ignored, and their records
 # stay empty. Code that only finds such a record need not ask for the version.
 
-# Short tasks are prefetched for workers that ask for it (`scheduler.lease_ahead`).
+# Short tasks are prefetched for workers that ask for it (`scheduler.prefetch`).
 AHEAD_FROM: Final = 3
 # One command accepts many results (`outcomes.complete_batch`).
 COMPLETE_BATCH_FROM: Final = 3
@@ -161,7 +161,7 @@ DUPLICATE_SCOPES_FROM: Final = 4
 HALVING_FROM: Final = 4
 # The hash covers codes, and no messages or layouts of replies (`hashing.py`).
 HASHED_CODES_FROM: Final = 4
-# A task with a key is prefetched, unless other tasks wait for the key (`scheduler.lease_ahead`).
+# A task with a key is prefetched, unless other tasks wait for the key (`scheduler.prefetch`).
 KEYS_AHEAD_FROM: Final = 4
 # A limit opens for its waiters one by one (`flow_control/lines.py`).
 LINES_FROM: Final = 4

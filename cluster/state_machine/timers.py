@@ -98,7 +98,7 @@ def _continue_isolation(state: State) -> None:
     """Unfinished work in `fresh` makes the leader propose another entry."""
     is_due = state.machine_version >= ONE_ORDER_FROM and state.of(Maintenance).mode is None
     if is_due and (state.ready.suspects or state.groups.reserved):
-        state.groups.look_again(state.groups.by_profile.values())
+        state.groups.mark_groups(state.groups.by_profile.values())
 
 
 def _lease(state: State) -> None:

@@ -38,7 +38,7 @@ def raise_version(state: State, command: RaiseVersion) -> Noted:
         changes.recount_tenants(state)
     if before < ONE_ORDER_FROM <= command.version:
         usage.open_due(state)
-        state.groups.look_again(state.groups.by_profile.values())
+        state.groups.mark_groups(state.groups.by_profile.values())
     if before < STATISTICS_FROM <= command.version:
         sampling.advance(state)
     return Noted(is_news=True)

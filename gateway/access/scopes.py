@@ -97,7 +97,7 @@ def is_allowed_as_given(replica: Replica, caller: Caller, command: Command[Any])
     return all(
         spec.notify is None
         and caller.may_use(types.queue_of(spec))
-        and (_notify_of_type(types, spec) is None or types.is_in_own_queue(spec))
+        and (_notify_of_type(types, spec) is None or types.is_in_default_queue(spec))
         for spec in _specs_by_id(command.tasks).values()
     )
 
@@ -172,7 +172,7 @@ def _with_all_options(types: OptionsByType, caller: Caller, spec: TaskSpec) -> T
     settled = applied.spec._replace(left_out=0)
     if settled.notify is None:
         return settled
-    if settled.notify == _notify_of_type(types, spec) and types.is_in_own_queue(spec):
+    if settled.notify == _notify_of_type(types, spec) and types.is_in_default_queue(spec):
         return settled  # Only a token for all queues can have set it.
     notify = _allowed_notify(types, caller, settled.notify)
     return settled._replace(notify=notify, submitted=replaceable_values(spec))

@@ -29,7 +29,7 @@ from quorate.cluster.state_machine.queries import EXAMINED_MAX
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, children_of
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK
-from quorate.cluster.state_machine.records.task_index import Look
+from quorate.cluster.state_machine.records.task_index import SearchStep
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.rule_versions import RESUBMIT_FROM, RESUME_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask
@@ -338,7 +338,7 @@ def _read(source: places.Place | None, identities: list[age.Identity]) -> Backup
 def _tasks_of(machine: StateMachine, *, has_archived: bool) -> Iterator[Task]:
     """The tasks in the order of their submission."""
 
-    def after(state: State, number: int) -> list[Look]:
+    def after(state: State, number: int) -> list[SearchStep]:
         search = Search(state, ANY_TASK, among=lambda _: has_archived)
         return list(islice(search.oldest_first(number), EXAMINED_MAX))
 

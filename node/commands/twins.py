@@ -12,7 +12,7 @@ from quorate.client.client import Client
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.archive import blocks, lookups
 from quorate.cluster.state_machine.archive.records import KEYS, Archive
-from quorate.cluster.state_machine.idempotency.records import Keys, Remembered
+from quorate.cluster.state_machine.idempotency.records import KeyRecord, Keys
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import DIGEST_BYTES, NO_EXTRAS
 from quorate.cluster.state_machine.records.tasks import Task
@@ -34,7 +34,7 @@ class Twins:
         self.has_ignored_keys = False  # Set if the cluster is too old for them.
         self._client, self._state, self._takes_keys = client, state, takes_keys
         self._occurrences: dict[str, dict[str | None, str]] = {}
-        self._keys: dict[str, list[Remembered]] = defaultdict(list)
+        self._keys: dict[str, list[KeyRecord]] = defaultdict(list)
         for key in _all_keys(state):
             if state.of(Keys).expiry_ms(key.created_ms) > state.now.wall_ms:
                 self._keys[key.task_id].append(key)
@@ -106,7 +106,7 @@ class Twins:
                 if task.status not in SETTLED or self._is_current(key):
                     yield SavedKey(task.id, task.spec.queue, _digest_of(key), key.slot)
 
-    def _is_current(self, key: Remembered) -> bool:
+    def _is_current(self, key: KeyRecord) -> bool:
         return self._left_ms(self._state.of(Keys).expiry_ms(key.created_ms)) > 0
 
     def _left_ms(self, until_ms: int) -> int:
@@ -125,12 +125,12 @@ class Twins:
                 yield SavedKey(task.id, spec.queue, digest, "", spec.tenant, *options)
 
 
-def _digest_of(key: Remembered) -> bytes:
+def _digest_of(key: KeyRecord) -> bytes:
     """Only the digest of the whole body, which the rules of any cluster can compare."""
     return key.body[:DIGEST_BYTES]
 
 
-def _all_keys(state: State) -> Iterator[Remembered]:
+def _all_keys(state: State) -> Iterator[KeyRecord]:
     for block in state.of(Archive).blocks.values():
         if block.section == KEYS:
             rows = enumerate(state.answer(blocks.read, block, {}).rows)

@@ -9,7 +9,7 @@ import pytest
 import quorate
 from quorate import BlockingClient
 from quorate.cluster.state_machine.memory.quota import unended_bytes_max
-from quorate.cluster.state_machine.records.disk_use import room_of
+from quorate.cluster.state_machine.records.disk_use import capacity_of
 from quorate.testing import MemoryCluster
 from tests.manual.pages import ROOT, anchors, block, code, prose
 from tests.ports import next_base
@@ -27,7 +27,7 @@ def test_the_example_of_sizing_agrees_with_what_a_node_counts():
         used = client.cluster()
 
     backlog = [used[name] * 1_000 for name in ("unfinished_bytes", "unfinished_stored_bytes")]
-    allowed = [unended_bytes_max(memory_quota), unended_bytes_max(room_of(disk_quota))]
+    allowed = [unended_bytes_max(memory_quota), unended_bytes_max(capacity_of(disk_quota))]
     assert backlog == pytest.approx([memory, disk], rel=0.05)
     assert allowed == pytest.approx([memory, disk], rel=0.01)
 

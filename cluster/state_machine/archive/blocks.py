@@ -13,7 +13,7 @@ import msgspec
 
 from quorate.cluster.state_machine.archive import rows
 from quorate.cluster.state_machine.archive.records import NEVER, Block
-from quorate.cluster.state_machine.idempotency.records import Remembered
+from quorate.cluster.state_machine.idempotency.records import KeyRecord
 from quorate.cluster.state_machine.packing import Packer, pack_reference
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, removal_ms
@@ -74,7 +74,7 @@ def write(tasks: Sequence[Task | None]) -> PackedBlock:
     return PackedBlock(msgspec.msgpack.encode(columns), manifest, tuple(by_queue.items()))
 
 
-def write_keys(keys: Sequence[Remembered]) -> bytes:
+def write_keys(keys: Sequence[KeyRecord]) -> bytes:
     """The content of a block of idempotency keys."""
     packed = [msgspec.msgpack.encode(key) for key in keys]
     return msgspec.msgpack.encode(Columns(packed, [], [], []))

@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.archive import blocks, rows, terms
 from quorate.cluster.state_machine.archive.index import IndexPage, blocks_in, hash_of
 from quorate.cluster.state_machine.archive.records import KEYS, Archive, Found
 from quorate.cluster.state_machine.commands import NotLookedUp
-from quorate.cluster.state_machine.idempotency.records import Keys, Remembered
+from quorate.cluster.state_machine.idempotency.records import KeyRecord, Keys
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 
@@ -91,7 +91,7 @@ def known_task(state: State, task_id: str) -> Task | None:
     return rows.unpack(found[-1][2]) if found else None
 
 
-def known_keys(state: State, slot: str) -> list[Remembered]:
+def known_keys(state: State, slot: str) -> list[KeyRecord]:
     """The records of an idempotency key that the command carries or that are in memory."""
     if not state.of(Archive).looked_up:
         return state.of(Keys).find(slot)
@@ -100,9 +100,9 @@ def known_keys(state: State, slot: str) -> list[Remembered]:
     return kept + state.of(Keys).find(slot)
 
 
-def key_of_row(row: bytes) -> Remembered:
+def key_of_row(row: bytes) -> KeyRecord:
     """The idempotency key in a row."""
-    return Remembered(*packing.unpack(row))
+    return KeyRecord(*packing.unpack(row))
 
 
 def carried_rows(state: State, name: str) -> list[tuple[int, int, bytes]]:

@@ -164,7 +164,7 @@ class Scan:
             yield self._with_row(*candidate)
         size = self._factor * sum([stored.size for stored, _ in waiting])
         _, (last_number, _, _) = waiting[-1]
-        yield Step(last_number, _BODY_WORK * len(waiting) + size // text_search.BYTES_A_LOOK)
+        yield Step(last_number, _BODY_WORK * len(waiting) + size // text_search.BYTES_PER_CHECK)
 
     def _with_row(self, number: int, block: Block, at: int) -> Step:
         row, work = self._candidates.row(number, block.number, at), 0

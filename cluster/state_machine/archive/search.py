@@ -26,7 +26,7 @@ from quorate.cluster.state_machine.archive.scan import Scan
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Sees
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.records.task_index import Look, visible, with_error
+from quorate.cluster.state_machine.records.task_index import SearchStep, visible, with_error
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 
@@ -68,24 +68,24 @@ class Search:
         self.counted_until = 0  # Skip the blocks up to this number that `count_covered` counts.
         self.rows: dict[int, Found] = {}  # Of the archived tasks that were found, by number.
 
-    def newest_first(self, number: int) -> Iterator[Look]:
+    def newest_first(self, number: int) -> Iterator[SearchStep]:
         """The tasks with numbers below *number*."""
         recent = self._tables.listing.search(number, self._filter, self._sees)
         return self._merged(recent, self._by_number(number, -1), -1)
 
-    def oldest_first(self, number: int) -> Iterator[Look]:
+    def oldest_first(self, number: int) -> Iterator[SearchStep]:
         """The tasks with numbers above *number*."""
         recent = self._tables.listing.search_oldest_first(number, self._filter, self._sees)
         return self._merged(recent, self._by_number(number, 1), 1)
 
-    def children(self, number: int) -> Iterator[Look]:
+    def children(self, number: int) -> Iterator[SearchStep]:
         """Like `oldest_first`, but quicker, for a filter that has only `parent`."""
         assert self._sees is None
         tasks = self._tables.listing.children_after(self._filter.parent or "", number)
-        recent = (Look(task.number, 1, task) for task in tasks)
+        recent = (SearchStep(task.number, 1, task) for task in tasks)
         return self._merged(recent, self._by_number(number, 1), 1)
 
-    def dead(self, sort_key: int, direction: int) -> Iterator[Look]:
+    def dead(self, sort_key: int, direction: int) -> Iterator[SearchStep]:
         """The dead letters after (1) or before (-1) a sort key, without the filters for errors."""
         dead = self._tables.dead
         recent = self._selected(dead.after(sort_key) if direction > 0 else dead.before(sort_key))
@@ -113,8 +113,8 @@ class Search:
         ]
 
     def _merged(
-        self, recent: Iterator[Look], archived: Iterator[Look], sign: int
-    ) -> Iterator[Look]:
+        self, recent: Iterator[SearchStep], archived: Iterator[SearchStep], sign: int
+    ) -> Iterator[SearchStep]:
         steps = recent
         if self._classes:
             # A cursor must not pass a task of the other list that has the same position.
@@ -125,25 +125,25 @@ class Search:
             )
         return steps if self._lost_ranges is None else map(self._if_damaged, steps)
 
-    def _if_damaged(self, step: Look) -> Look:
+    def _if_damaged(self, step: SearchStep) -> SearchStep:
         if step.task is None:
             return step
         task = step.task if damage.is_damaged(step.task, self._lost) else None
         return step._replace(task=task, examined=step.examined + ROW_WORK)
 
-    def _by_number(self, bound: int, sign: int) -> Iterator[Look]:
+    def _by_number(self, bound: int, sign: int) -> Iterator[SearchStep]:
         if self._lost_ranges is not None or not self._summaries_suffice():
             self.counted_until = 0
         for cursor, work, row in Scan(self._state, self._block_filter, self._accepts, sign).after(
             bound
         ):
             if row is None:
-                yield Look(cursor, work, None)
+                yield SearchStep(cursor, work, None)
                 continue
-            step = next(with_error(self._tasks([row]), self._filter), Look(cursor, 0, None))
-            yield Look(cursor, step.examined + work + ROW_WORK, step.task, step.surcharge)
+            step = next(with_error(self._tasks([row]), self._filter), SearchStep(cursor, 0, None))
+            yield SearchStep(cursor, step.examined + work + ROW_WORK, step.task, step.surcharge)
 
-    def _by_sort_key(self, bound: int, sign: int) -> Iterator[Look]:
+    def _by_sort_key(self, bound: int, sign: int) -> Iterator[SearchStep]:
         prefilter = Prefilter(self._filter, self._block_filter.queues)
         dead = self._state.of(Archive).dead
         listed = dead.before((bound, 0))
@@ -157,22 +157,22 @@ class Search:
             tasks, work = list[Task](), SUMMARY_WORK
             if self._block_filter.may_have(block) and self._accepts(block):
                 before_block = sign * max(sign * bound, sign * near - 1)
-                yield Look(before_block, 0, None)
+                yield SearchStep(before_block, 0, None)
                 packed = blocks.read(self._state, block).rows
                 chosen = sorted(prefilter.choose(block, packed))
                 tasks = self._tasks([(block.number, at, packed[at]) for at in chosen])
                 work = BLOCK_WORK + ROW_WORK * len(chosen)
             for task in tasks[::sign]:
                 if sign * task.sort_key > sign * bound:
-                    yield Look(task.sort_key, 0, task)
-            yield Look(far, work, None)
+                    yield SearchStep(task.sort_key, 0, task)
+            yield SearchStep(far, work, None)
 
-    def _selected(self, dead: Iterator[Task]) -> Iterator[Look]:
+    def _selected(self, dead: Iterator[Task]) -> Iterator[SearchStep]:
         while tasks := list(islice(dead, _DEAD_PER_STEP)):
             matching = dict.fromkeys(self._filter.select(visible(tasks, self._sees)))
             surcharge = self._filter.surcharge
             for task in tasks:
-                yield Look(task.sort_key, 1, task if task in matching else None, surcharge)
+                yield SearchStep(task.sort_key, 1, task if task in matching else None, surcharge)
 
     def _accepts(self, block: Block) -> bool:
         has_all_classes = len(self._classes) == len(self._block_filter.classes)

@@ -202,7 +202,7 @@ def plan_removals(state: State, query: PlanRemovals) -> Command[Noted] | None:
     if command is None and history is not None:
         command = expire(state, query, archive.to_rewrite.values(), rewrites=True)
     if command is None and history is not None:
-        need = disk_quota.excess(state) + state.disk.room // SPARE_DIVISOR
+        need = disk_quota.excess(state) + state.disk.capacity // SPARE_DIVISOR
         command = _removal(_evict(state, query, *history, need), disk_quota.EVICTED)
     if command is None and quota.is_archive_too_large(state):
         is_dead = all(section in (KEYS, DEAD) for section in archive.sections)

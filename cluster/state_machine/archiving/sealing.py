@@ -136,7 +136,7 @@ def _waits_for_eviction(state: State) -> bool:
     is_paused = state.now.wall_ms < state.of(Archive).paused_until_ms
     if state.machine_version < BOUNDED_BLOCKS_FROM:
         return False
-    if not is_paused and disk_quota.used(state) <= state.disk.room:
+    if not is_paused and disk_quota.used(state) <= state.disk.capacity:
         return False
     has_only_dead = state.tables.ended.first is None
     has_other_history = not all(is_dead for is_dead, _ in state.of(Archive).sizes)
@@ -305,7 +305,7 @@ def _pause(state: State, block: Block, tasks: list[Task]) -> None:
     """
     if state.machine_version >= BOUNDED_BLOCKS_FROM and disk_quota.excess(state) > 0:
         growth = block.body.size - sum([sizes.task_bytes(task) for task in tasks])
-        bytes_per_ms = max(1, min(state.disk.room, _PAUSE_BYTES_MAX) // _PAUSE_MS)
+        bytes_per_ms = max(1, min(state.disk.capacity, _PAUSE_BYTES_MAX) // _PAUSE_MS)
         if growth > 0:
             state.of(Archive).paused_until_ms = state.now.wall_ms + growth // bytes_per_ms
 

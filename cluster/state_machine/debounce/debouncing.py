@@ -50,20 +50,22 @@ class Forecast:
         self.memory = 0  # The bytes of memory that these and the records of new keys will need.
         self.stored = 0  # The bytes by which the stored bodies will grow.
 
-    def refusal(self, new: NewTask, known: Task | NewTask | None) -> Refused | None:
-        """Why *new* is refused. *known* is the earlier task with its id, which it must repeat."""
+    def refusal(self, new: NewTask, existing: Task | NewTask | None) -> Refused | None:
+        """Why *new* is refused. *existing* is the earlier task with its id, which it must repeat."""
         state, slot = self._state, slot_of(new)
-        if (refused := _refusal(state, _options_of(new))) or known is None:
+        if (refused := _refusal(state, _options_of(new))) or existing is None:
             return refused
-        newest = self._newest(slot)
-        if slot_of(known) == slot and (newest is None or _rank_after(state, new, newest) is None):
+        newest = self._newest_rank(slot)
+        if slot_of(existing) == slot and (
+            newest is None or _rank_after(state, new, newest) is None
+        ):
             return None
         return Refused(Refusal.ID_CONFLICT, f"the id {new.id} is in use: use another id")
 
     def adds_task(self, new: NewTask) -> bool:
         """Whether *new*, whose id is unused, will become a task."""
         state, slot = self._state, slot_of(new)
-        newest = self._newest(slot)
+        newest = self._newest_rank(slot)
         rank = _rank_after(state, new, newest)
         if rank is None:
             return False
@@ -77,7 +79,7 @@ class Forecast:
             self._count_growth(new, waiting)
         return adds
 
-    def _newest(self, slot: Slot) -> Rank | None:
+    def _newest_rank(self, slot: Slot) -> Rank | None:
         record = self._state.of(DebounceKeys).find(slot)
         return self._ranks.get(slot, None if record is None else record.rank)
 
@@ -93,10 +95,12 @@ class Forecast:
         self.replacing.append(new)
 
 
-def earlier_ids(state: State, news: Sequence[NewTask]) -> list[str]:
+def earlier_ids(state: State, submissions: Sequence[NewTask]) -> list[str]:
     """The ids of the tasks, possibly archived, that outdated submissions get as their reply."""
     ids = []
-    debounced = [new for new in news if new.extras is not None and new.extras.debounce is not None]
+    debounced = [
+        new for new in submissions if new.extras is not None and new.extras.debounce is not None
+    ]
     for new in state.of(OptionsByType).apply(tuple(debounced)):
         record = state.of(DebounceKeys).find(slot_of(new))
         if record is not None and _rank_after(state, new, record.rank) is None:
@@ -112,7 +116,7 @@ def begin(state: State, new: NewTask, task: Task) -> None:
     if former is None:
         state.bytes_used += sizes.DEBOUNCE_KEY_BYTES
     alias = "" if former is None else former.last_alias
-    _remember(state, new, DebounceKey(slot_of(task), rank, task.id, task.number, alias))
+    _store_record(state, new, DebounceKey(slot_of(task), rank, task.id, task.number, alias))
 
 
 def merge(state: State, new: NewTask) -> str:
@@ -129,7 +133,7 @@ def merge(state: State, new: NewTask) -> str:
     elif new.id != record.rank.submission_id:
         why = f"task {record.task_id} has newer data than submission {new.id}"
         state.emit_cluster_event("submission_outdated", queue=new.spec.queue, error=why)
-    _remember(state, new, record)
+    _store_record(state, new, record)
     return record.task_id
 
 
@@ -186,7 +190,7 @@ def _unstarted(state: State, record: DebounceKey) -> Task | None:
     return task if task is None or task.run is None or task.run.lease_token is None else None
 
 
-def _remember(state: State, new: NewTask, record: DebounceKey) -> None:
+def _store_record(state: State, new: NewTask, record: DebounceKey) -> None:
     if new.id > record.last_alias and tail_of(new.id) == tail_of(record.slot[1]):
         record = record._replace(first_alias=record.first_alias or new.id, last_alias=new.id)
     debounce, rank = _options_of(new), record.rank

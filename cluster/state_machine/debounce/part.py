@@ -49,11 +49,11 @@ class GetMerged(Query[Merged | None]):
 @answers(GetMerged, scope=no_queue, hides=Hides.ANSWER)
 def get_merged(state: State, query: GetMerged) -> Merged | None:
     """None if neither this nor a later submission has arrived, or if several keys match."""
-    records = state.of(DebounceKeys).ending_like(query.alias).values()
-    found = [each for each in records if each.last_alias >= query.alias]
-    if len(found) != 1:
+    records = state.of(DebounceKeys).with_tail_of(query.alias).values()
+    matching = [record for record in records if record.last_alias >= query.alias]
+    if len(matching) != 1:
         return None
-    record = found[0]
+    record = matching[0]
     task = state.task(record.task_id)
     is_id_reused = task is not None and task.number != record.task_number
     has_joined = "" < record.first_alias <= query.alias

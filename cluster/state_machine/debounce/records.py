@@ -80,13 +80,13 @@ class DebounceKeys:
         """The records in the order of their tasks, which is the same on all nodes."""
         return iter(self._all)
 
-    def ending_like(self, text: str) -> dict[Slot, DebounceKey]:
+    def with_tail_of(self, text: str) -> dict[Slot, DebounceKey]:
         """The records whose keys have the tail of *text*."""
         return self._by_tail.get(tail_of(text), {})
 
     def find(self, slot: Slot) -> DebounceKey | None:
         """The record of a key."""
-        return self.ending_like(slot[1]).get(slot)
+        return self.with_tail_of(slot[1]).get(slot)
 
     def of_newest(self, task: Task) -> DebounceKey | None:
         """The record of the key of *task*, if the key is debounced and has no newer task."""

@@ -21,7 +21,7 @@ def check(state: State) -> Iterator[str]:
     store = state.of(Store)
     used = store.kept.stored + store.evictable.stored
     used += sum(
-        [payloads.stored_size(chunk) for each in state.of(Uploads) for chunk in each.chunks]
+        [payloads.stored_size(chunk) for upload in state.of(Uploads) for chunk in upload.chunks]
     )
     ended: dict[HistoryKey, list[Task]] = {}
     for task in state.all_tasks():
@@ -33,8 +33,8 @@ def check(state: State) -> Iterator[str]:
             ended.setdefault(disk_use.history_key(task), []).append(task)
     sizes = {key: sum(map(disk_use.task_bytes, tasks)) for key, tasks in ended.items()}
     shared = [
-        (disk_use.outcome_bytes(each.outcome), each.unfinished)
-        for each in state.of(Workflows).shared.values()
+        (disk_use.outcome_bytes(record.outcome), record.unfinished)
+        for record in state.of(Workflows).shared.values()
     ]
     expected = {
         "bytes_used": used + sum([size for size, _ in shared]),
@@ -48,19 +48,22 @@ def check(state: State) -> Iterator[str]:
     for name, value in expected.items():
         if getattr(disk, name) != value:
             yield f"disk.{name} is {getattr(disk, name)}, expected {value}"
-    found = {key: (each.size, each.count, [*each.tasks]) for key, each in disk.histories.items()}
+    actual = {
+        key: (history.size, history.count, [*history.tasks])
+        for key, history in disk.histories.items()
+    }
     histories = {
         key: (sizes[key], len(tasks), sorted(tasks, key=by_sort_key))
         for key, tasks in ended.items()
     }
     ranking = sorted(disk.histories.values(), key=disk_use.rank_of)
-    if found != histories or [*disk.ranking] != ranking:
+    if actual != histories or [*disk.ranking] != ranking:
         yield "the histories of the queues do not match the ended tasks with stored bodies"
 
 
 def _is_counted(run: Run) -> bool:
-    own = run.steps
-    if own is not None and own.stored != sum(map(disk_use.step_bytes, own.by_name.values())):
+    steps = run.steps
+    if steps is not None and steps.stored != sum(map(disk_use.step_bytes, steps.by_name.values())):
         return False
     streams = (run.output, run.logs)
-    return all(each is None or each.stored == bodies_size(each.spans) for each in streams)
+    return all(stream is None or stream.stored == bodies_size(stream.spans) for stream in streams)

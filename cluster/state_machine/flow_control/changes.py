@@ -53,10 +53,10 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
     if state.machine_version < FLOW_CONTROL_FROM:
         return _limits_unavailable(state)
     queues = state.open_tables().queues
-    known = queues.by_name.get(command.queue)
-    before = NO_SETTINGS if known is None else known.settings
+    existing = queues.by_name.get(command.queue)
+    before = NO_SETTINGS if existing is None else existing.settings
     owners = claim(
-        () if known is None else known.owners,
+        () if existing is None else existing.owners,
         command.owners,
         item=f"queue {command.queue}",
         is_change=before != command.settings,
@@ -65,8 +65,8 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
     if isinstance(owners, Refused):
         return owners
     if before == command.settings:
-        if known is not None and before != NO_SETTINGS:
-            set_owners(state, known, owners)
+        if existing is not None and before != NO_SETTINGS:
+            set_owners(state, existing, owners)
         return SettingsChanged(command.queue, is_duplicate=True)
     if before == NO_SETTINGS and queues.with_settings >= SET_QUEUES_MAX:
         return Refused(
@@ -79,7 +79,7 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
     had_weights = queues.turns.weighted > 0
     queues.set_settings(queue, command.settings)
     if had_weights != (queues.turns.weighted > 0):
-        _line_up_anew(state)
+        _rebuild_lines(state)
     limit_queue(state, queue)
     state.emit_cluster_event("queue_changed", queue=queue.name)
     if command.settings == NO_SETTINGS:
@@ -108,19 +108,19 @@ def set_limit(state: State, command: SetLimit) -> SettingsChanged | Refused:
         return _limits_unavailable(state)
     if command.only_if_missing and state.machine_version < OWNERS_FROM:
         return too_early(state.machine_version, "an owner", OWNERS_FROM)
-    known = state.flow.by_key.get(command.name)
-    if known is not None and command.only_if_missing:
+    existing = state.flow.by_key.get(command.name)
+    if existing is not None and command.only_if_missing:
         return SettingsChanged(command.name, is_duplicate=True)
     owners = claim(
-        () if known is None else known.owners,
+        () if existing is None else existing.owners,
         command.owners,
         item=f"limit {command.name}",
-        is_change=known is None or known.settings != command.settings,
+        is_change=existing is None or existing.settings != command.settings,
         version=state.machine_version,
     )
     if isinstance(owners, Refused):
         return owners
-    reply = _replace_limit(state, command, known)
+    reply = _replace_limit(state, command, existing)
     if not isinstance(reply, Refused):
         set_owners(state, state.flow.by_key[command.name], owners)
     return reply
@@ -139,12 +139,12 @@ def set_owners(state: State, item: Limit | Queue, owners: Owners) -> None:
 
 
 def _replace_limit(
-    state: State, command: SetLimit, known: Limit | None
+    state: State, command: SetLimit, existing: Limit | None
 ) -> SettingsChanged | Refused:
     flow = state.flow
-    if known is not None and known.settings == command.settings:
+    if existing is not None and existing.settings == command.settings:
         return SettingsChanged(command.name, is_duplicate=True)
-    if known is None and len(flow.by_key) >= LIMITS_MAX:
+    if existing is None and len(flow.by_key) >= LIMITS_MAX:
         return Refused(
             Refusal.LIMITS_FULL,
             f"a cluster can have at most {LIMITS_MAX} named limits: delete one first",
@@ -152,22 +152,22 @@ def _replace_limit(
         )
 
     limit = Limit(command.name, command.settings)
-    if known is not None:
-        flow.remove(known)
-        limit.owners = known.owners
+    if existing is not None:
+        flow.remove(existing)
+        limit.owners = existing.owners
     flow.add(limit)
-    if known is not None and known.settings.per_tenant == limit.settings.per_tenant:
-        limit.pauses = known.pauses
-        _keep_rates(state, known.limiters, limit.limiter)
-    elif known is not None:
-        pauses.drop_all(state, known)
-    for spec in _running(state):
+    if existing is not None and existing.settings.per_tenant == limit.settings.per_tenant:
+        limit.pauses = existing.pauses
+        _keep_rates(state, existing.limiters, limit.limiter)
+    elif existing is not None:
+        pauses.drop_all(state, existing)
+    for spec in _running_specs(state):
         for name, units in spec.limits:
             if name == command.name:
                 _count(state, limit.limiter(spec.tenant), units)
-    _ask_again(state, command.name)
+    _reattach_users(state, command.name)
     state.emit_cluster_event("limit_changed", error=f"limit {command.name}")
-    return SettingsChanged(command.name, is_new=known is None)
+    return SettingsChanged(command.name, is_new=existing is None)
 
 
 @handles(
@@ -185,7 +185,7 @@ def delete_limit(state: State, command: DeleteLimit) -> SettingsChanged | Refuse
         return unknown_limit(command.name)
     state.flow.remove(limit)
     pauses.drop_all(state, limit)
-    _ask_again(state, command.name)
+    _reattach_users(state, command.name)
     state.emit_cluster_event("limit_deleted", error=f"limit {command.name}")
     return SettingsChanged(command.name)
 
@@ -208,49 +208,51 @@ def limit_queue(state: State, queue: Queue) -> None:
     if settings.tenant_concurrency is not None or settings.tenant_rate is not None:
         queue.tenant_limiters = {}
         _keep_rates(state, former_of_tenants, lambda tenant: tenant_limiter(queue, tenant))
-        for spec in _running(state):
+        for spec in _running_specs(state):
             if spec.queue_record is queue:
                 _count(state, tenant_limiter(queue, spec.tenant), 1)
     for partition in state.ready.by_queue.get(queue.name, ()):
         state.flow.attach(partition, () if queue.limiter is None else ((queue.limiter, 1),))
         partition.refresh()
-        for sub_queue in partition.every():
-            _wait_anew(state, sub_queue)
-    state.groups.look_again(state.groups.by_queue.get(queue.name, ()))
+        for sub_queue in partition.all_sub_queues():
+            _reattach(state, sub_queue)
+    state.groups.mark_groups(state.groups.by_queue.get(queue.name, ()))
 
 
 def recount_tenants(state: State) -> None:
     """Restore the tenants' limiters that version 3 may have lost: see `usage.reopen_postponed`."""
     flow = state.flow
-    in_order = [
-        task_list for each in state.ready.partitions.values() for task_list in each.task_lists()
+    task_lists = [
+        task_list
+        for partition in state.ready.partitions.values()
+        for task_list in partition.task_lists()
     ]
-    known = [
+    referenced = [
         *flow.timers,
-        *[limiter for task_list in in_order for limiter, _ in task_list.limiters],
+        *[limiter for task_list in task_lists for limiter, _ in task_list.limiters],
     ]
-    flow.retire([limiter for limiter in known if not limiter.is_kept])
+    flow.retire([limiter for limiter in referenced if not limiter.is_kept])
     stored = [limit.limiters for limit in flow.listing if limit.settings.per_tenant]
     stored += [queue.tenant_limiters or {} for queue in state.tables.queues]
     limiters = [limiter for by_tenant in stored for limiter in by_tenant.values()]
     for limiter in limiters:
         limiter.used = 0
-    for spec in list(_running(state)):
+    for spec in list(_running_specs(state)):
         for limiter, units in flow.limiters_of(spec):
             if limiter.siblings is not None:
                 _count(state, limiter, units)
     for limiter in limiters:
         flow.settle(limiter)
-    for task_list in [task_list for task_list in in_order if task_list.limiters]:
+    for task_list in [task_list for task_list in task_lists if task_list.limiters]:
         state.ready.attach(task_list)
         task_list.refresh()
-    state.groups.look_again(state.groups.by_profile.values())
+    state.groups.mark_groups(state.groups.by_profile.values())
 
 
-def _line_up_anew(state: State) -> None:
+def _rebuild_lines(state: State) -> None:
     """Re-sort the waiters of all limiters. With weights, a limiter has one line for each queue."""
     for partition in state.ready.partitions.values():
-        for waiter in (partition, *partition.every()):
+        for waiter in (partition, *partition.all_sub_queues()):
             waiter.keep_in_line()
 
 
@@ -269,7 +271,7 @@ def _count(state: State, limiter: Limiter, units: int) -> None:
     state.flow.settle(limiter)
 
 
-def _running(state: State) -> Iterator[SharedSpec]:
+def _running_specs(state: State) -> Iterator[SharedSpec]:
     """Yield the `SharedSpec` record of each run that uses units: leased, or timed out."""
     tables = state.tables
     for worker in tables.workers.values():
@@ -279,20 +281,20 @@ def _running(state: State) -> Iterator[SharedSpec]:
             yield overrun.spec
 
 
-def _ask_again(state: State, name: str) -> None:
+def _reattach_users(state: State, name: str) -> None:
     """Update the limiters of all waiting tasks that use the limit *name*."""
     for sub_queue in state.flow.sub_queues.get(name, ()):
-        _wait_anew(state, sub_queue)
-        state.groups.look_at(sub_queue.offered_in(), state.ready)
+        _reattach(state, sub_queue)
+        state.groups.mark_sub_queue(sub_queue.offered_in(), state.ready)
 
 
-def _wait_anew(state: State, sub_queue: SubQueue) -> None:
+def _reattach(state: State, sub_queue: SubQueue) -> None:
     """Attach a sub-queue to the limiters of the limits that currently apply to it."""
     flow = state.flow
     lanes: Iterable[TaskList] = (sub_queue,)
     if isinstance(sub_queue, LimitedSubQueue):
         lanes = sub_queue.lanes.values()
-        flow.attach_own(sub_queue)
+        flow.attach_sub_queue(sub_queue)
         if (bundle := sub_queue.bundle) is not None:
             flow.attach(bundle, flow.shared_limiters(bundle.limits))
     for lane in lanes:

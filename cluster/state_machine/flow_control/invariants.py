@@ -22,20 +22,20 @@ def check(state: State) -> Iterator[str]:
     due: defaultdict[tuple[str, str], list[Task]] = defaultdict(list)
     for task in tables.tasks.values():
         key = key_of(task)
-        if key is not None and _takes_part(task):
+        if key is not None and _holds_or_awaits_key(task):
             due[task.spec.queue, key].append(task)
     for queue in tables.queues:
-        yield from _keys(queue, due)
-        yield from _settings(queue)
+        yield from _check_keys(queue, due)
+        yield from _check_settings(queue)
     if due:
         yield f"no queue contains the keys {sorted(due)}"
-    yield from _limiters(state)
-    yield from _waiters(state)
-    yield from _lines(state)
-    yield from _tenants(state)
+    yield from _check_limiters(state)
+    yield from _check_waiters(state)
+    yield from _check_lines(state)
+    yield from _check_tenants(state)
 
 
-def _takes_part(task: Task) -> bool:
+def _holds_or_awaits_key(task: Task) -> bool:
     """Whether a task holds the lock on its ordering key, or waits for that lock."""
     if task.status is BLOCKED:
         return task.has_key
@@ -43,7 +43,7 @@ def _takes_part(task: Task) -> bool:
     return is_held or not (task.status.is_final or task.status is SCHEDULED)
 
 
-def _keys(queue: Queue, due: dict[tuple[str, str], list[Task]]) -> Iterator[str]:
+def _check_keys(queue: Queue, due: dict[tuple[str, str], list[Task]]) -> Iterator[str]:
     """Each ordering key is locked by exactly one task, and the other tasks with this key wait."""
     for key, line in queue.keys.items():
         tasks = due.pop((queue.name, key), [])
@@ -57,12 +57,12 @@ def _keys(queue: Queue, due: dict[tuple[str, str], list[Task]]) -> Iterator[str]
             yield f"queue {queue.name}: a task that waits for the key {key!r} is not pending"
 
 
-def _settings(queue: Queue) -> Iterator[str]:
+def _check_settings(queue: Queue) -> Iterator[str]:
     if (queue.settings == NO_SETTINGS) != (queue.settings is NO_SETTINGS):
         yield f"queue {queue.name} has a copy of the default settings"
 
 
-def _limiters(state: State) -> Iterator[str]:
+def _check_limiters(state: State) -> Iterator[str]:
     """Each limiter's `used` count matches the running tasks, and the list of timers is correct."""
     used: Counter[Limiter] = Counter()
     for task in state.tables.tasks.values():
@@ -83,7 +83,7 @@ def _limiters(state: State) -> Iterator[str]:
         yield "the timers of limiters do not match the limiters"
 
 
-def _waiters(state: State) -> Iterator[str]:
+def _check_waiters(state: State) -> Iterator[str]:
     """A limiter is closed for a task if and only if its limit forbids the task to start."""
     for waiter in _all_waiters(state):
         closed = sum(limiter.waiters[waiter][1] for limiter, _ in waiter.limiters)
@@ -101,7 +101,7 @@ def _waiters(state: State) -> Iterator[str]:
                 yield f"limiter {limiter.key} lists a waiter whose limiters do not include it"
 
 
-def _lines(state: State) -> Iterator[str]:
+def _check_lines(state: State) -> Iterator[str]:
     """Each waiter is at its place in a line or in `unsorted`, and no line is still being opened."""
     for limiter in _all_limiters(state):
         by_key: defaultdict[Queue | None, list[tuple[int, Waiter]]] = defaultdict(list)
@@ -116,9 +116,11 @@ def _lines(state: State) -> Iterator[str]:
                 by_turn[queue][waiter] = None
         lines = limiter.sorted_lines
         listed = chain(limiter.unsorted, *lines.values(), *limiter.tenant_lines.values())
-        found = {queue: [(each.line_key, each) for each in line] for queue, line in lines.items()}
+        actual = {
+            queue: [(waiter.line_key, waiter) for waiter in line] for queue, line in lines.items()
+        }
         if (
-            found != {queue: sorted(line) for queue, line in by_key.items()}
+            actual != {queue: sorted(line) for queue, line in by_key.items()}
             or by_turn != limiter.tenant_lines
             or Counter(listed) != Counter(list(limiter.waiters))
             or limiter in state.flow.opening
@@ -139,12 +141,12 @@ def _all_waiters(state: State) -> Iterator[Waiter]:
     for partition in state.ready.partitions.values():
         yield partition
         yield from partition.task_lists()
-        yield from partition.every()
-        for bundle in partition.every_bundle():
+        yield from partition.all_sub_queues()
+        for bundle in partition.all_bundles():
             yield from (bundle, *bundle.by_tenant.values())
 
 
-def _tenants(state: State) -> Iterator[str]:
+def _check_tenants(state: State) -> Iterator[str]:
     """Each tenant with waiting tasks is in `queue.tenants`, with the correct `lists`."""
     for queue in state.tables.queues:
         lists: defaultdict[str | None, dict[TaskList, None]] = defaultdict(dict)
@@ -157,5 +159,5 @@ def _tenants(state: State) -> Iterator[str]:
         if queue.tenants is None:
             if any(tenant is not None for tenant in lists):
                 yield f"queue {queue.name}: tasks have tenants, but queue.tenants is None"
-        elif {name: each.lists for name, each in queue.tenants.by_name.items()} != lists:
+        elif {name: turn.lists for name, turn in queue.tenants.by_name.items()} != lists:
             yield f"queue {queue.name}: its tenants do not match the waiting tasks"

@@ -91,7 +91,7 @@ class TenantLine(LimitLine):
         front = self._waiters_of(task_list) or list(self.limiter.tenant_lines[self._queue])
         return self.limiter.update(front, self.now_ms)
 
-    def ahead_of(self, order: int) -> list[Waiter]:
+    def waiters_before(self, order: int) -> list[Waiter]:
         """The waiters with a task before *order* whose tenant may start one, and perhaps others."""
         found: dict[Waiter, None] = {}
         while (task_list := self._walk.task_list()) is not None and self._walk.order() < order:
@@ -104,7 +104,7 @@ class TenantLine(LimitLine):
 
     def _waiters_of(self, task_list: TaskList) -> list[Waiter]:
         line = self.limiter.tenant_lines[self._queue]
-        return [each for each in waiters_of(task_list) if each in line]
+        return [waiter for waiter in waiters_of(task_list) if waiter in line]
 
     def _step(self, task_list: TaskList) -> None:
         self._steps_left -= 1
@@ -119,15 +119,15 @@ class TenantLine(LimitLine):
 
 def waiters_of(task_list: TaskList) -> list[Waiter]:
     """A task list and the waiters that contain it. Each waits for some of the tasks' limiters."""
-    offered = task_list.offered_in()
-    found: list[Waiter] = [offered, offered.partition]
+    sub_queue = task_list.offered_in()
+    waiters: list[Waiter] = [sub_queue, sub_queue.partition]
     if isinstance(task_list, Lane):
-        found.append(task_list)
-        if task_list.sub_queue is not offered:
-            found.append(task_list.sub_queue)
+        waiters.append(task_list)
+        if task_list.sub_queue is not sub_queue:
+            waiters.append(task_list.sub_queue)
         if task_list.bundled_in is not None:
-            found.append(task_list.bundled_in)
-    return found
+            waiters.append(task_list.bundled_in)
+    return waiters
 
 
 def _walk_for(limiter: Limiter, queue: Queue) -> Walk:

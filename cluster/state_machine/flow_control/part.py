@@ -28,7 +28,7 @@ from quorate.cluster.state_machine.rule_versions import ROUND_ROBIN_FROM
 from quorate.cluster.state_machine.state import State
 
 
-def _limits(state: State) -> Iterator[Row]:
+def _limit_rows(state: State) -> Iterator[Row]:
     """Each limit with its settings."""
     for limit in state.flow.listing:
         yield DEFAULT_NAMESPACE, limit.name, limit.settings
@@ -39,10 +39,10 @@ def _load_limits(loading: Loading, *rows: Row) -> None:
         loading.state.flow.add(Limit(name, LimitSettings.of_plain(settings)))
 
 
-def _limit_rates(state: State) -> Iterator[Row]:
+def _limit_rate_rows(state: State) -> Iterator[Row]:
     """The rate state of each limit, which determines when the next task may start."""
     for limit in state.flow.listing:
-        for tenant, free_from in _rates(state, limit.limiters):
+        for tenant, free_from in _active_rates(state, limit.limiters):
             yield DEFAULT_NAMESPACE, limit.name, tenant, free_from
 
 
@@ -54,7 +54,7 @@ def _load_limit_rates(loading: Loading, *rows: Row) -> None:
         state.flow.settle(limiter)
 
 
-def _lines(state: State) -> Iterator[Row]:
+def _line_rows(state: State) -> Iterator[Row]:
     """The limiters that have given functions (workflow steps) a turn to start in the future."""
     for limit in state.flow.listing:
         for tenant, limiter in sorted(limit.limiters.items(), key=_by_tenant):
@@ -70,35 +70,35 @@ def _load_lines(loading: Loading, *rows: Row) -> None:
         flow.settle(limiter)
 
 
-def _queues(state: State, tables: Tables) -> Iterator[Row]:
+def _queue_rows(state: State, tables: Tables) -> Iterator[Row]:
     """Each queue's settings and fair scheduling counters, unless it has neither."""
     clock = tables.queues.turns.clock
     if clock and not tables.queues.by_name and state.machine_version >= ROUND_ROBIN_FROM:
         yield None, None, clock, 0, 0  # There is no queue whose row could store the clock.
     for queue in tables.queues:
         if clock or queue.settings != NO_SETTINGS:
-            rates = _rates(state, {} if queue.limiter is None else {None: queue.limiter})
+            rates = _active_rates(state, {} if queue.limiter is None else {None: queue.limiter})
             free_from = sum(free_from for _, free_from in rates)
             yield queue.name, queue.settings, clock, queue.served, free_from
 
 
 def _load_queues(loading: Loading, *rows: Row) -> None:
     state = loading.state
-    there = state.tables.queues
+    queues = state.tables.queues
     for name, settings, clock, served, free_from in rows:
-        there.turns.clock = clock
+        queues.turns.clock = clock
         if name is None:
             continue
-        queue = there.open(name)
+        queue = queues.open(name)
         queue.served = served
-        there.set_settings(queue, QueueSettings.of_plain(settings))
+        queues.set_settings(queue, QueueSettings.of_plain(settings))
         limit_queue(state, queue)
         if queue.limiter is not None:
             queue.limiter.free_from = free_from
             state.flow.settle(queue.limiter)
 
 
-def _tenants(tables: Tables) -> Iterator[Row]:
+def _tenant_rows(tables: Tables) -> Iterator[Row]:
     """The tenants of each queue, with their fair scheduling counters."""
     for queue in tables.queues:
         if queue.tenants is not None:
@@ -117,10 +117,10 @@ def _load_tenants(loading: Loading, *rows: Row) -> None:
         queue.tenants.by_name[name] = Tenant(*counters)
 
 
-def _tenant_rates(state: State, tables: Tables) -> Iterator[Row]:
+def _tenant_rate_rows(state: State, tables: Tables) -> Iterator[Row]:
     """The rate state of each tenant, which determines when its next task may start."""
     for queue in tables.queues:
-        for tenant, free_from in _rates(state, queue.tenant_limiters or {}):
+        for tenant, free_from in _active_rates(state, queue.tenant_limiters or {}):
             yield queue.name, tenant, free_from
 
 
@@ -143,8 +143,8 @@ def _last_sort_keys(state: State) -> Iterator[Row]:
     for limiters in groups:
         for _, limiter in sorted(limiters.items(), key=_by_tenant):
             if limiter.last_sort_key is not None:
-                scope, *named = limiter.key
-                yield (scope, DEFAULT_NAMESPACE, *named), limiter.last_sort_key
+                scope, *names = limiter.key
+                yield (scope, DEFAULT_NAMESPACE, *names), limiter.last_sort_key
 
 
 def _load_last_sort_keys(loading: Loading, *rows: Row) -> None:
@@ -160,7 +160,9 @@ def _load_last_sort_keys(loading: Loading, *rows: Row) -> None:
         limiter.last_sort_key = sort_key
 
 
-def _rates(state: State, limiters: dict[str | None, Limiter]) -> Iterator[tuple[str | None, int]]:
+def _active_rates(
+    state: State, limiters: dict[str | None, Limiter]
+) -> Iterator[tuple[str | None, int]]:
     """Yield `(tenant, free_from)` for each limiter whose rate is not idle.
 
     A rate is idle when earlier task starts no longer count against it.
@@ -189,26 +191,26 @@ LIMITS = Part(
     records=None,
     sections=(
         Section(
-            "limits", lambda state: batches(_limits(state)), _load_limits, is_before_tasks=True
+            "limits", lambda state: batches(_limit_rows(state)), _load_limits, is_before_tasks=True
         ),
         Section(
             "limit_rates",
-            lambda state: batches(_limit_rates(state)),
+            lambda state: batches(_limit_rate_rows(state)),
             _load_limit_rates,
             is_before_tasks=True,
         ),
-        Section("limit_lines", lambda state: batches(_lines(state)), _load_lines),
+        Section("limit_lines", lambda state: batches(_line_rows(state)), _load_lines),
         TablesSection(
             "queues",
-            lambda state, tables: batches(_queues(state, tables), packed_size),
+            lambda state, tables: batches(_queue_rows(state, tables), packed_size),
             _load_queues,
         ),
         TablesSection(
             "tenant_rates",
-            lambda state, tables: batches(_tenant_rates(state, tables)),
+            lambda state, tables: batches(_tenant_rate_rows(state, tables)),
             _load_tenant_rates,
         ),
-        TablesSection("tenants", lambda _, tables: batches(_tenants(tables)), _load_tenants),
+        TablesSection("tenants", lambda _, tables: batches(_tenant_rows(tables)), _load_tenants),
     ),
     free=_free,
     check=check,

@@ -52,12 +52,14 @@ class PauseSubject(NamedTuple):
         return PauseSubject(text.split(" ")[1], text.partition(" of the tenant ")[2] or None)
 
 
-def begin(state: State, task: Task, name: str, duration_ms: int, of_step: Limits) -> Refused | None:
+def begin(
+    state: State, task: Task, name: str, duration_ms: int, step_limits: Limits
+) -> Refused | None:
     """Pause a limit that *task* or its step uses. A pause that lasts longer is not shortened."""
     spec = task.spec
-    own = dict(spec.limits + of_step)
-    if name not in own:
-        used = ", ".join(own) or "none"
+    task_limits = dict(spec.limits + step_limits)
+    if name not in task_limits:
+        used = ", ".join(task_limits) or "none"
         detail = f"task {task.id} cannot pause the limit {name}: its own limits are {used}"
         return Refused(Refusal.LIMIT_UNUSED, detail)
     limit = state.flow.by_key.get(name)
@@ -73,7 +75,7 @@ def begin(state: State, task: Task, name: str, duration_ms: int, of_step: Limits
         _forget(state, earlier)
     pause = Pause(until_ms, name, tenant or "")
     state.bytes_used += _bytes_of(pause)
-    _enter(state, pause)
+    _add(state, pause)
     state.emit_cluster_event("limit_paused", error=PauseSubject(name, tenant).to_text())
     return None
 
@@ -109,8 +111,8 @@ def drop_all(state: State, limit: Limit) -> None:
 def without_tenant(text: str, tenant: str) -> str:
     """The text of an event about a pause, without the name *tenant*."""
     name = PauseSubject.from_text(text).name
-    is_meant = text == PauseSubject(name, tenant).to_text()[:EVENT_ERROR_MAX]
-    return PauseSubject(name, ERASED).to_text() if is_meant else text
+    names_tenant = text == PauseSubject(name, tenant).to_text()[:EVENT_ERROR_MAX]
+    return PauseSubject(name, ERASED).to_text() if names_tenant else text
 
 
 def _next_ms(state: State) -> int | None:
@@ -129,17 +131,17 @@ def _end_due(state: State) -> bool:
     return True
 
 
-def _enter(state: State, pause: Pause) -> None:
+def _add(state: State, pause: Pause) -> None:
     limit = state.flow.by_key[pause.name]
     limit.pauses[pause.tenant or None] = pause
     state.flow.pauses.add(pause)
-    _tell_limiter(state, limit, pause.tenant or None, pause.until_ms)
+    _update_limiter(state, limit, pause.tenant or None, pause.until_ms)
 
 
 def _end(state: State, limit: Limit, pause: Pause) -> None:
     del limit.pauses[pause.tenant or None]
     _forget(state, pause)
-    _tell_limiter(state, limit, pause.tenant or None, None)
+    _update_limiter(state, limit, pause.tenant or None, None)
 
 
 def _forget(state: State, pause: Pause) -> None:
@@ -147,7 +149,7 @@ def _forget(state: State, pause: Pause) -> None:
     state.bytes_used -= _bytes_of(pause)
 
 
-def _tell_limiter(state: State, limit: Limit, tenant: str | None, until_ms: int | None) -> None:
+def _update_limiter(state: State, limit: Limit, tenant: str | None, until_ms: int | None) -> None:
     # A limiter that is not stored now gets the pause when `Limit.limiter` creates it.
     limiter = limit.limiters.get(tenant)
     if limiter is not None:
@@ -165,7 +167,7 @@ def _dump(state: State) -> Contents:
 
 def _load(loading: Loading, *rows: Row) -> None:
     for until_ms, _, name, tenant in rows:
-        _enter(loading.state, Pause(until_ms, name, tenant))
+        _add(loading.state, Pause(until_ms, name, tenant))
 
 
 def _check(state: State) -> Iterator[str]:

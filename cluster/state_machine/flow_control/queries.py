@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.scope import (
 )
 from quorate.cluster.state_machine.state import State
 
-UNKNOWN_SHOWN_MS = 600_000  # How long an unknown limit is listed after its last task has started.
+UNKNOWN_LISTED_MS = 600_000  # How long an unknown limit is listed after its last task has started.
 LANES_MAX = 20_000  # How many lists of waiting tasks one query counts, for all its limits together.
 
 
@@ -91,7 +91,7 @@ def list_unknown(state: State, query: ListUnknownLimits) -> tuple[UnknownLimit, 
         UnknownLimit(name, queue, task_id, type_)
         for (name, queue), (task_id, type_, at_ms) in flow.unknown_uses.items()
         if name not in flow.by_key
-        and flow.now_ms - at_ms < UNKNOWN_SHOWN_MS
+        and flow.now_ms - at_ms < UNKNOWN_LISTED_MS
         and (query.sees is None or query.sees(queue))
     ]
     return tuple(sorted(uses))
@@ -107,20 +107,20 @@ def get(state: State, query: GetLimit) -> LimitView | None:
 @answers(ListLimits, scope=no_queue, hides=Hides.RECORDS)
 def list_page(state: State, query: ListLimits) -> LimitPage:
     """A page of the limits."""
-    found: list[Limit] = []
-    is_more = False
+    limits: list[Limit] = []
+    has_more = False
     for limit in state.flow.listing.after(query.cursor or ""):
-        if len(found) == query.limit:
-            is_more = True
+        if len(limits) == query.limit:
+            has_more = True
             break
-        found.append(limit)
-    with_waiting_tasks = sum([limit.name in state.flow.sub_queues for limit in found])
+        limits.append(limit)
+    with_waiting_tasks = sum([limit.name in state.flow.sub_queues for limit in limits])
     lanes_max = LANES_MAX // max(1, with_waiting_tasks)
-    views = [_view(state, limit, query.sees, lanes_max) for limit in found]
-    return LimitPage(tuple(views), views[-1].name if is_more else None)
+    views = [_view(state, limit, query.sees, lanes_max) for limit in limits]
+    return LimitPage(tuple(views), views[-1].name if has_more else None)
 
 
-def _waiting(state: State, limit: Limit, sees: Sees | None, lanes_max: int) -> int:
+def _count_waiting(state: State, limit: Limit, sees: Sees | None, lanes_max: int) -> int:
     lanes = (
         lane
         for sub_queue in islice(state.flow.sub_queues.get(limit.name, ()), lanes_max)
@@ -142,5 +142,5 @@ def _view(state: State, limit: Limit, sees: Sees | None, lanes_max: int) -> Limi
         pauses=len(limit.pauses),
         paused_until_ms=calendar.date_ms(state, limit.paused_until_ms(None)),
         paused_tenants=tuple(zip(tenants, ends, strict=True)),
-        waiting=_waiting(state, limit, sees, lanes_max),
+        waiting=_count_waiting(state, limit, sees, lanes_max),
     )

@@ -55,7 +55,9 @@ def saving_against(state: State, task: Task, findings: Findings | None = None) -
     if state.machine_version < ONE_ORDER_FROM:
         saving = _former_saving(state, task, findings.latest)
     else:
-        saving = _own_saving(state, task, findings.latest) or _shared_saving(state, task, findings)
+        saving = _per_tenant_saving(state, task, findings.latest) or _shared_saving(
+            state, task, findings
+        )
     findings.latest = saving or findings.latest
     return saving
 
@@ -65,7 +67,7 @@ def holds_back_rider(state: State, task: Task) -> bool:
     for limiter, units in state.flow.limiters_of(task.spec):
         claim = Claim(task, limiter, units, is_rider=True)
         if limiter.concurrency is not None and (
-            _known(state, None, claim) or _savings_at(state, claim)
+            _known_saving(state, None, claim) or _savings_at(state, claim)
         ):
             return True
     return False
@@ -79,11 +81,13 @@ def still_saves(state: State, saver: Task, claim: Claim) -> bool:
     return is_candidate and savings.saving_by(state, saver, claim) is not None
 
 
-def _own_saving(state: State, task: Task, likely: Saving | None) -> Saving | None:
+def _per_tenant_saving(state: State, task: Task, latest: Saving | None) -> Saving | None:
     for limiter, units in state.flow.limiters_of(task.spec):
         if limiter.siblings is not None:
             claim = Claim(task, limiter, units)
-            if saving := _known(state, likely, claim) or _first(_savings_at(state, claim)):
+            if saving := _known_saving(state, latest, claim) or _earliest(
+                _savings_at(state, claim)
+            ):
                 return saving
     return None
 
@@ -92,7 +96,9 @@ def _shared_saving(state: State, task: Task, findings: Findings) -> Saving | Non
     for limiter, units in state.flow.limiters_of(task.spec):
         if limiter.siblings is None:
             claim = Claim(task, limiter, units)
-            if saving := _known(state, findings.latest, claim) or _search(state, claim, findings):
+            if saving := _known_saving(state, findings.latest, claim) or _search(
+                state, claim, findings
+            ):
                 return saving
     return None
 
@@ -105,11 +111,11 @@ def _search(state: State, claim: Claim, findings: Findings) -> Saving | None:
     limiter = claim.limiter
     count = findings.searches[limiter] = findings.searches.get(limiter, 0) + 1
     if count <= SEARCHES_MAX:
-        return _first(_savings_at(state, claim))
+        return _earliest(_savings_at(state, claim))
     key = limiter, claim.units, savings.demand_of(claim.task)
     if key not in findings.savings:
         findings.savings[key] = _savings_at(state, claim._replace(is_last=True))
-    return _first([each for each in findings.savings[key] if _is_before(each, claim.task)])
+    return _earliest([saving for saving in findings.savings[key] if _is_before(saving, claim.task)])
 
 
 def _is_before(saving: Saving, task: Task) -> bool:
@@ -117,34 +123,34 @@ def _is_before(saving: Saving, task: Task) -> bool:
     return saver is None or savings.is_suspect(saver) or savings.may_save_against(saver, task)
 
 
-def _known(state: State, likely: Saving | None, claim: Claim) -> Saving | None:
+def _known_saving(state: State, latest: Saving | None, claim: Claim) -> Saving | None:
     """A saving that needs no search."""
     if claim.limiter in state.flow.postponed:
         return Saving(claim.limiter, claim.units, None)
-    return _repeated(state, likely, claim)
+    return _repeated_saving(state, latest, claim)
 
 
-def _repeated(state: State, likely: Saving | None, claim: Claim) -> Saving | None:
+def _repeated_saving(state: State, latest: Saving | None, claim: Claim) -> Saving | None:
     """A saving that was found for another task, if it holds against *claim* too."""
-    if likely is None or likely.saver is None or likely.limiter is not claim.limiter:
+    if latest is None or latest.saver is None or latest.limiter is not claim.limiter:
         return None
-    task_list = likely.saver.spec.task_list
-    if task_list is None or task_list.tasks.first is not likely.saver:
+    task_list = latest.saver.spec.task_list
+    if task_list is None or task_list.tasks.first is not latest.saver:
         return None
-    return savings.saving_by(state, likely.saver, claim)
+    return savings.saving_by(state, latest.saver, claim)
 
 
 def _savings_at(state: State, claim: Claim) -> list[Saving]:
     """Savings against *claim*: all of them if `claim.is_last`, else at least one if any exists."""
-    found = [savings.saving_by_suspect(state, each, claim) for each in state.ready.suspects]
+    found = [savings.saving_by_suspect(state, suspects, claim) for suspects in state.ready.suspects]
     limiter = claim.limiter
-    if limiter.rate is not None or not limiter.has_room(claim.units + limiter.largest):
+    if limiter.rate is not None or not limiter.has_capacity(claim.units + limiter.largest):
         for waiter, units in _waiters_ahead(state, claim):
             found.extend(_savings_in(state, waiter, units, claim))
-    return [each for each in found if each is not None]
+    return [saving for saving in found if saving is not None]
 
 
-def _first(found: list[Saving]) -> Saving | None:
+def _earliest(found: list[Saving]) -> Saving | None:
     """The saving with the earliest saver. The order of *found* may differ between nodes."""
     return min(found, key=_by_saver) if found else None
 
@@ -170,7 +176,7 @@ def _waiters_ahead(state: State, claim: Claim) -> list[tuple[Waiter, int]]:
     for queue, line in limiter.tenant_lines.items():
         if queue is task.spec.queue_record and len(line) >= lines.LINE_MIN and not claim.is_last:
             tenant_line = lines.TenantLine(limiter, state.flow.now_ms, queue)
-            waiters.extend(tenant_line.ahead_of(savings.order_of(task)))
+            waiters.extend(tenant_line.waiters_before(savings.order_of(task)))
         else:
             waiters.extend(line)
     found: list[tuple[Waiter, int]] = []
@@ -190,7 +196,7 @@ def _savings_in(state: State, waiter: Waiter, units: int, claim: Claim) -> list[
             return []
         return _savings_in_bundle(state, waiter, claim)
     if isinstance(waiter, TenantBundle):
-        lanes = _own_lanes_ahead(waiter, claim.task)
+        lanes = _tenant_lanes_ahead(waiter, claim.task)
         return [savings.saving_by(state, first_of(lane), claim) for lane in lanes]
     assert isinstance(waiter, TaskList), "only partitions, lanes and sub-queues have limiters"
     saver = _candidate(state, waiter) if isinstance(waiter, LimitedSubQueue) else first_of(waiter)
@@ -218,7 +224,7 @@ def _candidates_ahead(
     state: State, bundle: Bundle, entries: Ordered[BundleEntry], claim: Claim
 ) -> Iterator[Task]:
     """The candidates in *entries* that are ahead of *claim*, and perhaps others."""
-    last = _end_in(bundle, claim)
+    last = _walk_end(bundle, claim)
     for entry in entries:
         is_behind = True
         for member in _members_ahead(entry, last):
@@ -230,7 +236,7 @@ def _candidates_ahead(
             return
 
 
-def _end_in(bundle: Bundle, claim: Claim) -> Task | None:
+def _walk_end(bundle: Bundle, claim: Claim) -> Task | None:
     """The task at which a walk through the bundle may end; None if it must see all members."""
     # The order within a queue that is shared fairly says nothing about the order between queues.
     is_sorted = bundle.queue is claim.task.spec.queue_record or not bundle.queue.is_shared_fairly
@@ -252,26 +258,26 @@ def _candidate(state: State, sub_queue: LimitedSubQueue) -> Task | None:
     lane = sub_queue.first_lane()
     if lane is None:
         return None
-    if state.machine_version < ONE_ORDER_FROM or not _is_held_alone(state, first_of(lane)):
+    if state.machine_version < ONE_ORDER_FROM or not _is_held_for_tenant(state, first_of(lane)):
         return first_of(lane)
-    firsts = [first_of(each) for each in (*sub_queue.in_order, *sub_queue.grouped)]
+    firsts = [first_of(open_lane) for open_lane in (*sub_queue.in_order, *sub_queue.grouped)]
     for task in sorted(firsts, key=savings.order_of):
-        if not _is_held_alone(state, task):
+        if not _is_held_for_tenant(state, task):
             return task
     return None
 
 
-def _is_held_alone(state: State, task: Task) -> bool:
+def _is_held_for_tenant(state: State, task: Task) -> bool:
     """Whether a task waits for a reason that does not apply to the same task of other tenants."""
     for limiter, units in state.flow.limiters_of(task.spec):
         if limiter.siblings is not None and not limiter.admits(units, state.flow.now_ms):
             return True
     if notification_room.holds_back(state, task):
         return True
-    return _own_saving(state, task, None) is not None
+    return _per_tenant_saving(state, task, None) is not None
 
 
-def _own_lanes_ahead(lanes: TenantBundle, task: Task) -> list[TaskList]:
+def _tenant_lanes_ahead(lanes: TenantBundle, task: Task) -> list[TaskList]:
     """The lanes of one tenant that are ahead of *task*, and perhaps others."""
     is_sorted = lanes.queue is task.spec.queue_record or not lanes.queue.turns.weighted
     found: list[TaskList] = [*lanes.loose]
@@ -283,16 +289,16 @@ def _own_lanes_ahead(lanes: TenantBundle, task: Task) -> list[TaskList]:
     return found
 
 
-def _former_saving(state: State, task: Task, likely: Saving | None) -> Saving | None:
+def _former_saving(state: State, task: Task, latest: Saving | None) -> Saving | None:
     """`saving_against` before `ONE_ORDER_FROM`."""
     if state.machine_version < SAVINGS_FROM:
         return None
     claims = [Claim(task, limiter, units) for limiter, units in state.flow.limiters_of(task.spec)]
     for claim in claims:
-        if _repeated(state, likely, claim) is not None:
-            return likely
+        if _repeated_saving(state, latest, claim) is not None:
+            return latest
     for claim in claims:
-        saving = _first(_savings_at(state, claim))
+        saving = _earliest(_savings_at(state, claim))
         if saving is not None:
             return saving
     return None
@@ -300,7 +306,7 @@ def _former_saving(state: State, task: Task, likely: Saving | None) -> Saving | 
 
 def _former_lanes_ahead(bundle: Bundle, claim: Claim) -> list[TaskList]:
     """The lanes to check before `ONE_ORDER_FROM`. Of the open members, only the first counts."""
-    last = _end_in(bundle, claim)
+    last = _walk_end(bundle, claim)
     members: dict[LimitedSubQueue, None] = {}
     for entry in bundle.blocked:
         ahead = dict.fromkeys(_members_ahead(entry, last))

@@ -62,7 +62,7 @@ def saving_by_suspect(state: State, suspects: SubQueue, claim: Claim) -> Saving 
     """Like `saving_by` for the first suspect (its worker was lost), which is ahead of all tasks."""
     saver, limiter = first_of(suspects), claim.limiter
     units = units_of(state.flow.limiters_of(saver.spec), limiter)
-    is_delayed = units > 1 and not limiter.has_room(claim.units + units)
+    is_delayed = units > 1 and not limiter.has_capacity(claim.units + units)
     if is_delayed and _may_save(state, saver, suspects, limiter):
         return Saving(limiter, units, saver)
     return None
@@ -80,7 +80,7 @@ def units_at_risk(state: State, saver: Task, claim: Claim) -> int:
         return 0
     limiters = state.flow.limiters_of(saver.spec)
     units = units_of(limiters, claim.limiter)
-    if not claim.limiter.has_room(claim.units + units):
+    if not claim.limiter.has_capacity(claim.units + units):
         return units if has_slot or units > 1 else 0
     if has_slot and not claim.is_rider and _is_rate_needed(state, limiters, claim):
         return units
@@ -112,10 +112,10 @@ def has_worker(sub_queue: SubQueue, *, with_slot: bool) -> bool:
     return False
 
 
-def units_of(limiters: Limiters, wanted: Limiter) -> int:
-    """How many units of the limiter *wanted* a task with these *limiters* needs."""
+def units_of(limiters: Limiters, target: Limiter) -> int:
+    """How many units of the limiter *target* a task with these *limiters* needs."""
     for limiter, units in limiters:
-        if limiter is wanted:
+        if limiter is target:
             return units
     return 0
 
@@ -181,7 +181,7 @@ def _is_rate_needed(state: State, limiters: Limiters, claim: Claim) -> bool:
     """Whether a task with these *limiters* would start later if *claim* were granted."""
     now_ms = starts_ms = state.flow.now_ms
     for limiter, units in limiters:
-        if not limiter.has_room(units):
+        if not limiter.has_capacity(units):
             return False
         starts_ms = max(starts_ms, limiter.opens_ms())
     return claim.limiter.reopens_ms(claim.units, now_ms) > starts_ms

@@ -109,7 +109,7 @@ def open_due(state: State) -> None:
 
 def begin_opening(state: State) -> list[lines.LimitLine]:
     """The lines that a scheduler pass must open. Call `end_opening` after the pass."""
-    found: list[lines.LimitLine] = []
+    to_open: list[lines.LimitLine] = []
     for limiter in state.flow.opening:
         # Usually, only the waiters that have left their line since `reopen` are opened here.
         is_for_all = _opens_for_all(state, limiter)
@@ -117,15 +117,16 @@ def begin_opening(state: State) -> list[lines.LimitLine]:
         if state.machine_version < ONE_ORDER_FROM and None not in limiter.sorted_lines:
             # Earlier rules open the lines of queues with weights at once.
             _update(state, limiter, sorted(chain(*limiter.sorted_lines.values()), key=by_line_key))
-        found += [
-            lines.PlainLine(limiter, state.flow.now_ms, each) for each in limiter.sorted_lines
+        to_open += [
+            lines.PlainLine(limiter, state.flow.now_ms, line_queue)
+            for line_queue in limiter.sorted_lines
         ]
         for queue in sorted(limiter.tenant_lines, key=_by_name):
             if len(limiter.tenant_lines[queue]) < lines.LINE_MIN:
                 _update(state, limiter, limiter.tenant_lines[queue])
             else:
-                found.append(lines.TenantLine(limiter, state.flow.now_ms, queue))
-    return found
+                to_open.append(lines.TenantLine(limiter, state.flow.now_ms, queue))
+    return to_open
 
 
 def end_opening(state: State) -> None:
@@ -155,7 +156,9 @@ def _close(state: State, limiter: Limiter) -> None:
     It must open nothing: `Limiter.largest` differs between nodes, so not all nodes get here.
     """
     too_large = [
-        each for each in limiter.unsorted if not limiter.has_room(limiter.waiters[each][0])
+        waiter
+        for waiter in limiter.unsorted
+        if not limiter.has_capacity(limiter.waiters[waiter][0])
     ]
     limiter.update(too_large, state.flow.now_ms)
     state.flow.settle(limiter)
@@ -169,24 +172,26 @@ def _opens_for_all(state: State, limiter: Limiter) -> bool:
 
 
 def _has_started_work(waiter: Waiter) -> bool:
-    found = waiter.offered_in().partition if isinstance(waiter, TaskList) else waiter
-    assert isinstance(found, QueuePartition), "only partitions, lanes and sub-queues have limiters"
-    return found.started_priority is not None and found.count > 0
+    partition = waiter.offered_in().partition if isinstance(waiter, TaskList) else waiter
+    assert isinstance(partition, QueuePartition), (
+        "only partitions, lanes and sub-queues have limiters"
+    )
+    return partition.started_priority is not None and partition.count > 0
 
 
 def _update(state: State, limiter: Limiter, waiters: Iterable[Waiter]) -> None:
     for waiter in limiter.update(waiters, state.flow.now_ms):
-        _show(state, waiter)
+        _mark_for_scheduler(state, waiter)
 
 
-def _show(state: State, waiter: Waiter) -> None:
+def _mark_for_scheduler(state: State, waiter: Waiter) -> None:
     """Make the next scheduler pass consider the tasks that a limit was blocking."""
     groups = state.groups
     if isinstance(waiter, QueuePartition):
         # Ignore an empty partition. Snapshots omit empty partitions, so a node that has loaded a
         # snapshot would otherwise schedule differently.
         if waiter.count:
-            groups.look_at_all(waiter, state.ready)
+            groups.mark_partition(waiter, state.ready)
         return
     assert isinstance(waiter, TaskList), "only partitions, lanes and sub-queues have limiters"
-    groups.look_at(waiter.offered_in(), state.ready)
+    groups.mark_sub_queue(waiter.offered_in(), state.ready)

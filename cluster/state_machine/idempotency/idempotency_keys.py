@@ -11,7 +11,7 @@ from __future__ import annotations
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.idempotency.records import KEYS_MAX, Keys, Remembered, slot_of
+from quorate.cluster.state_machine.idempotency.records import KEYS_MAX, KeyRecord, Keys, slot_of
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.new_task import (
     Idempotency,
@@ -50,18 +50,18 @@ def set_key_retention(state: State, command: SetKeyRetention) -> Noted:
     return Noted(is_news=True)
 
 
-def find_key(state: State, idempotency: Idempotency, visible: Patterns) -> Remembered | None:
+def find_key(state: State, idempotency: Idempotency, visible: Patterns) -> KeyRecord | None:
     """The record of an idempotency key. Of several, one with the same body is chosen."""
     found = None
-    for remembered in lookups.known_keys(state, slot_of(idempotency.key)):
-        is_same = is_same_body(remembered.body, idempotency.body)
+    for record in lookups.known_keys(state, slot_of(idempotency.key)):
+        is_same = is_same_body(record.body, idempotency.body)
         if visible is not None:
-            queue = remembered.queue or _queue_of(state, remembered.task_id)
+            queue = record.queue or _queue_of(state, record.task_id)
             is_match = is_same if queue is None else matches(visible, queue)
             if not is_match:
                 continue
         if is_same or found is None:
-            found = remembered
+            found = record
     return found
 
 
@@ -75,7 +75,7 @@ def remember_key(state: State, new: NewTask, task_id: str, idempotency: Idempote
     elif state.machine_version >= DUPLICATE_SCOPES_FROM:
         queue = _queue_of(state, task_id) or spec.queue
     slot = slot_of(idempotency.key)
-    state.of(Keys).add(Remembered(slot, idempotency.body, task_id, state.now.wall_ms, queue))
+    state.of(Keys).add(KeyRecord(slot, idempotency.body, task_id, state.now.wall_ms, queue))
 
 
 def refuse_more(state: State, count: int) -> Refused | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from quorate.cluster.state_machine.idempotency import records
-from quorate.cluster.state_machine.idempotency.records import REMEMBERED_MS, Keys, Remembered
+from quorate.cluster.state_machine.idempotency.records import REMEMBERED_MS, KeyRecord, Keys
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
@@ -32,26 +32,26 @@ def _load_retention(loading: Loading, retention_ms: int, expired_ms: int) -> Non
 
 
 def _dump_keys(state: State) -> Contents:
-    return batches(each.plain for each in state.of(Keys))
+    return batches(key.plain for key in state.of(Keys))
 
 
 def _load_keys(loading: Loading, *rows: Row) -> None:
     for row in rows:
-        key = Remembered.of_plain(row)
+        key = KeyRecord.of_plain(row)
         loading.state.of(Keys).add(key._replace(queue=loading.intern(key.queue)))
 
 
 def _check_keys(state: State) -> Iterator[str]:
     """Each idempotency key is in the index, and the keys are sorted by expiry time."""
-    moments = []
-    for remembered in state.of(Keys):
-        moments.append(remembered.created_ms)
-        if remembered not in state.of(Keys).find(remembered.slot):
-            yield f"the key of task {remembered.task_id} is missing from the index"
-    if moments != sorted(moments):
+    created_times = []
+    for record in state.of(Keys):
+        created_times.append(record.created_ms)
+        if record not in state.of(Keys).find(record.slot):
+            yield f"the key of task {record.task_id} is missing from the index"
+    if created_times != sorted(created_times):
         yield "the idempotency keys are not sorted by expiry time"
-    if len(moments) > records.KEYS_MAX:
-        yield f"{len(moments)} idempotency keys are remembered; the limit is {records.KEYS_MAX}"
+    if len(created_times) > records.KEYS_MAX:
+        yield f"{len(created_times)} idempotency keys are remembered; the limit is {records.KEYS_MAX}"
 
 
 def _next_ms(state: State) -> int | None:

@@ -25,7 +25,7 @@ KEYS_MAX = 1_000_000  # The maximum number of keys in memory.
 _SLOT_BYTES = 16  # Long enough that no two keys get the same hash.
 
 
-class Remembered(NamedTuple):
+class KeyRecord(NamedTuple):
     """An idempotency key, with the id and the body digest of the task that used it."""
 
     slot: str  # A hash of the key, because `Table` needs evenly distributed ids.
@@ -35,7 +35,7 @@ class Remembered(NamedTuple):
     queue: str | None = None  # The task's queue; None before state machine version 4.
 
     @classmethod
-    def of_plain(cls, values: tuple[Any, ...]) -> Remembered:
+    def of_plain(cls, values: tuple[Any, ...]) -> KeyRecord:
         """The inverse of `plain`."""
         slot, body, task_id, until_ms, *queue = values
         return cls(slot, body, task_id, until_ms - REMEMBERED_MS, *queue)
@@ -54,9 +54,9 @@ class Keys:
     __slots__ = ("_by_slot", "_later", "expired_ms", "in_order", "retention_ms")
 
     def __init__(self) -> None:
-        self._by_slot: Table[Remembered] = Table()  # The oldest record of each key.
-        self._later: dict[str, list[Remembered]] = {}  # The others. Few keys have any.
-        self.in_order: deque[Remembered] = deque()
+        self._by_slot: Table[KeyRecord] = Table()  # The oldest record of each key.
+        self._later: dict[str, list[KeyRecord]] = {}  # The others. Few keys have any.
+        self.in_order: deque[KeyRecord] = deque()
         self.retention_ms = REMEMBERED_MS  # A change applies to the stored keys as well.
         # Keys that were created up to this time have expired under an earlier retention. The
         # archive may still have them, and a longer retention must not bring them back.
@@ -65,21 +65,21 @@ class Keys:
     def __len__(self) -> int:
         return len(self.in_order)
 
-    def __iter__(self) -> Iterator[Remembered]:
+    def __iter__(self) -> Iterator[KeyRecord]:
         return iter(self.in_order)
 
-    def find(self, slot: str) -> list[Remembered]:
+    def find(self, slot: str) -> list[KeyRecord]:
         """The submissions under this key, oldest first."""
         oldest = self._by_slot.get(slot)
         return [] if oldest is None else [oldest, *self._later.get(slot, [])]
 
-    def add(self, remembered: Remembered) -> None:
+    def add(self, record: KeyRecord) -> None:
         """Add a key. It must not be older than any key that is already stored."""
-        if self._by_slot.get(remembered.slot) is None:
-            self._by_slot[remembered.slot] = remembered
+        if self._by_slot.get(record.slot) is None:
+            self._by_slot[record.slot] = record
         else:
-            self._later.setdefault(remembered.slot, []).append(remembered)
-        self.in_order.append(remembered)
+            self._later.setdefault(record.slot, []).append(record)
+        self.in_order.append(record)
 
     def set_retention(self, retention_ms: int, now_ms: int) -> None:
         """Change the retention of all keys that have not expired."""
@@ -94,24 +94,24 @@ class Keys:
         """The wall time at which the oldest key expires."""
         return self.expiry_ms(self.in_order[0].created_ms) if self.in_order else None
 
-    def forget_due(self, now_ms: int) -> Remembered | None:
+    def forget_due(self, now_ms: int) -> KeyRecord | None:
         """If the oldest key has expired, remove it and return it."""
         until_ms = self.next_ms()
         if until_ms is None or until_ms > now_ms:
             return None
         return self.pop_oldest()
 
-    def pop_oldest(self) -> Remembered:
+    def pop_oldest(self) -> KeyRecord:
         """Remove the oldest key and return it."""
-        forgotten = self.in_order.popleft()
-        later = self._later.get(forgotten.slot)
+        oldest = self.in_order.popleft()
+        later = self._later.get(oldest.slot)
         if later is None:
-            del self._by_slot[forgotten.slot]
-            return forgotten
-        self._by_slot[forgotten.slot] = later.pop(0)
+            del self._by_slot[oldest.slot]
+            return oldest
+        self._by_slot[oldest.slot] = later.pop(0)
         if not later:
-            del self._later[forgotten.slot]
-        return forgotten
+            del self._later[oldest.slot]
+        return oldest
 
 
 def slot_of(key: str) -> str:

@@ -71,7 +71,7 @@ def end(state: State, _command: EndMaintenance) -> Noted:
     state.of(Operations).set_held(is_held=False)
     _extend_sessions(state)
     _restart_timeouts(state)
-    state.groups.look_again(state.groups.by_profile.values())
+    state.groups.mark_groups(state.groups.by_profile.values())
     state.emit_cluster_event("maintenance_ended")
     return Noted(is_news=True)
 

@@ -34,7 +34,7 @@ def stored_bytes(state: State) -> int:
 
 def excess(state: State) -> int:
     """How many bytes must be evicted. It may be negative."""
-    return used(state) - state.disk.room // PARTS * PARTS_KEPT
+    return used(state) - state.disk.capacity // PARTS * PARTS_KEPT
 
 
 def unended(state: State) -> int:
@@ -53,9 +53,9 @@ def left(state: State, parts: int) -> int:
 
     Ended tasks can be evicted, so they matter only while their eviction lags behind.
     """
-    room = state.disk.room
-    within = room // PARTS * parts - unended(state)
-    return within if used(state) <= room else min(within, 0)
+    capacity = state.disk.capacity
+    within = capacity // PARTS * parts - unended(state)
+    return within if used(state) <= capacity else min(within, 0)
 
 
 def refuse(state: State, memory: int, stored: int, parts: int, what: str) -> Refused | None:
@@ -74,7 +74,7 @@ def limit_text(state: State) -> str:
     """A text that names the limit and the node that sets it. A task's error may contain it."""
     bytes_max, node = min([(size, node) for node, size in state.disk.quotas.items()])
     return (
-        f"all tasks may take {state.disk.room:,} of the {bytes_max:,} that {node} allows "
+        f"all tasks may take {state.disk.capacity:,} of the {bytes_max:,} that {node} allows "
         "(disk_bytes_max)"
     )
 

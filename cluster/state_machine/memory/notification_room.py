@@ -42,7 +42,7 @@ def holds_back(state: State, task: Task) -> bool:
     if task.spec.notify is None or state.machine_version < NOTIFICATION_ROOM_FROM:
         return False
     running = state.of(Notifying).running
-    if _has_room(state, running + 1):
+    if _has_space(state, running + 1):
         return False
     # Tasks with `notify` may have filled the cluster themselves, and only their ends free it. So
     # they still run one at a time, each after the previous notification has ended.
@@ -51,7 +51,7 @@ def holds_back(state: State, task: Task) -> bool:
 
 def is_short(state: State) -> bool:
     """Whether `holds_back` may be true for any task."""
-    return not _has_room(state, state.of(Notifying).running + 1)
+    return not _has_space(state, state.of(Notifying).running + 1)
 
 
 def leaves_out_meta(state: State, task: Task, meta_bytes: int) -> bool:
@@ -62,15 +62,15 @@ def leaves_out_meta(state: State, task: Task, meta_bytes: int) -> bool:
     """
     if meta_bytes <= SMALL_META_BYTES or task.status is COMPLETED:
         return False
-    return state.machine_version >= NOTIFICATION_ROOM_FROM and not _has_room(state, 1)
+    return state.machine_version >= NOTIFICATION_ROOM_FROM and not _has_space(state, 1)
 
 
-def _has_room(state: State, count: int) -> bool:
+def _has_space(state: State, count: int) -> bool:
     memory = state.bytes_used - state.bytes_ended + count * MEMORY_BYTES
     disk = disk_quota.unended(state) + count * DISK_BYTES
     return (
         memory <= state.memory_bytes_max // 16 * SIXTEENTHS
-        and disk <= state.disk.room // 16 * SIXTEENTHS
+        and disk <= state.disk.capacity // 16 * SIXTEENTHS
     )
 
 
@@ -87,7 +87,7 @@ def unfinished_newest(state: State) -> Task | None:
     return None if task is None or task.status.is_final else task
 
 
-def _running(state: State) -> int:
+def _running_count(state: State) -> int:
     return sum(
         task.spec.notify is not None
         for worker in state.tables.workers.values()
@@ -107,11 +107,11 @@ def _load(loading: Loading, _namespace: str, task_id: str) -> None:
 
 
 def _count_running(loading: Loading) -> None:
-    loading.state.of(Notifying).running = _running(loading.state)
+    loading.state.of(Notifying).running = _running_count(loading.state)
 
 
 def _check(state: State) -> Iterator[str]:
-    counted, found = state.of(Notifying).running, _running(state)
+    counted, found = state.of(Notifying).running, _running_count(state)
     if counted != found:
         yield f"{counted} tasks with notify are counted as running, {found} found"
 

@@ -58,7 +58,7 @@ def claim(
             with_meta[new.spec] = None
     if with_meta and state.machine_version >= BOUNDED_BLOCKS_FROM:
         # A small request can make many specs, each with all the metadata of its type.
-        later += sum([sizes.spec_bytes(each) for each in with_meta if not state.specs.find(each)])
+        later += sum([sizes.spec_bytes(spec) for spec in with_meta if not state.specs.find(spec)])
     refused = claim_bytes(
         state,
         need + later,
@@ -79,9 +79,9 @@ def claim_bytes(
     *what* is the beginning of the refusal's message, and *cause* that of `Refused.cause`.
     *stored* bytes must fit on the disk, but are not reserved.
     """
-    most = state.memory_bytes_max
+    bytes_max = state.memory_bytes_max
     unended = state.bytes_used - state.bytes_ended
-    left = min(unended_bytes_max(most) - unended, most - state.bytes_used)
+    left = min(unended_bytes_max(bytes_max) - unended, bytes_max - state.bytes_used)
     if need <= left or need <= 0:
         refused = disk_quota.refuse(state, need, stored, _PARTS_UNENDED, what)
         if refused is None:
@@ -89,9 +89,9 @@ def claim_bytes(
         return refused
     return Refused(
         Refusal.CLUSTER_FULL,
-        f"{what} {need:,} bytes, and {max(0, left):,} are left of the {most:,} that "
+        f"{what} {need:,} bytes, and {max(0, left):,} are left of the {bytes_max:,} that "
         f"all tasks may take (memory_bytes_max): {_advice(state, unended)}",
-        (*cause, need, max(0, left), most),
+        (*cause, need, max(0, left), bytes_max),
     )
 
 
@@ -172,9 +172,9 @@ def refuse_steps(
 
 
 def _left(state: State, parts_unended: int) -> int:
-    most = state.memory_bytes_max
+    bytes_max = state.memory_bytes_max
     unended = state.bytes_used - state.bytes_ended
-    return min(most // _PARTS * parts_unended - unended, most - state.bytes_used)
+    return min(bytes_max // _PARTS * parts_unended - unended, bytes_max - state.bytes_used)
 
 
 def is_memory_short(state: State) -> bool:
@@ -274,7 +274,7 @@ def bytes_ended(state: State) -> int:
     tasks = [sizes.task_bytes(task) for task in state.all_tasks() if task.status.is_final]
     tasks.append(state.of(Archive).task_memory)
     shared = state.of(Workflows).shared.values()
-    outcomes = [sizes.shared_bytes(each) for each in shared if not each.unfinished]
+    outcomes = [sizes.shared_bytes(outcome) for outcome in shared if not outcome.unfinished]
     return sum(tasks) + sum(outcomes) + state.of(Store).evictable.memory
 
 

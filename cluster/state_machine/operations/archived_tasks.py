@@ -34,7 +34,7 @@ from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.records.task_index import Look
+from quorate.cluster.state_machine.records.task_index import SearchStep
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
@@ -300,7 +300,7 @@ def _add_ancestors(
     wanted, above = _wanted(state, operation), ancestors.lineage(state, operation, task)[:-1]
     selection.examined += len(above) * ancestors.LOOKS_AN_ANCESTOR
     new = [each for each in above if each not in selection.tasks]
-    looks = iter([Look(0, 0, each) for each in ancestors.selected(wanted, new)])
+    looks = iter([SearchStep(0, 0, each) for each in ancestors.selected(wanted, new)])
     for look in with_content(looks, wanted, state.read):
         selection.examined += look.examined + look.surcharge
         if look.task is not None:
@@ -317,7 +317,7 @@ def _carried_bytes(found: Found) -> int:
     return sum([len(row) for _, _, row in found.rows])
 
 
-def _looks(search: Search, operation: Operation) -> Iterator[Look]:
+def _looks(search: Search, operation: Operation) -> Iterator[SearchStep]:
     if operation.kind is OperationKind.RETRY_DEAD:
         for look in search.dead(operation.cursor, 1):
             if look.cursor > operation.end:

@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.operations import ancestors, deleting
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
 from quorate.cluster.state_machine.records import text_search
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.records.task_index import Look
+from quorate.cluster.state_machine.records.task_index import SearchStep
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.rule_versions import ERASING_FROM, SHORT_SEARCHES_FROM
 from quorate.cluster.state_machine.state import State
@@ -155,11 +155,11 @@ def _matching(
 ) -> list[Task] | None:
     """Those of *tasks* that match. None if the leader must first search their stored bodies."""
     selected = ancestors.selected(wanted.in_wall_time(state.calendar_offset_ms), tasks)
-    looks = [_searched(state, operation, Look(0, 0, task), wanted) for task in selected]
+    looks = [_searched(state, operation, SearchStep(0, 0, task), wanted) for task in selected]
     return None if None in looks else [look.task for look in looks if look and look.task]
 
 
-def candidates(state: State, operation: Operation, wanted: TaskFilter) -> Iterator[Look]:
+def candidates(state: State, operation: Operation, wanted: TaskFilter) -> Iterator[SearchStep]:
     """The operation's search from its cursor on, with all filters but those for content."""
     listing = state.tables.listing
     is_oldest_first = ACTIONS[operation.kind].is_oldest_first
@@ -167,16 +167,18 @@ def candidates(state: State, operation: Operation, wanted: TaskFilter) -> Iterat
     return search(operation.cursor, wanted.in_wall_time(state.calendar_offset_ms))
 
 
-def _searched(state: State, operation: Operation, look: Look, wanted: TaskFilter) -> Look | None:
+def _searched(
+    state: State, operation: Operation, look: SearchStep, wanted: TaskFilter
+) -> SearchStep | None:
     """Apply the filters for content. None if the leader must first search the task."""
     task = look.task
     if task is None or not wanted.reads_content:
         return look
     text = None if wanted.arguments else wanted.text  # With arguments, the leader decides all.
     if text is not None and text_search.is_inline(task):
-        return text_search.searched(look, text, state.read)
+        return text_search.with_text(look, text, state.read)
     error = None if task.run is None else task.run.error
-    work = text_search.WORK_MIN + len(error or "") // text_search.BYTES_A_LOOK
+    work = text_search.WORK_MIN + len(error or "") // text_search.BYTES_PER_CHECK
     look = look._replace(examined=look.examined + work)
     is_in_error = text is not None and text_search.is_in_error(task, text)
     if is_in_error or task.number in operation.with_text:

@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.operations.records import Operation, Operatio
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.records import text_search
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.records.task_index import Look
+from quorate.cluster.state_machine.records.task_index import SearchStep
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
 from quorate.cluster.state_machine.rule_versions import STORED_FROM
@@ -97,5 +97,5 @@ def _search(state: State, task: Task, wanted: TaskFilter) -> tuple[bool, int, in
     """For a text alone, the action looks at the error itself, because that may change."""
     if not wanted.arguments:
         return text_search.search_payloads(task, wanted.text or "", state.read)
-    (look,) = text_search.with_content(iter([Look(0, 0, task)]), wanted, state.read)
+    (look,) = text_search.with_content(iter([SearchStep(0, 0, task)]), wanted, state.read)
     return look.task is not None, look.examined, look.surcharge

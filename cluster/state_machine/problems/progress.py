@@ -162,7 +162,7 @@ class Judge:
             return self._of_slots(spec, self._view.due_since_ms(task))
         if any(each.paused_until_ms is not None or each.concurrency == 0 for each, _ in closed):
             return None
-        full = [self._of_limiter(each) for each, units in closed if not each.has_room(units)]
+        full = [self._of_limiter(each) for each, units in closed if not each.has_capacity(units)]
         return next(filter(None, full), None)
 
     def stall_behind(self, obstacle: Obstacle, queue: str) -> Stall:

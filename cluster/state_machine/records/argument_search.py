@@ -36,9 +36,11 @@ class Argument:
 
     def __init__(self, name: str, text: str) -> None:
         self._suffix = f".{name}"
-        self._values = [(type(each), each) for each in (text, *_meanings(text))]
+        self._values = [(type(value), value) for value in (text, *_parsed_values(text))]
         # Encoded data that matches contains at least one of these byte strings.
-        self.needles = list(dict.fromkeys([n for _, each in self._values for n in _needles(each)]))
+        self.needles = list(
+            dict.fromkeys([n for _, value in self._values for n in _needles(value)])
+        )
 
     def may_be_in(self, content: bytes) -> bool:
         """False if no task with this data matches. This is quick."""
@@ -50,27 +52,27 @@ class Argument:
         With *takes_unnamed*, a single argument that has no name is compared under any name.
         """
         if parameter not in (None, _BY_NAME):
-            return self._is_below(data, f".{parameter}")
-        if self._is_below(data, ""):
+            return self._matches_under(data, f".{parameter}")
+        if self._matches_under(data, ""):
             return True
         match data:
             case {"args": [only]} if not data.get("kwargs"):  # A task of Django or Celery.
                 data = only
         return takes_unnamed and any(map(self._equals, data if type(data) is list else [data]))
 
-    def _is_below(self, data: Any, path: str) -> bool:
+    def _matches_under(self, data: Any, path: str) -> bool:
         length = len(self._suffix)
-        left = [(data, path)]
-        while left:
-            value, path = left.pop()
+        stack = [(data, path)]
+        while stack:
+            value, path = stack.pop()
             if type(value) is dict:
-                left += [
-                    (member, f"{path[-length:]}.{name}")
-                    for name, member in value.items()
+                stack += [
+                    (item, f"{path[-length:]}.{name}")
+                    for name, item in value.items()
                     if not str(name).startswith(_ENCRYPTED)
                 ]
             elif type(value) is list:
-                left += [(item, path) for item in value]
+                stack += [(item, path) for item in value]
             elif path.endswith(self._suffix) and self._equals(value):
                 return True
         return False
@@ -90,16 +92,16 @@ def data_of(content: bytes, content_type: str) -> Any:
     return data
 
 
-def _meanings(text: str) -> Iterator[object]:
+def _parsed_values(text: str) -> Iterator[object]:
     """The values other than strings that *text* spells. `4711` and `4711.0` are the same."""
     if text in _CONSTANTS:
         yield _CONSTANTS[text]
-    elif found := _NUMBER.fullmatch(text):
+    elif number_match := _NUMBER.fullmatch(text):
         number = float(text)
         if number.is_integer() and abs(number) < _EXACT_BELOW:
             yield from (int(number), number)
         else:
-            fraction, exponent = found.groups()
+            fraction, exponent = number_match.groups()
             yield number if fraction or exponent else int(text)
 
 

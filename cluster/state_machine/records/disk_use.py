@@ -43,17 +43,17 @@ class DiskUse:
     __slots__ = (
         "bytes_ended",
         "bytes_used",
+        "capacity",
         "histories",
         "history_bytes",
         "history_tasks",
         "quotas",
         "ranking",
-        "room",
     )
 
     def __init__(self) -> None:
         self.quotas: dict[str, int] = {}  # Each member's `disk_bytes_max`.
-        self.room = UNBOUNDED_BYTES  # The part of the smallest quota that tasks may take.
+        self.capacity = UNBOUNDED_BYTES  # The part of the smallest quota that tasks may take.
         self.bytes_used = 0  # The size of all stored bodies.
         self.bytes_ended = 0  # The part of `bytes_used` that ended tasks take.
         self.histories: dict[HistoryKey, History] = {}
@@ -67,7 +67,7 @@ class DiskUse:
             del self.quotas[node]
         else:
             self.quotas[node] = bytes_max
-        self.room = room_of(min(self.quotas.values())) if self.quotas else UNBOUNDED_BYTES
+        self.capacity = capacity_of(min(self.quotas.values())) if self.quotas else UNBOUNDED_BYTES
 
     def count_task(self, task: Task, sign: int) -> None:
         """Count a task that is loaded (1) or removed (-1)."""
@@ -83,12 +83,12 @@ class DiskUse:
         if size:
             self._count_history(task, size, sign)
 
-    def count_step(self, task: Task, own: Steps, step: Step, sign: int) -> None:
+    def count_step(self, task: Task, steps: Steps, step: Step, sign: int) -> None:
         """Count a step that *task* gains (1) or loses (-1), even after its end."""
         size = step_bytes(step)
         if size:
             self.count_task(task, -1)
-            own.stored += sign * size
+            steps.stored += sign * size
             self.count_task(task, 1)
 
     def count_shared(self, shared: SharedOutcome, sign: int) -> None:
@@ -125,7 +125,7 @@ class DiskUse:
             del self.histories[key]
 
 
-def room_of(bytes_max: int) -> int:
+def capacity_of(bytes_max: int) -> int:
     """How much of a quota tasks may take. A third of a node's body files may be unused space."""
     return (bytes_max - min(RESERVED_BYTES, bytes_max // 2)) * 2 // 3
 

@@ -81,9 +81,9 @@ class DurationsByType:
 
     def of(self, type_: str) -> TypeDurations:
         """The durations of this type. All types without a place share one record."""
-        found = self.by_type.get(type_)
-        if found is not None:
-            return found
+        durations = self.by_type.get(type_)
+        if durations is not None:
+            return durations
         name = OTHER if self._is_full() else type_
         return self.by_type.get(name) or self.by_type.setdefault(name, TypeDurations())
 
@@ -94,11 +94,11 @@ class DurationsByType:
         """
         if not self._is_full():
             return
-        for name, found in list(self.by_type.items()):
-            count = sum(found.waited.counts) + sum(found.ran.counts)
-            seen_count, seen_ms = found.seen
+        for name, durations in list(self.by_type.items()):
+            count = sum(durations.waited.counts) + sum(durations.ran.counts)
+            seen_count, seen_ms = durations.seen
             if count != seen_count:
-                found.seen = count, now_ms
+                durations.seen = count, now_ms
             elif seen_ms + QUIET_MS <= now_ms and name != OTHER:
                 del self.by_type[name]
 
@@ -107,18 +107,20 @@ class DurationsByType:
 
     def rows(self) -> Iterator[DurationsRow]:
         """One record for each type, in the order in which the types first ran."""
-        for name, found in self.by_type.items():
-            yield DurationsRow(name, found.failed_ever, found.waited.plain, found.ran.plain)
+        for name, durations in self.by_type.items():
+            yield DurationsRow(
+                name, durations.failed_ever, durations.waited.plain, durations.ran.plain
+            )
 
     def stored(self) -> Iterator[tuple[Any, ...]]:
         """The rows for a snapshot. Older rules never set `seen`, and their rows lack it."""
-        for row, found in zip(self.rows(), self.by_type.values(), strict=True):
-            yield (*row, *found.seen) if found.seen[0] else row
+        for row, durations in zip(self.rows(), self.by_type.values(), strict=True):
+            yield (*row, *durations.seen) if durations.seen[0] else row
 
     def load(self, *rows: tuple[Any, ...]) -> None:
         """Add records from a snapshot."""
         for name, failed_ever, waited, ran, *seen in rows:
-            found = self.by_type[name] = TypeDurations()
-            found.seen = (seen[0], seen[1]) if seen else (0, 0)
-            found.failed_ever = failed_ever
-            found.waited, found.ran = Durations(*waited), Durations(*ran)
+            durations = self.by_type[name] = TypeDurations()
+            durations.seen = (seen[0], seen[1]) if seen else (0, 0)
+            durations.failed_ever = failed_ever
+            durations.waited, durations.ran = Durations(*waited), Durations(*ran)

@@ -67,7 +67,7 @@ def cause_of(error: str | None) -> Cause:
     name = _NAME.search(line)
     code = _code_in(_URL.sub("", line) if "/" in line else line)
     parts = code, None if name is None else name[2]
-    return Cause(shortened(group), " ".join([each for each in parts if each]) or NO_VARIANT)
+    return Cause(shortened(group), " ".join([part for part in parts if part]) or NO_VARIANT)
 
 
 def has_cause(task: Task, group: str | None, variant: str | None) -> bool:

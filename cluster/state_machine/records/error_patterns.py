@@ -19,8 +19,8 @@ PATTERN_CHARACTERS_MAX = 256
 # The cost of computing one error's pattern, relative to checking one task against a simple filter.
 PATTERN_WORK = 10
 # How many characters of the first line, and of the blanks before it, cost one such check.
-_LINE_CHARACTERS_A_LOOK = 16
-_BLANKS_A_LOOK = 128
+_LINE_CHARACTERS_PER_CHECK = 16
+_BLANKS_PER_CHECK = 128
 _LINE_CHARACTERS_MAX = 2_048
 _BLANKS = " \t\r\n"
 _LEADING_BLANKS = re.compile(f"[{_BLANKS}]*")
@@ -73,10 +73,10 @@ def shortened(line: str) -> str:
 def surcharge_of_pattern(task: Task) -> int:
     """What the pattern of this task's error costs beyond `PATTERN_WORK`, because it is long."""
     error = None if task.run is None else task.run.error
-    if error is None or len(error) <= PATTERN_WORK * _LINE_CHARACTERS_A_LOOK:
+    if error is None or len(error) <= PATTERN_WORK * _LINE_CHARACTERS_PER_CHECK:
         return 0
-    line_work = len(first_line(error)) // _LINE_CHARACTERS_A_LOOK
-    return max(0, line_work - PATTERN_WORK) + _start_of(error) // _BLANKS_A_LOOK
+    line_work = len(first_line(error)) // _LINE_CHARACTERS_PER_CHECK
+    return max(0, line_work - PATTERN_WORK) + _start_of(error) // _BLANKS_PER_CHECK
 
 
 def _start_of(error: str) -> int:

@@ -152,21 +152,21 @@ class FlowControl:
         """Register a sub-queue under each limit that its tasks use."""
         for name, _ in sub_queue.limits:
             self.sub_queues.setdefault(name, {})[sub_queue] = None
-        self.attach_own(sub_queue)
+        self.attach_sub_queue(sub_queue)
 
-    def attach_own(self, sub_queue: LimitedSubQueue) -> None:
+    def attach_sub_queue(self, sub_queue: LimitedSubQueue) -> None:
         """Attach a sub-queue to its shared limiters, except those that its bundle waits for."""
         limits, bundle = sub_queue.limits, sub_queue.bundle
         if bundle is not None:
-            limits = tuple([each for each in limits if each not in bundle.limits])
+            limits = tuple([limit for limit in limits if limit not in bundle.limits])
         self.attach(sub_queue, self.shared_limiters(limits))
 
     def dismiss(self, sub_queue: LimitedSubQueue) -> None:
         """Unregister a sub-queue that has become empty."""
         for name, _ in sub_queue.limits:
-            there = self.sub_queues[name]
-            del there[sub_queue]
-            if not there:
+            users = self.sub_queues[name]
+            del users[sub_queue]
+            if not users:
                 del self.sub_queues[name]
         self.attach(sub_queue, ())
 
@@ -187,25 +187,25 @@ class FlowControl:
 
     def shared_limiters(self, limits: Limits) -> Limiters:
         """The limiters for *limits*, excluding per-tenant limits."""
-        found = []
+        limiters = []
         for name, units in limits:
             limit = self.by_key.get(name)
             if limit is not None and not limit.settings.per_tenant:
-                found.append((limit.limiter(None), units))
-        return tuple(found)
+                limiters.append((limit.limiter(None), units))
+        return tuple(limiters)
 
     def tenant_limiters(self, queue: Queue, tenant: str | None, limits: Limits) -> Limiters:
         """The limiters of the per-tenant limits that apply to *tenant*."""
         if queue.tenant_limiters is None and not limits:
             return ()
-        found = []
+        limiters = []
         for name, units in limits:
             limit = self.by_key.get(name)
             if limit is not None and limit.settings.per_tenant:
-                found.append((limit.limiter(tenant), units))
+                limiters.append((limit.limiter(tenant), units))
         if queue.tenant_limiters is not None:
-            found.append((tenant_limiter(queue, tenant), 1))
-        return tuple(found)
+            limiters.append((tenant_limiter(queue, tenant), 1))
+        return tuple(limiters)
 
     def limiters_of(self, spec: SharedSpec) -> Limiters:
         """The limiters that apply to tasks of *spec*. The result is cached in *spec*."""

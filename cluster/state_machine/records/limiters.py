@@ -181,20 +181,20 @@ class Limiter:
         """Copy the rate state from the limiter *former*, scaled to this limiter's rate."""
         now = now_ms * _STEPS_PER_MS
         if self.rate is not None and former.free_from > now:
-            ahead = (former.free_from - now) * self._interval
-            self.free_from = min(now - -ahead // former._interval, _STEPS_MAX)  # Rounded up.
+            backlog = (former.free_from - now) * self._interval
+            self.free_from = min(now - -backlog // former._interval, _STEPS_MAX)  # Rounded up.
 
     def admits(self, units: int, now_ms: int) -> bool:
         """Whether a task that needs *units* units may start now."""
         if self.paused_until_ms is not None:
             return False
-        return self.has_room(units) and (self.rate is None or self.opens_ms() <= now_ms)
+        return self.has_capacity(units) and (self.rate is None or self.opens_ms() <= now_ms)
 
     def admits_early(self, units: int, now_ms: int, early_ms: int) -> bool:
         """Like `admits`, but borrow the starts of the next *early_ms*, up to one period's worth."""
         if self.rate is not None:
-            ahead = self.free_from - now_ms * _STEPS_PER_MS
-            if ahead <= (self.rate.count - units) * self._interval:
+            backlog = self.free_from - now_ms * _STEPS_PER_MS
+            if backlog <= (self.rate.count - units) * self._interval:
                 return self.admits(units, now_ms + early_ms)
         return self.admits(units, now_ms)
 
@@ -205,11 +205,11 @@ class Limiter:
         if self.concurrency is not None:
             count = min(count, (self.concurrency - self.used - taken) // units)
         if self.rate is not None:
-            ahead = max(0, self.free_from - now_ms * _STEPS_PER_MS) + taken * self._interval
-            count = min(count, (self._slack - ahead) // (units * self._interval) + 1)
+            backlog = max(0, self.free_from - now_ms * _STEPS_PER_MS) + taken * self._interval
+            count = min(count, (self._slack - backlog) // (units * self._interval) + 1)
         return max(0, count)
 
-    def has_room(self, units: int) -> bool:
+    def has_capacity(self, units: int) -> bool:
         """Whether at least *units* units of the concurrency limit are free."""
         return self.concurrency is None or self.used + units <= self.concurrency
 
@@ -232,7 +232,7 @@ class Limiter:
         if self.rate is not None:
             self._spend(units * self._interval, now_ms)
             return True
-        return not self.waiters or not self.has_room(self.largest)
+        return not self.waiters or not self.has_capacity(self.largest)
 
     def charge(self, units: int, start_ms: int) -> None:
         """Count a function's start against the rate, if there is one. Call `update` afterwards."""

@@ -67,5 +67,5 @@ class Overruns:
 
     def of_worker(self, number: int) -> list[Overrun]:
         """The overruns of a worker, in the order of their tokens."""
-        found = self.by_worker.get(number, {})
-        return [found[token] for token in sorted(found)]
+        by_token = self.by_worker.get(number, {})
+        return [by_token[token] for token in sorted(by_token)]

@@ -193,20 +193,22 @@ def run_bytes(run: Run) -> int:
     return size if run.error is None else size + text_bytes(run.error)
 
 
-def steps_bytes(own: Steps) -> int:
+def steps_bytes(steps: Steps) -> int:
     """The expected value of `Steps.memory`, from a full scan."""
-    return tables_bytes(own) + sum([step_bytes(step) for step in own.by_name.values()])
+    return tables_bytes(steps) + sum([step_bytes(step) for step in steps.by_name.values()])
 
 
-def tables_bytes(own: Steps) -> int:
+def tables_bytes(steps: Steps) -> int:
     """Size of a task's record of steps, without the steps themselves."""
-    size = STEPS_BYTES + READER_BYTES * len(own.readers) + names_bytes(own.discarded)
-    size += names_bytes(own.signal_counts) + names_bytes(own.signal_ids)
-    size += names_bytes(own.former_children) + names_bytes(own.warnings) + names_bytes(own.anew)
-    size += names_bytes(own.visible)
-    if own.resumable:
-        size += sum([resumable_bytes(name, each) for name, each in own.resumable.items()])
-    return size if own.wait is None else size + own.wait.memory
+    size = STEPS_BYTES + READER_BYTES * len(steps.readers) + names_bytes(steps.discarded)
+    size += names_bytes(steps.signal_counts) + names_bytes(steps.signal_ids)
+    size += (
+        names_bytes(steps.former_children) + names_bytes(steps.warnings) + names_bytes(steps.anew)
+    )
+    size += names_bytes(steps.visible)
+    if steps.resumable:
+        size += sum([resumable_bytes(name, child) for name, child in steps.resumable.items()])
+    return size if steps.wait is None else size + steps.wait.memory
 
 
 def names_bytes(names: Iterable[str] | None) -> int:
@@ -299,10 +301,10 @@ def worker_bytes(worker: Worker) -> int:
     """Size of a worker's session with its leases."""
     words = (worker.id, worker.name, *worker.queues, *worker.types, *worker.tags)
     size = WORKER_BYTES + sum(map(text_bytes, words)) + text_bytes(worker.code_version)
-    return size + LEASE_BYTES * len(worker.leases) + ahead_bytes(worker)
+    return size + LEASE_BYTES * len(worker.leases) + offer_bytes(worker)
 
 
-def ahead_bytes(worker: Worker) -> int:
+def offer_bytes(worker: Worker) -> int:
     """Size of a worker's lists of task types to prefetch and to run in batches."""
     types = [type_ for type_, _ in worker.ahead] + list(worker.batching)
     return sum([PAIR_BYTES + text_bytes(type_) for type_ in types])

@@ -74,14 +74,16 @@ class Sources:
 
     def read(self, at: int, count: int) -> tuple[Source, ...]:
         """The sources of *count* kept values, from the index *at* on."""
-        known = self.by_number
-        return tuple([known.get(number, _FORGOTTEN) for number in self.of_values[at : at + count]])
+        sources = self.by_number
+        return tuple(
+            [sources.get(number, _FORGOTTEN) for number in self.of_values[at : at + count]]
+        )
 
     def unchanged_since(self, epoch: int) -> int:
         """How many values are the same as in an earlier *epoch*."""
         if epoch not in dict(self.cuts):
             return 0
-        return min([count for each, count in self.cuts if each >= epoch])
+        return min([count for cut_epoch, count in self.cuts if cut_epoch >= epoch])
 
     def forget(self, number: int) -> None:
         """Remove a source."""
@@ -100,7 +102,9 @@ class Sources:
     @property
     def plain(self) -> tuple[Any, ...]:
         """The fields, for a snapshot."""
-        rows = tuple([(at, self.firsts[at], *each.plain) for at, each in self.by_number.items()])
+        rows = tuple(
+            [(at, self.firsts[at], *source.plain) for at, source in self.by_number.items()]
+        )
         numbers = self.emitted, self.settled, self.outdated_from, self.count
         return self.epoch, self.cuts, numbers, rows, tuple(self.of_values)
 

@@ -23,48 +23,48 @@ from quorate.cluster.state_machine.records.steps import (
 from quorate.cluster.state_machine.step_values import StepKind, StepStatus
 
 # The stored attributes, in their stored order.
-_OF_STEPS: Final = (
+_HEAD_FIELDS: Final = (
     "ended", "horizon", "memory", "restarts", "readers", "cancel_token", "has_restarted_cancelled",
     "discarded", "signal_counts", "signal_ids", "former_children",
     "warnings", "seen", "failed_token", "was_cut_off",
     "resumable", "resumed_at", "anew", "keeps_keys", "hand_overs", "next_task",
     "source", "dormant_at", "visible", "is_alone", "is_withdrawn", "is_resume",
 )  # fmt: skip
-_OF_STEP: Final = (
+_ROW_FIELDS: Final = (
     "finished_ms", "shared", "added", "changed", "position", "task_id", "is_dated", "code_version",
     "inputs", "compensates", "attempts", "stake", "is_uncertain", "is_message", "fate",
 )  # fmt: skip
-_values_of_steps: Final = attrgetter(*_OF_STEPS)
-_values_of_step: Final = attrgetter(*_OF_STEP)
+_values_of_steps: Final = attrgetter(*_HEAD_FIELDS)
+_values_of_step: Final = attrgetter(*_ROW_FIELDS)
 # A sleep's `order` has more than the 64 bits that msgpack allows.
 _ORDER_SPLIT: Final = due_key(1, 0)
 # Later fields are left out if they are not set, so that Quorate 0.3.0 can read the rows.
-_OF_STEPS_V4: Final = _OF_STEPS.index("warnings")
-_OF_STEP_V4: Final = _OF_STEP.index("inputs")
-_OF_ATTEMPTS_V5: Final = Attempts._fields.index("limits")
-_ATTEMPTS: Final = _OF_STEP.index("attempts")
+_HEAD_FIELDS_V4: Final = _HEAD_FIELDS.index("warnings")
+_ROW_FIELDS_V4: Final = _ROW_FIELDS.index("inputs")
+_ATTEMPTS_FIELDS_V5: Final = Attempts._fields.index("limits")
+_ATTEMPTS_INDEX: Final = _ROW_FIELDS.index("attempts")
 _BLANK_STEPS: Final = _values_of_steps(Steps(0))
 _BLANK_STEP: Final = _values_of_step(SUPERSEDED)
 
 
-def head_of(own: Steps) -> tuple[Any, ...]:
-    """The values of *own*, without the steps themselves."""
-    wait = own.wait and (own.wait.lists, own.wait.missing, own.wait.memory)
-    values = without_defaults(_values_of_steps(own), _BLANK_STEPS, keep=_OF_STEPS_V4)
-    return own.epoch, len(own.changes), wait, *values
+def head_of(steps: Steps) -> tuple[Any, ...]:
+    """The values of *steps*, without the steps themselves."""
+    wait = steps.wait and (steps.wait.lists, steps.wait.missing, steps.wait.memory)
+    values = without_defaults(_values_of_steps(steps), _BLANK_STEPS, keep=_HEAD_FIELDS_V4)
+    return steps.epoch, len(steps.changes), wait, *values
 
 
 def of_head(head: tuple[Any, ...]) -> Steps:
     """The inverse of `head_of`. The caller must then add each step with `put`."""
     epoch, changes, wait, *values = head
-    own = Steps(epoch)
-    own.changes = [SUPERSEDED] * changes
-    own.wait = wait and Wait(dict(wait[0]), list(wait[1]), wait[2])
-    for name, value in zip(_OF_STEPS, values, strict=False):
-        setattr(own, name, dict(value) if isinstance(value, dict) else value)
-    if own.resumable:
-        own.resumable = {name: Resumable(*each) for name, each in own.resumable.items()}
-    return own
+    steps = Steps(epoch)
+    steps.changes = [SUPERSEDED] * changes
+    steps.wait = wait and Wait(dict(wait[0]), list(wait[1]), wait[2])
+    for name, value in zip(_HEAD_FIELDS, values, strict=False):
+        setattr(steps, name, dict(value) if isinstance(value, dict) else value)
+    if steps.resumable:
+        steps.resumable = {name: Resumable(*child) for name, child in steps.resumable.items()}
+    return steps
 
 
 def row_of(step: Step, outcome: StepOutcome | None) -> tuple[Any, ...]:
@@ -73,16 +73,16 @@ def row_of(step: Step, outcome: StepOutcome | None) -> tuple[Any, ...]:
     row = step.name, step.kind, step.status, step.created_ms, outcome, order
     values = _values_of_step(step)
     if step.attempts is not None and not step.attempts.limits:
-        attempts_v5 = values[_ATTEMPTS][:_OF_ATTEMPTS_V5]
-        values = (*values[:_ATTEMPTS], attempts_v5, *values[_ATTEMPTS + 1 :])
-    return *row, *without_defaults(values, _BLANK_STEP, keep=_OF_STEP_V4)
+        attempts_v5 = values[_ATTEMPTS_INDEX][:_ATTEMPTS_FIELDS_V5]
+        values = (*values[:_ATTEMPTS_INDEX], attempts_v5, *values[_ATTEMPTS_INDEX + 1 :])
+    return *row, *without_defaults(values, _BLANK_STEP, keep=_ROW_FIELDS_V4)
 
 
 def of_row(row: tuple[Any, ...], intern: Callable[[Any], Any] = lambda value: value) -> Step:
     """The inverse of `row_of`."""
     name, kind, status, created_ms, outcome, order, *values = row
     step = Step(name, StepKind(kind), created_ms)
-    for field, value in zip(_OF_STEP, values, strict=False):
+    for field, value in zip(_ROW_FIELDS, values, strict=False):
         setattr(step, field, value)
     step.status, step.order = StepStatus(status), due_key(*order)
     step.code_version = intern(step.code_version)
@@ -95,7 +95,9 @@ def of_row(row: tuple[Any, ...], intern: Callable[[Any], Any] = lambda value: va
     return step
 
 
-def put(own: Steps, step: Step) -> None:
+def put(steps: Steps, step: Step) -> None:
     """Add a loaded step."""
-    own.by_name[step.name] = own.changes[step.added - 1] = own.changes[step.changed - 1] = step
-    own.count(step, 1)
+    steps.by_name[step.name] = steps.changes[step.added - 1] = steps.changes[step.changed - 1] = (
+        step
+    )
+    steps.count(step, 1)

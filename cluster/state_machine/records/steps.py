@@ -455,7 +455,7 @@ class Steps:
 
     def resumable_children(self) -> list[str]:
         """The ids of the children that wait to be resumed."""
-        return [each.task_id for each in self.resumable.values()] if self.resumable else []
+        return [child.task_id for child in self.resumable.values()] if self.resumable else []
 
     def renumber(self, epoch: int) -> None:
         """Begin a new epoch, after steps were removed from `by_name` or renamed."""

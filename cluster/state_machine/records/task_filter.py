@@ -169,17 +169,21 @@ def _needs(task: Task, limit: str) -> bool:
 
 
 def _awaits(task: Task, signal: str) -> bool:
-    own = steps_of(task)
-    return own is not None and own.wait is not None and own.next_signal(signal) in own.wait.lists
+    steps = steps_of(task)
+    return (
+        steps is not None
+        and steps.wait is not None
+        and steps.next_signal(signal) in steps.wait.lists
+    )
 
 
-def _with_meta(tasks: Sequence[Task], wanted: tuple[Pair, ...]) -> list[Task]:
+def _with_meta(tasks: Sequence[Task], meta: tuple[Pair, ...]) -> list[Task]:
     """The tasks that have all pairs. More pairs take hardly more time than one."""
-    first = wanted[0]
+    first = meta[0]
     found = [task for task in tasks if first in ((task.extras or NO_EXTRAS).meta or task.spec.meta)]
-    if len(wanted) == 1:
+    if len(meta) == 1:
         return found
-    pairs = dict(wanted).items()
+    pairs = dict(meta).items()
     return [
         task
         for task in found

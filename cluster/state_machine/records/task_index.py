@@ -39,7 +39,7 @@ _number = attrgetter("number")
 K = TypeVar("K")
 
 
-class Look(NamedTuple):
+class SearchStep(NamedTuple):
     """One step of a search."""
 
     cursor: int  # The task number from which the search continues.
@@ -64,18 +64,18 @@ class Page:
         self.queues: dict[str, int] = {}
         self.types: dict[str, int] = {}
 
-    def may_have(self, wanted: TaskFilter) -> bool:
+    def may_have(self, filter_: TaskFilter) -> bool:
         """False if no task on this page matches; True if one may match."""
         return (
-            (wanted.status is None or self.statuses[wanted.status] > 0)
-            and (wanted.queue is None or wanted.queue in self.queues)
-            and (wanted.type is None or wanted.type in self.types)
-            and self._is_of_time(wanted)
+            (filter_.status is None or self.statuses[filter_.status] > 0)
+            and (filter_.queue is None or filter_.queue in self.queues)
+            and (filter_.type is None or filter_.type in self.types)
+            and self._overlaps_period(filter_)
         )
 
-    def _is_of_time(self, wanted: TaskFilter) -> bool:
+    def _overlaps_period(self, filter_: TaskFilter) -> bool:
         """Whether tasks on this page may have been created in the wanted period."""
-        earliest, before = wanted.created_from_ms, wanted.created_before_ms
+        earliest, before = filter_.created_from_ms, filter_.created_before_ms
         return (earliest is None or self.tasks[-1].created.wall_ms >= earliest) and (
             before is None or self.tasks[0].created.wall_ms < before
         )
@@ -103,24 +103,24 @@ class Listing:
         """All pages, in order."""
         return iter(self._order)
 
-    def before(self, number: int, wanted: TaskFilter) -> Iterator[tuple[int, Task | None]]:
+    def before(self, number: int, filter_: TaskFilter) -> Iterator[tuple[int, Task | None]]:
         """The tasks with numbers below *number* that match, newest first.
 
         Each step examines one task or skips one page. It yields the task number to continue from,
         and the task if it matches or else None. Do not change tasks during the iteration.
         """
         for page in self._order.before((number >> PAGE_BITS) + 1):
-            if not page.may_have(wanted):
+            if not page.may_have(filter_):
                 yield page.number << PAGE_BITS, None
                 continue
             tasks = page.tasks
             for position in range(bisect_left(tasks, number, key=_number) - 1, -1, -1):
                 task = tasks[position]
-                yield task.number, task if wanted.select((task,)) else None
+                yield task.number, task if filter_.select((task,)) else None
 
     def search(
-        self, number: int, wanted: TaskFilter, sees: Callable[[str], bool] | None = None
-    ) -> Iterator[Look]:
+        self, number: int, filter_: TaskFilter, sees: Callable[[str], bool] | None = None
+    ) -> Iterator[SearchStep]:
         """Find the tasks with numbers below *number* that match, newest first.
 
         Each step either applies the simple filters to the rest of one page, or applies the slower
@@ -131,26 +131,26 @@ class Listing:
         """
         for page in self._order.before((number - 1 >> PAGE_BITS) + 1):
             start = page.number << PAGE_BITS
-            if not page.may_have(wanted):
-                yield Look(start, 1, None)
+            if not page.may_have(filter_):
+                yield SearchStep(start, 1, None)
                 continue
             end = bisect_left(page.tasks, number, key=_number)
             tasks = visible(page.tasks[:end], sees)
-            yield from with_error(reversed(wanted.select(tasks)), wanted)
-            yield Look(start, end, None, end * wanted.surcharge)
+            yield from with_error(reversed(filter_.select(tasks)), filter_)
+            yield SearchStep(start, end, None, end * filter_.surcharge)
 
     def search_oldest_first(
-        self, number: int, wanted: TaskFilter, sees: Callable[[str], bool] | None = None
-    ) -> Iterator[Look]:
+        self, number: int, filter_: TaskFilter, sees: Callable[[str], bool] | None = None
+    ) -> Iterator[SearchStep]:
         """Like `search`, but find the matching tasks with numbers above *number*, oldest first."""
         for page in self._order.after((number + 1 >> PAGE_BITS) - 1):
             last = ((page.number + 1) << PAGE_BITS) - 1
-            if not page.may_have(wanted):
-                yield Look(last, 1, None)
+            if not page.may_have(filter_):
+                yield SearchStep(last, 1, None)
                 continue
             tasks = page.tasks[bisect_left(page.tasks, number + 1, key=_number) :]
-            yield from with_error(wanted.select(visible(tasks, sees)), wanted)
-            yield Look(last, len(tasks), None, len(tasks) * wanted.surcharge)
+            yield from with_error(filter_.select(visible(tasks, sees)), filter_)
+            yield SearchStep(last, len(tasks), None, len(tasks) * filter_.surcharge)
 
     def children_after(self, parent: str, number: int) -> Iterator[Task]:
         """The tasks above *number* whose parent has this id. Do not change tasks meanwhile."""
@@ -183,8 +183,8 @@ class Listing:
         at = bisect_left(page.tasks, task.number, key=_number)
         neighbours = page.tasks[max(0, at - 1) : at + 1]
         page.tasks.insert(at, task)
-        neighbours += [each.tasks[-1] for each in islice(self._order.before(page.number), 1)]
-        return neighbours + [each.tasks[0] for each in islice(self._order.after(page.number), 1)]
+        neighbours += [earlier.tasks[-1] for earlier in islice(self._order.before(page.number), 1)]
+        return neighbours + [later.tasks[0] for later in islice(self._order.after(page.number), 1)]
 
     def _open(self, number: int) -> Page:
         page = self._pages[number] = Page(number)
@@ -233,8 +233,8 @@ class Listing:
             self._order.remove(page)
             return
         page.statuses[task.status] -= 1
-        _discount(page.queues, task.spec.queue)
-        _discount(page.types, task.spec.type)
+        _decrement(page.queues, task.spec.queue)
+        _decrement(page.types, task.spec.type)
 
 
 def visible(tasks: list[Task], sees: Callable[[str], bool] | None) -> list[Task]:
@@ -245,9 +245,9 @@ def visible(tasks: list[Task], sees: Callable[[str], bool] | None) -> list[Task]
     return [task for task in tasks if task.spec.queue in seen]
 
 
-def with_error(tasks: Iterable[Task], wanted: TaskFilter) -> Iterator[Look]:
-    """Check each task against the filters for errors, and yield a `Look` for each task."""
-    error, group, variant = wanted.error, wanted.error_group, wanted.error_variant
+def with_error(tasks: Iterable[Task], filter_: TaskFilter) -> Iterator[SearchStep]:
+    """Check each task against the filters for errors, and yield a `SearchStep` for each task."""
+    error, group, variant = filter_.error, filter_.error_group, filter_.error_variant
     for task in tasks:
         work = surcharge = 0
         found: Task | None = task
@@ -258,16 +258,16 @@ def with_error(tasks: Iterable[Task], wanted: TaskFilter) -> Iterator[Look]:
             work += CAUSE_FACTOR * PATTERN_WORK
             surcharge += CAUSE_FACTOR * surcharge_of_pattern(task)
             found = task if has_cause(task, group, variant) else None
-        if found is not None and wanted.error_step is not None:
-            found = task if task.run and step_in(task.run.error) == wanted.error_step else None
-        yield Look(task.number, work, found, surcharge)
+        if found is not None and filter_.error_step is not None:
+            found = task if task.run and step_in(task.run.error) == filter_.error_step else None
+        yield SearchStep(task.number, work, found, surcharge)
 
 
 def _parent_of(task: Task) -> str:
     return (task.extras or NO_EXTRAS).parent or ""
 
 
-def _discount(counts: dict[K, int], key: K) -> None:
+def _decrement(counts: dict[K, int], key: K) -> None:
     left = counts[key] - 1
     if left:
         counts[key] = left

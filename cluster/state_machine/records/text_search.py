@@ -11,57 +11,61 @@ from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.payloads import Payload
 from quorate.cluster.state_machine.records.argument_search import Argument, data_of
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.records.task_index import Look
+from quorate.cluster.state_machine.records.task_index import SearchStep
 from quorate.cluster.state_machine.records.tasks import Task
 
 WORK_MIN = 10
 # Searching this many bytes takes about as long as checking one task against simple filters.
-BYTES_A_LOOK = 200
-UNPACKED_BYTES_A_LOOK = 16  # The same for msgpack that has to be unpacked.
+BYTES_PER_CHECK = 200
+UNPACKED_BYTES_PER_CHECK = 16  # The same for msgpack that has to be unpacked.
 
 Read = Callable[[Payload], bytes]  # `State.read`.
 
 
-def with_content(looks: Iterator[Look], wanted: TaskFilter, read: Read) -> Iterator[Look]:
+def with_content(
+    steps: Iterator[SearchStep], filter_: TaskFilter, read: Read
+) -> Iterator[SearchStep]:
     """Apply the filters `text` and `arguments`, if there are any, to the steps of a search."""
-    if not wanted.reads_content:
-        return looks
-    arguments = [Argument(*each) for each in wanted.arguments]
+    if not filter_.reads_content:
+        return steps
+    arguments = [Argument(*argument) for argument in filter_.arguments]
     if arguments:
-        looks = (_with_arguments(look, arguments, wanted, read) for look in looks)
-    text = wanted.text
-    return looks if text is None else (searched(look, text, read) for look in looks)
+        steps = (_with_arguments(step, arguments, filter_, read) for step in steps)
+    text = filter_.text
+    return steps if text is None else (with_text(step, text, read) for step in steps)
 
 
-def searched(look: Look, text: str, read: Read) -> Look:
-    """Add the cost of searching the task of *look*, and drop the task unless it has *text*."""
-    task = look.task
+def with_text(step: SearchStep, text: str, read: Read) -> SearchStep:
+    """Add the cost of searching the task of *step*, and drop the task unless it has *text*."""
+    task = step.task
     if task is None:
-        return look
+        return step
     is_found, work, surcharge = search_payloads(task, text, read)
     found = task if is_found or is_in_error(task, text) else None
-    return Look(look.cursor, look.examined + work, found, look.surcharge + surcharge)
+    return SearchStep(step.cursor, step.examined + work, found, step.surcharge + surcharge)
 
 
-def _with_arguments(look: Look, arguments: list[Argument], wanted: TaskFilter, read: Read) -> Look:
-    task = look.task
+def _with_arguments(
+    step: SearchStep, arguments: list[Argument], filter_: TaskFilter, read: Read
+) -> SearchStep:
+    task = step.task
     if task is None:
-        return look
+        return step
     content, spec = read(task.payload), task.spec
-    is_typed = wanted.type is not None
-    work = look.examined + WORK_MIN + payloads.read_size(task.payload) // BYTES_A_LOOK
-    is_found = all(each.may_be_in(content) for each in arguments)
+    is_typed = filter_.type is not None
+    work = step.examined + WORK_MIN + payloads.read_size(task.payload) // BYTES_PER_CHECK
+    is_found = all(argument.may_be_in(content) for argument in arguments)
     if is_found:
         data = data_of(content, spec.content_type)
-        work += len(arguments) * len(content) // UNPACKED_BYTES_A_LOOK
+        work += len(arguments) * len(content) // UNPACKED_BYTES_PER_CHECK
         is_found = all(
-            each.is_in(data, spec.argument, takes_unnamed=is_typed) for each in arguments
+            argument.is_in(data, spec.argument, takes_unnamed=is_typed) for argument in arguments
         )
-    return Look(look.cursor, work, task if is_found else None, look.surcharge)
+    return SearchStep(step.cursor, work, task if is_found else None, step.surcharge)
 
 
 def search_payloads(task: Task, text: str, read: Read) -> tuple[bool, int, int]:
-    """Whether *text* is in the data or the result, the work, and the surcharge: see `Look`."""
+    """Whether *text* is in the data or the result, the work, and the surcharge: see `SearchStep`."""
     content = read(task.payload)
     is_found = payloads.contains(content, task.spec.content_type, text)
     size = payloads.read_size(task.payload)
@@ -73,7 +77,7 @@ def search_payloads(task: Task, text: str, read: Read) -> tuple[bool, int, int]:
         content = read(run.result)
         is_found = is_found or payloads.contains(content, run.result_content_type, text)
         unpacked += payloads.unpacked_bytes(content, run.result_content_type, text)
-    return is_found, WORK_MIN + size // BYTES_A_LOOK, unpacked // UNPACKED_BYTES_A_LOOK
+    return is_found, WORK_MIN + size // BYTES_PER_CHECK, unpacked // UNPACKED_BYTES_PER_CHECK
 
 
 def is_in_error(task: Task, text: str) -> bool:

@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.terms import KEY_PREFIX
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.idempotency import idempotency_keys
-from quorate.cluster.state_machine.idempotency.records import Keys, Remembered
+from quorate.cluster.state_machine.idempotency.records import KeyRecord, Keys
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, TaskSpec, Unique, UniqueAmong
 from quorate.cluster.state_machine.records import sizes
@@ -92,7 +92,7 @@ def copy_keys(state: State, command: CopyKeys) -> tuple[str, ...] | Refused:
             continue
         if key.slot:
             now_ms = state.now.wall_ms
-            state.of(Keys).add(Remembered(key.slot, key.digest, key.task_id, now_ms, key.queue))
+            state.of(Keys).add(KeyRecord(key.slot, key.digest, key.task_id, now_ms, key.queue))
             state.bytes_used += sizes.KEY_BYTES
         else:
             _add_unique(state, key)

@@ -27,7 +27,7 @@ from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGrou
 from quorate.cluster.state_machine.records.ready.worker_pools import Pool
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.scheduling import batches
-from quorate.cluster.state_machine.scheduling.hidden_lists import HiddenLists, with_room
+from quorate.cluster.state_machine.scheduling.hidden_lists import HiddenLists, task_to_lease
 from quorate.cluster.state_machine.state import State
 
 Source = SubQueue | Pool
@@ -50,7 +50,7 @@ class Agenda:
         self._orders: list[int | None] = []  # Each item's order. Other heap entries are outdated.
         self._heaps: dict[_Subject, _Heap] = {}
         for line in usage.begin_opening(state):
-            self._list_line(line)
+            self._add_line(line)
 
     def next_sub_queue(self) -> SubQueue | None:
         """The sub-queue whose next task is the one to lease; None if no task can start."""
@@ -58,18 +58,18 @@ class Agenda:
         self._hidden.show_changed(fresh)
         for source in fresh:
             if isinstance(source, SubQueue):
-                self._list(source)
+                self._add_source(source)
             elif source.available.first is not None:
-                self._list_group(source)
+                self._add_group(source)
         fresh.clear()
-        found: list[SubQueue] = []
+        fronts: list[SubQueue] = []
         for subject, heap in list(self._heaps.items()):
             front = self._front(heap)
             if front is None:
                 del self._heaps[subject]
             else:
-                found.append(front)
-        return precedence.first_of(found) if found else None
+                fronts.append(front)
+        return precedence.first_of(fronts) if fronts else None
 
     def close(self) -> None:
         """Show all lists, and leave the unfinished sources in `fresh` for the next agenda."""
@@ -79,7 +79,7 @@ class Agenda:
             if order is not None and isinstance(item, SubQueue):
                 groups.fresh[item] = None
             elif order is not None and isinstance(item, Pool):
-                groups.look_at_all(item.partition, self._state.ready)
+                groups.mark_partition(item.partition, self._state.ready)
         usage.end_opening(self._state)
         if not self._heaps:
             groups.fresh.clear()  # What the lines have not reached cannot start.
@@ -94,20 +94,20 @@ class Agenda:
                 continue
             if isinstance(item, LimitLine):
                 if order == item.first_order():
-                    self._list_opened(item.open_front())
-                self._list_line(item)
+                    self._add_opened(item.open_front())
+                self._add_line(item)
                 continue
             sub_queue = _next_in(item)
             if sub_queue is not None and sub_queue.order == order and not self._yields(sub_queue):
                 return sub_queue
-            self._list(item)
+            self._add_source(item)
         return None
 
     def _yields(self, sub_queue: SubQueue) -> bool:
         """If the next task must wait despite free slots and units, hide it and return True."""
         task = sub_queue.next_task()
         assert task is not None, "a sub-queue that is ready to be served must have a task"
-        chosen = with_room(self._state, task)
+        chosen = task_to_lease(self._state, task)
         if chosen is None:
             self._hidden.hide_for_notifications(task)
             return True
@@ -121,21 +121,21 @@ class Agenda:
             return True
         return False
 
-    def _list_group(self, group: WorkerGroup) -> None:
+    def _add_group(self, group: WorkerGroup) -> None:
         for partition in group.partitions:
             if partition.in_order.first is not None:
-                self._list(partition.pools[group.pool_key])
+                self._add_source(partition.pools[group.pool_key])
 
-    def _list_opened(self, opened: Iterable[Waiter]) -> None:
+    def _add_opened(self, opened: Iterable[Waiter]) -> None:
         for waiter in opened:
             if isinstance(waiter, QueuePartition):
                 for pool in waiter.pools.values():
-                    self._list(pool)
+                    self._add_source(pool)
             else:
                 assert isinstance(waiter, TaskList), "only partitions and lists have limiters"
-                self._list(waiter.offered_in())
+                self._add_source(waiter.offered_in())
 
-    def _list(self, source: Source) -> None:
+    def _add_source(self, source: Source) -> None:
         sub_queue = _next_in(source)
         if sub_queue is None:
             self._put(source, None, None)
@@ -145,7 +145,7 @@ class Agenda:
             queue = sub_queue.queue
             self._put(source, sub_queue.order, queue if queue.is_shared_fairly else None)
 
-    def _list_line(self, line: LimitLine) -> None:
+    def _add_line(self, line: LimitLine) -> None:
         self._put(line, line.first_order(), line.queue)
 
     def _put(self, item: Source | LimitLine, order: int | None, subject: _Subject) -> None:

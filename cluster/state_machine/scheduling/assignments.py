@@ -55,7 +55,7 @@ def suspect_before(state: State, task: Task, worker: Worker) -> Task | None:
     """The suspect (a task that may have crashed a worker) that goes before *task*, if any."""
     if not state.ready.suspects or state.machine_version < HALVING_FROM:
         return None
-    return isolation.ahead_of(state, task, worker)
+    return isolation.earlier_suspect(state, task, worker)
 
 
 def least_loaded(sub_queue: SubQueue) -> Worker | None:
@@ -68,15 +68,15 @@ def least_loaded(sub_queue: SubQueue) -> Worker | None:
     return best
 
 
-def _least_loaded_other(sub_queue: SubQueue, but: tuple[int, ...]) -> Worker | None:
-    """Like `least_loaded`, without the workers whose number is in *but*."""
-    found = [_first_other(group, but) for group in isolation.groups_of(sub_queue)]
-    return min([worker for worker in found if worker is not None], key=by_load, default=None)
+def _least_loaded_other(sub_queue: SubQueue, excluded: tuple[int, ...]) -> Worker | None:
+    """Like `least_loaded`, without the workers whose number is in *excluded*."""
+    firsts = [_first_other(group, excluded) for group in isolation.groups_of(sub_queue)]
+    return min([worker for worker in firsts if worker is not None], key=by_load, default=None)
 
 
-def _first_other(group: WorkerGroup, but: tuple[int, ...]) -> Worker | None:
-    """The least loaded worker of a group whose number is not in *but*."""
+def _first_other(group: WorkerGroup, excluded: tuple[int, ...]) -> Worker | None:
+    """The least loaded worker of a group whose number is not in *excluded*."""
     for worker in group.available:
-        if worker.number not in but:
+        if worker.number not in excluded:
             return worker
     return None

@@ -35,7 +35,7 @@ BYTES_MAX = 16 << 20  # The most data that a batch with several items may have.
 # The items of a batch return one by one, so each waits at least this long for the others.
 REGATHER_MS: Final = 100
 
-Suits = Callable[[State, Task], bool]  # A further condition for a task to join a batch.
+Condition = Callable[[State, Task], bool]  # A further condition for a task to join a batch.
 
 
 def serve(state: State, task: Task, worker: Worker, batching: Batching) -> bool:
@@ -83,27 +83,29 @@ def awaits_reports(state: State, task: Task) -> bool:
     for type_, size in state.ready.gathering.ending.values():
         if type_ == type_of(task):
             limiters = state.flow.limiters_of(task.spec)
-            has_room = all(limiter.has_room(size * units) for limiter, units in limiters)
-            if not has_room or len(savings.list_of(task).tasks) < size:
+            has_capacity = all(limiter.has_capacity(size * units) for limiter, units in limiters)
+            if not has_capacity or len(savings.list_of(task).tasks) < size:
                 return True
     return False
 
 
 def lease(
-    state: State, first: Task, worker: Worker, batching: Batching, suits: Suits | None
+    state: State, first: Task, worker: Worker, batching: Batching, is_suitable: Condition | None
 ) -> None:
-    """Lease *first*, and the items that can ride along and that *suits* accepts."""
-    own = savings.list_of(first)
+    """Lease *first*, and the items that can ride along and that *is_suitable* accepts."""
+    first_list = savings.list_of(first)
     leases.grant(state, first, worker)
     token, tasks = state.newest_token, [first]
     size = _size_for(first, batching)
     bytes_left = BYTES_MAX - payloads.size_of(first.payload)
-    for task_list in _lists(state, first, own, batching):
+    for task_list in _lists(state, first, first_list, batching):
         while (task := task_list.tasks.first) is not None:
             smaller = min(size, item_of(task).size_max)
             if len(tasks) >= smaller or payloads.size_of(task.payload) > bytes_left:
                 break
-            if not _may_ride(state, task, batching) or not (suits is None or suits(state, task)):
+            if not _may_ride(state, task, batching) or not (
+                is_suitable is None or is_suitable(state, task)
+            ):
                 break
             leases.grant(state, task, worker, is_rider=True)
             tasks.append(task)
@@ -111,11 +113,13 @@ def lease(
             bytes_left -= payloads.size_of(task.payload)
         if len(tasks) == size:
             break
-    usual = Item(token, len(tasks))
+    without_failures = Item(token, len(tasks))
     for member in tasks:
         item = item_of(member)
         transitions.run_of(state, member).item = (
-            Item(token, len(tasks), item.failures, item.size_max) if item.failures else usual
+            Item(token, len(tasks), item.failures, item.size_max)
+            if item.failures
+            else without_failures
         )
         leases.count_item(state, member, worker, 1)
     leases.update_free_slots(state, worker)
@@ -141,7 +145,7 @@ def end_due(state: State) -> bool:
 
 def end_unbatched(state: State, workers: Iterable[Worker]) -> None:
     """End the gathering of the items that one of *workers* asks for as ordinary tasks."""
-    asking = [each for each in workers if each.asked and each.status is WorkerStatus.ACTIVE]
+    asking = [worker for worker in workers if worker.asked and worker.status is WorkerStatus.ACTIVE]
     found: list[Task] = []
     for group in state.ready.gathering.groups.values():
         if any(_runs_singly(worker, next(iter(group))) for worker in asking):
@@ -153,8 +157,10 @@ def _runs_singly(worker: Worker, task: Task) -> bool:
     spec = task.spec
     if spec.type in worker.batching or (worker.types and spec.type not in worker.types):
         return False
-    able = ability_tags(steps=worker.runs_steps, large=worker.takes_large, replay=worker.replay)
-    has_tags = all(tag in worker.tags or tag in able for tag in spec.requires)
+    abilities = ability_tags(
+        steps=worker.runs_steps, large=worker.takes_large, replay=worker.replay
+    )
+    has_tags = all(tag in worker.tags or tag in abilities for tag in spec.requires)
     return has_tags and spec.queue in worker.queues
 
 
@@ -184,21 +190,23 @@ def _end_gathering(state: State, group: Iterable[Task]) -> None:
         transitions.show(state, member)
 
 
-def _lists(state: State, first: Task, own: TaskList, batching: Batching) -> Iterator[TaskList]:
+def _lists(
+    state: State, first: Task, first_list: TaskList, batching: Batching
+) -> Iterator[TaskList]:
     """The lists that fill the batch of *first*: its list, its tenant's lists, then the rest."""
-    yield own
+    yield first_list
     spec, partition = first.spec, state.ready.partitions[first.spec.partition_key]
     limited = partition.limited.get(spec.type, {}).values()
-    found: list[TaskList] = [
-        each.lanes[spec.tenant] for each in limited if spec.tenant in each.lanes
+    lists: list[TaskList] = [
+        sub_queue.lanes[spec.tenant] for sub_queue in limited if spec.tenant in sub_queue.lanes
     ]
     if spec.tenant is None and spec.type in partition.sub_queues:
-        found.append(partition.sub_queues[spec.type])
-    yield from sorted(found, key=_order)
-    seen, count = dict.fromkeys(found), batching.size
-    while not batching.is_per_tenant and (found := _next_lists(partition, spec.type, seen, count)):
-        yield from found
-        seen.update(dict.fromkeys(found))
+        lists.append(partition.sub_queues[spec.type])
+    yield from sorted(lists, key=_order)
+    seen, count = dict.fromkeys(lists), batching.size
+    while not batching.is_per_tenant and (lists := _next_lists(partition, spec.type, seen, count)):
+        yield from lists
+        seen.update(dict.fromkeys(lists))
         count *= 2
 
 
@@ -207,12 +215,12 @@ def _next_lists(
 ) -> list[TaskList]:
     """The first *count* lists of a type that are not in *seen*. Open lanes are sorted already."""
     partition.sorted_sub_queues()
-    found: list[TaskList] = [partition.sub_queues[type_]] if type_ in partition.sub_queues else []
+    lists: list[TaskList] = [partition.sub_queues[type_]] if type_ in partition.sub_queues else []
     for sub_queue in partition.limited.get(type_, {}).values():
-        found.extend(islice(sub_queue.in_order, len(seen) + count))
-        found.extend(sub_queue.grouped)
-        found.extend(sub_queue.closed)
-    return nsmallest(count, [each for each in found if each not in seen], key=_order)
+        lists.extend(islice(sub_queue.in_order, len(seen) + count))
+        lists.extend(sub_queue.grouped)
+        lists.extend(sub_queue.closed)
+    return nsmallest(count, [task_list for task_list in lists if task_list not in seen], key=_order)
 
 
 def _order(task_list: TaskList) -> int:

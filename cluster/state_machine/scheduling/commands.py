@@ -201,7 +201,9 @@ class SetTypeOptions(Command[Noted]):
 
     def described(self) -> dict[str, Any]:
         """The fields for `/cluster/log`."""
-        return all_fields(self) | {"options": [summarized(each._asdict()) for each in self.options]}
+        return all_fields(self) | {
+            "options": [summarized(options._asdict()) for options in self.options]
+        }
 
 
 class PauseChanged(NamedTuple):

@@ -24,13 +24,13 @@ _ERROR: Final = (
 )
 
 
-def revoke(state: State, worker: Worker, named: Mapping[int, None], *, was_silent: bool) -> None:
-    """End the leases of *worker* whose tokens are not in *named*, unless they are too recent."""
+def revoke(state: State, worker: Worker, reported: Mapping[int, None], *, was_silent: bool) -> None:
+    """End the leases of *worker* whose tokens are not in *reported*, unless they are too recent."""
     tasks = state.tables.tasks
     omitted = [
         (place, tasks[task_id])
         for place, (token, task_id) in enumerate(worker.leases.items())
-        if token not in named
+        if token not in reported
     ]
     if not omitted:
         return

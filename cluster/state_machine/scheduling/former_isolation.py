@@ -140,7 +140,7 @@ def _reserve_one(state: State, groups: list[WorkerGroup]) -> None:
     if not _may_run_another(state, groups):
         return
     reserved = [worker for worker in reserved_in(state, groups) if not is_blocked(worker)]
-    if any(worker.leases and not _runs_one(state, worker) for worker in reserved):
+    if any(worker.leases and not _runs_suspect(state, worker) for worker in reserved):
         return
     busy = [
         worker
@@ -161,18 +161,18 @@ def _release_others(state: State, awaiting: list[list[WorkerGroup]]) -> None:
     for number in sorted(reserved):
         group = state.groups.of_worker[number]
         is_awaited = any(group in groups for groups in awaiting)
-        if not is_awaited and not _runs_one(state, reserved[number]):
+        if not is_awaited and not _runs_suspect(state, reserved[number]):
             state.groups.release(reserved[number])
 
 
 def _may_run_another(state: State, groups: list[WorkerGroup]) -> bool:
     """Whether one more worker of these groups may run a suspect."""
-    running = sum(_runs_one(state, worker) for worker in reserved_in(state, groups))
-    members = sum(len(group.members) for group in groups)
-    return running < min(max(1, members // 2), WORKERS_MAX)
+    running = sum(_runs_suspect(state, worker) for worker in reserved_in(state, groups))
+    worker_count = sum(len(group.members) for group in groups)
+    return running < min(max(1, worker_count // 2), WORKERS_MAX)
 
 
-def _runs_one(state: State, worker: Worker) -> bool:
+def _runs_suspect(state: State, worker: Worker) -> bool:
     """Whether a reserved worker is running its suspect."""
     task_id = next(iter(worker.leases.values()), None)
     if task_id is None:

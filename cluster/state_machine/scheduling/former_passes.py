@@ -131,7 +131,7 @@ class _Agenda:
 
     def put_back(self) -> None:
         """Keep the source that was taken last, because it may have more tasks."""
-        self._list(self._taken)
+        self._enqueue(self._taken)
 
     def _take_turn(self, turns: _Turns) -> SubQueue | None:
         """The sub-queue whose turn it is, unless a task of another queue may be older."""
@@ -145,9 +145,9 @@ class _Agenda:
             return None
         if self._heap and self._heap[0][0] < sub_queue.sort_key and self._could_start(sub_queue):
             heappush(turns.heap, (sub_queue.order, self._taken))
-            self._list_turns(turns, sub_queue.sort_key)
+            self._enqueue_turns(turns, sub_queue.sort_key)
             return None
-        self._list_turns(turns, _AT_ONCE)
+        self._enqueue_turns(turns, _AT_ONCE)
         return sub_queue
 
     def _could_start(self, sub_queue: SubQueue) -> bool:
@@ -163,10 +163,10 @@ class _Agenda:
         item = self._item(at)
         if isinstance(item, LimitLine):
             if key == item.first_order():
-                opened = _sources_of(self._state, _offered(item.open_front()))
+                opened = _sources_of(self._state, _sources_of_waiters(item.open_front()))
                 self._sources.extend(opened)
                 self._add(opened)
-            self._list(at)
+            self._enqueue(at)
         elif (sub_queue := item.best()) is not None:
             if key == self._key_of(sub_queue):
                 self._taken = at
@@ -177,14 +177,14 @@ class _Agenda:
     def _add(self, items: Iterable[Source | LimitLine]) -> None:
         for item in items:
             self._items.append(item)
-            self._list(len(self._items) - 1)
+            self._enqueue(len(self._items) - 1)
 
     def _item(self, at: int) -> Source | LimitLine:
         item = self._items[at]
         assert not isinstance(item, _Turns), "turns do not contain other turns"
         return item
 
-    def _list(self, at: int) -> None:
+    def _enqueue(self, at: int) -> None:
         item = self._item(at)
         if isinstance(item, LimitLine):
             queue = item.queue if isinstance(item, TenantLine) else None
@@ -209,9 +209,9 @@ class _Agenda:
             turns = self._turns[queue] = _Turns(len(self._items))
             self._items.append(turns)
         heappush(turns.heap, (key, at))
-        self._list_turns(turns, sort_key)
+        self._enqueue_turns(turns, sort_key)
 
-    def _list_turns(self, turns: _Turns, sort_key: int) -> None:
+    def _enqueue_turns(self, turns: _Turns, sort_key: int) -> None:
         if turns.sort_key is None or sort_key < turns.sort_key:
             turns.sort_key = sort_key
             heappush(self._heap, (sort_key, turns.at))
@@ -281,7 +281,7 @@ def _sources_without_pools(fresh: dict[SubQueue | WorkerGroup, None]) -> list[So
     return sources
 
 
-def _offered(opened: list[Waiter]) -> list[SubQueue | WorkerGroup]:
+def _sources_of_waiters(opened: list[Waiter]) -> list[SubQueue | WorkerGroup]:
     """Where the scheduler finds the tasks of these waiters."""
     found: list[SubQueue | WorkerGroup] = []
     for waiter in opened:

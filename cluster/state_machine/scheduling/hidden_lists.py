@@ -32,11 +32,11 @@ class _Yielding:
         self.place = _place_of(saver)
         self.lists: list[TaskList] = []
 
-    def goes_on(self, state: State) -> bool:
+    def still_holds(self, state: State) -> bool:
         """Whether the lists must still wait. A lease may move the saver, but not them forward."""
         saver = self.saver
-        is_there = saver.status is PENDING and _place_of(saver) == self.place
-        return is_there and saver_search.still_saves(state, saver, self.claim)
+        is_in_place = saver.status is PENDING and _place_of(saver) == self.place
+        return is_in_place and saver_search.still_saves(state, saver, self.claim)
 
 
 class HiddenLists:
@@ -80,10 +80,10 @@ class HiddenLists:
         if saver is None or savings.is_suspect(saver) or not has_check:
             _hide(task_list, self._others)
             return
-        wanted = savings.units_of(self._state.flow.limiters_of(task.spec), limiter)
-        key = saver, limiter, wanted, savings.demand_of(task)
+        units = savings.units_of(self._state.flow.limiters_of(task.spec), limiter)
+        key = saver, limiter, units, savings.demand_of(task)
         if key not in self._yielding:
-            claim = Claim(task, limiter, wanted, is_last=True)
+            claim = Claim(task, limiter, units, is_last=True)
             self._yielding[key] = _Yielding(saver, claim)
         _hide(task_list, self._yielding[key].lists)
 
@@ -92,7 +92,9 @@ class HiddenLists:
         self.findings = Findings()
         if not self._yielding and not self._others:
             return
-        ended = [key for key, each in self._yielding.items() if not each.goes_on(self._state)]
+        ended = [
+            key for key, yielding in self._yielding.items() if not yielding.still_holds(self._state)
+        ]
         if ended or self._others:
             # A lane that is shown may be ahead of the saver to which its whole sub-queue yields.
             ended += [key for key in self._yielding if key[1].siblings is None]
@@ -102,13 +104,13 @@ class HiddenLists:
 
     def show_all(self, to_check: dict[SubQueue | WorkerGroup, None]) -> None:
         """Show all lists, and add their sub-queues to *to_check*."""
-        for each in self._yielding.values():
-            _show(each.lists, to_check)
+        for yielding in self._yielding.values():
+            _show(yielding.lists, to_check)
         self._yielding.clear()
         _show(self._others, to_check)
 
 
-def with_room(state: State, task: Task) -> Task | None:
+def task_to_lease(state: State, task: Task) -> Task | None:
     """The task to lease when *task* is next: *task* itself, unless its notification would not fit.
 
     In that case, return the notification that *task* waits for if it is in the same list, or None.

@@ -37,15 +37,15 @@ from quorate.cluster.state_machine.state import State
 
 def check(state: State) -> Iterator[str]:
     """Yield a message for each violated invariant."""
-    yield from _pending(state)
-    yield from _partitions(state)
-    yield from _groups(state)
-    yield from _nodes(state)
-    yield from _matched(state)
-    yield from _suspects(state)
+    yield from _check_pending(state)
+    yield from _check_partitions(state)
+    yield from _check_groups(state)
+    yield from _check_nodes(state)
+    yield from _check_matched(state)
+    yield from _check_suspects(state)
 
 
-def _pending(state: State) -> Iterator[str]:
+def _check_pending(state: State) -> Iterator[str]:
     """Each pending task is in exactly one sub-queue, unless its key or an overrun holds it back."""
     groups = state.ready.gathering.groups.values()
     waiting = Counter(task.number for group in groups for task in group)
@@ -67,64 +67,75 @@ def _pending(state: State) -> Iterator[str]:
         yield "two pending tasks have the same sort key"
 
 
-def _partitions(state: State) -> Iterator[str]:
+def _check_partitions(state: State) -> Iterator[str]:
     """Each queue partition lists its sub-queues, sorted by the sort key of their next task."""
     for key, partition in state.ready.partitions.items():
         if key != partition.key or partition not in state.ready.by_queue.get(key[0], ()):
             yield f"queue partition {key} is missing from the index by queue"
         if partition.is_idle:
             yield f"queue partition {key} is empty"
-        if partition.count != len(partition.every()):
+        if partition.count != len(partition.all_sub_queues()):
             yield f"queue partition {key} counts {partition.count} sub-queues, which is wrong"
-        ready = [each for each in _offered(partition) if each.sort_key is not None]
+        ready = [
+            sub_queue
+            for sub_queue in _offered_sub_queues(partition)
+            if sub_queue.sort_key is not None
+        ]
         if sorted(ready, key=by_order) != list(partition.in_order):
             yield f"queue partition {partition.key}: its order does not match its sub-queues"
-        yield from _sub_queues(partition)
-        yield from _bundles(partition)
-        yield from _pools(partition)
-        for (type_, *_), apart in partition.suspects.items():
-            yield from _tasks(partition, apart, type_, is_apart=True)
+        yield from _check_sub_queues(partition)
+        yield from _check_bundles(partition)
+        yield from _check_pools(partition)
+        for (type_, *_), suspects in partition.suspects.items():
+            yield from _check_tasks(partition, suspects, type_, has_suspects=True)
     if sum(map(len, state.ready.by_queue.values())) != len(state.ready.partitions):
         yield "the index by queue contains a removed queue partition"
 
 
-def _offered(partition: QueuePartition) -> list[SubQueue]:
+def _offered_sub_queues(partition: QueuePartition) -> list[SubQueue]:
     """The sub-queues and bundles that the scheduler sees."""
-    return list(dict.fromkeys(each.offered_in() for each in partition.every()))
+    return list(dict.fromkeys(sub_queue.offered_in() for sub_queue in partition.all_sub_queues()))
 
 
-def _bundles(partition: QueuePartition) -> Iterator[str]:
+def _check_bundles(partition: QueuePartition) -> Iterator[str]:
     """Each bundle has the sub-queues with its common limits, in scheduling order."""
     for type_, bundles in partition.bundles.items():
         name = f"a bundle of {type_} in {partition.key}"
         sub_queues = partition.limited[type_].values()
-        if any(each.bundle is not bundles.by_key[bundles.key_of(each)] for each in sub_queues):
+        if any(
+            sub_queue.bundle is not bundles.by_key[bundles.key_of(sub_queue)]
+            for sub_queue in sub_queues
+        ):
             yield f"{name} lacks a member"
         for bundle in bundles.by_key.values():
-            members = [each for each in sub_queues if each.bundle is bundle]
-            lists: list[BundleEntry] = [*members, *bundle.groups.values()]
-            lists = [
-                each for each in lists if each.in_order.first and not each.in_order.first.is_hidden
+            members = [sub_queue for sub_queue in sub_queues if sub_queue.bundle is bundle]
+            entries: list[BundleEntry] = [*members, *bundle.groups.values()]
+            entries = [
+                entry
+                for entry in entries
+                if entry.in_order.first and not entry.in_order.first.is_hidden
             ]
-            lists.sort(key=by_order)
-            in_order = [each for each in lists if not each.is_blocked]
-            blocked = [each for each in lists if each.is_blocked]
-            found = bundle.size, list(bundle.blocked), list(bundle.in_order), bundle.sort_key
-            if not members or found != (len(members), blocked, in_order, bundle.next_sort_key()):
+            entries.sort(key=by_order)
+            in_order = [entry for entry in entries if not entry.is_blocked]
+            blocked = [entry for entry in entries if entry.is_blocked]
+            actual = bundle.size, list(bundle.blocked), list(bundle.in_order), bundle.sort_key
+            if not members or actual != (len(members), blocked, in_order, bundle.next_sort_key()):
                 yield f"{name} does not match its members"
-            if not _is_grouped_correctly(bundle, members) or not all(map(_has_its_order, lists)):
+            if not _is_grouped_correctly(bundle, members) or not all(map(_has_its_order, entries)):
                 yield f"{name} has a lane in the wrong place"
 
 
 def _is_grouped_correctly(bundle: Bundle, members: list[LimitedSubQueue]) -> bool:
     expected: defaultdict[object, list[Lane]] = defaultdict(list)
-    for lane in sorted([lane for each in members for lane in each.grouped], key=by_sort_key):
+    for lane in sorted([lane for member in members for lane in member.grouped], key=by_sort_key):
         expected[lane.turn, lane.sub_queue.is_blocked].append(lane)
-    lanes = [lane for each in members for lane in each.lanes.values()]
+    lanes = [lane for member in members for lane in member.lanes.values()]
     for tenant, bundled in bundle.by_tenant.items():
-        own = [lane for lane in lanes if lane.tenant == tenant]
-        loose = dict.fromkeys(lane for lane in own if lane.group is None)
-        if [lane.bundled_in for lane in own] != [bundled] * bundled.size or bundled.loose != loose:
+        tenant_lanes = [lane for lane in lanes if lane.tenant == tenant]
+        loose = dict.fromkeys(lane for lane in tenant_lanes if lane.group is None)
+        if [lane.bundled_in for lane in tenant_lanes] != [
+            bundled
+        ] * bundled.size or bundled.loose != loose:
             return False
     return expected == {key: list(group.in_order) for key, group in bundle.groups.items()}
 
@@ -135,9 +146,9 @@ def _has_its_order(listed: BundleEntry) -> bool:
     return (lane.group or lane) in outdated or listed.order == lane.order_of(lane.sort_key or 0)
 
 
-def _pools(partition: QueuePartition) -> Iterator[str]:
+def _check_pools(partition: QueuePartition) -> Iterator[str]:
     """Each worker group is in its pool, which knows the group's load or that it has changed."""
-    pooled = Counter((key, each) for key, pool in partition.pools.items() for each in pool.groups)
+    pooled = Counter((key, group) for key, pool in partition.pools.items() for group in pool.groups)
     if pooled != Counter((group.pool_key, group) for group in partition.groups):
         yield f"queue partition {partition.key}: its pools do not match its worker groups"
     for pool in partition.pools.values():
@@ -145,32 +156,36 @@ def _pools(partition: QueuePartition) -> Iterator[str]:
         team_by_group = {group: team for team in teams for group in team.places}
         if teams.keys() != pool.teams.places.keys() or pool.groups != team_by_group:
             yield f"queue partition {partition.key}: its teams do not match its worker groups"
-        places = [place for each in (pool.teams, *teams) for place in each.places.values()]
+        places = [place for ranking in (pool.teams, *teams) for place in ranking.places.values()]
         for place in places:
-            is_sorted = place in place.member.sorted_in and place.load_key == _load(place.member)
+            is_sorted = place in place.member.sorted_in and place.load_key == _lowest_load(
+                place.member
+            )
             if is_sorted == (place in place.ranking.changed):
                 yield f"queue partition {partition.key}: a pool has missed a change of load"
 
 
-def _load(member: Ranked) -> tuple[int, int, int] | None:
+def _lowest_load(member: Ranked) -> tuple[int, int, int] | None:
     """The lowest load among the workers of a group or team, found without sorting the team."""
     if isinstance(member, Ranking):
-        return min(filter(None, map(_load, member.places)), default=None)
+        return min(filter(None, map(_lowest_load, member.places)), default=None)
     group = member.first_group()
     return None if group is None else next(iter(group.available)).load_key
 
 
-def _sub_queues(partition: QueuePartition) -> Iterator[str]:
+def _check_sub_queues(partition: QueuePartition) -> Iterator[str]:
     for type_, sub_queue in partition.sub_queues.items():
-        yield from _tasks(partition, sub_queue, type_)
+        yield from _check_tasks(partition, sub_queue, type_)
     for type_, by_limits in partition.limited.items():
         for limits, sub_queue in by_limits.items():
-            yield from _lanes(partition, sub_queue, type_)
+            yield from _check_lanes(partition, sub_queue, type_)
             if sub_queue.limits != limits or not sub_queue.lanes:
                 yield f"sub-queue {type_} of {partition.key} is stored under the wrong limits"
 
 
-def _lanes(partition: QueuePartition, sub_queue: LimitedSubQueue, type_: str) -> Iterator[str]:
+def _check_lanes(
+    partition: QueuePartition, sub_queue: LimitedSubQueue, type_: str
+) -> Iterator[str]:
     name = f"sub-queue {type_} of {partition.key}"
     lanes = [lane for lane in sub_queue.lanes.values() if lane not in sub_queue.grouped]
     open_lanes = [lane for lane in lanes if lane.sort_key is not None]
@@ -185,13 +200,13 @@ def _lanes(partition: QueuePartition, sub_queue: LimitedSubQueue, type_: str) ->
     if (sub_queue.sort_key, sub_queue.sort_key and sub_queue.order) != position:
         yield f"{name}: its sort key differs from that of its first lane"
     for tenant, lane in sub_queue.lanes.items():
-        yield from _tasks(partition, lane, type_)
+        yield from _check_tasks(partition, lane, type_)
         if lane.tenant != tenant:
             yield f"{name}: lane {lane.tenant} is stored under {tenant}"
 
 
-def _tasks(
-    partition: QueuePartition, task_list: TaskList, type_: str, *, is_apart: bool = False
+def _check_tasks(
+    partition: QueuePartition, task_list: TaskList, type_: str, *, has_suspects: bool = False
 ) -> Iterator[str]:
     """The tasks in a `SubQueue` or `Lane` are sorted, and no task is in the wrong list."""
     name = f"sub-queue {type_} of {partition.key}"
@@ -201,7 +216,9 @@ def _tasks(
     sort_keys = [task.sort_key for task in tasks]
     if sort_keys != sorted(sort_keys):
         yield f"{name} is not sorted by sort key"
-    is_hidden = is_apart or (isinstance(task_list, Lane) and not is_grouped and task_list.is_hidden)
+    is_hidden = has_suspects or (
+        isinstance(task_list, Lane) and not is_grouped and task_list.is_hidden
+    )
     is_closed = is_hidden or task_list.closed_limiters != 0
     if not tasks or task_list.sort_key != (None if is_closed else sort_keys[0]):
         yield f"{name}: its sort key differs from its first task's"
@@ -212,19 +229,19 @@ def _tasks(
     ):
         yield f"{name}: its order does not match its tenant's rank"
     for task in tasks:
-        if is_apart != (task.run is not None and task.run.is_suspect):
+        if has_suspects != (task.run is not None and task.run.is_suspect):
             yield f"task {task.id}: is_suspect does not match its sub-queue"
         if (type_, partition.key) != (task.spec.type, partition_key(task)):
             yield f"task {task.id} is in the sub-queue of another type"
         if task.status is not TaskStatus.PENDING:
             yield f"task {task.id} is {task.status}, but in a sub-queue"
-        if not is_apart and task.spec.task_list is not task_list:
+        if not has_suspects and task.spec.task_list is not task_list:
             yield f"task {task.id} is not in the sub-queue or lane that spec.task_list points to"
 
 
-def _groups(state: State) -> Iterator[str]:
+def _check_groups(state: State) -> Iterator[str]:
     """Each active worker is in the right group. The members with free slots are sorted by load."""
-    members = Counter[Profile]()
+    member_counts = Counter[Profile]()
     available: defaultdict[Profile, list[Worker]] = defaultdict(list)
     for worker in state.all_workers():
         group = state.groups.of_worker.get(worker.number)
@@ -235,7 +252,7 @@ def _groups(state: State) -> Iterator[str]:
             )
         if group is None:
             continue
-        members[group.profile] += 1
+        member_counts[group.profile] += 1
         load = worker.slots_used * 1_000 // worker.slots if worker.slots else 0
         is_served = worker.free_slots > 0 and not worker.is_silent and not worker.is_reserved
         load_key = (load, worker.newest_token, worker.number) if is_served else None
@@ -244,10 +261,14 @@ def _groups(state: State) -> Iterator[str]:
         if load_key is not None:
             available[group.profile].append(worker)
     for profile, group in state.groups.by_profile.items():
-        if group.profile != profile or not group.members or len(group.members) != members[profile]:
-            there = len(group.members)
-            yield f"worker group {profile} has {there} members, expected {members[profile]}"
-        blocked_slots = sum(each.blocked_slots for each in group.members.values())
+        if (
+            group.profile != profile
+            or not group.members
+            or len(group.members) != member_counts[profile]
+        ):
+            count = len(group.members)
+            yield f"worker group {profile} has {count} members, expected {member_counts[profile]}"
+        blocked_slots = sum(member.blocked_slots for member in group.members.values())
         if state.groups.blocked_slots.get(group, 0) != blocked_slots:
             yield f"worker group {profile} has the wrong number of blocked slots"
         if sorted(available[profile], key=by_load) != list(group.available):
@@ -264,7 +285,7 @@ def _groups(state: State) -> Iterator[str]:
             yield f"worker group {profile} is missing from a queue partition"
 
 
-def _nodes(state: State) -> Iterator[str]:
+def _check_nodes(state: State) -> Iterator[str]:
     """Each `WorkerNode` lists exactly the worker groups connected to it, and is never empty."""
     groups_of: defaultdict[str, dict[Profile, WorkerGroup]] = defaultdict(dict)
     for profile, group in state.groups.by_profile.items():
@@ -277,7 +298,7 @@ def _nodes(state: State) -> Iterator[str]:
             yield f"node {id_} has the wrong worker groups"
 
 
-def _matched(state: State) -> Iterator[str]:
+def _check_matched(state: State) -> Iterator[str]:
     """A pending task waits only if a limit blocks it or no suitable worker has a free slot.
 
     This does not apply to paused queues, to tasks that yield to a saving, after a scheduler pass
@@ -285,10 +306,10 @@ def _matched(state: State) -> Iterator[str]:
     """
     if state.groups.fresh or state.of(Maintenance).mode is not None:
         return
-    if any(isinstance(each, WorkerGroup) for each in state.groups.yielded):
+    if any(isinstance(source, WorkerGroup) for source in state.groups.yielded):
         return  # The state was loaded, and no pass has found out yet which tasks yield.
     for partition in state.ready.partitions.values():
-        for sub_queue in _offered(partition):
+        for sub_queue in _offered_sub_queues(partition):
             worker = least_loaded(sub_queue)
             is_leasable = sub_queue.best() is not None and sub_queue not in state.groups.yielded
             if worker is not None and is_leasable:
@@ -296,11 +317,11 @@ def _matched(state: State) -> Iterator[str]:
                 yield f"{name} waits, but worker {worker.id} has free slots"
 
 
-def _suspects(state: State) -> Iterator[str]:
+def _check_suspects(state: State) -> Iterator[str]:
     """A suspect waits only while no worker is free for it."""
     for sub_queue in state.ready.suspects:
-        there = sub_queue.partition.suspects.values()
-        if sub_queue not in there or sub_queue.tasks.first is None:
+        indexed = sub_queue.partition.suspects.values()
+        if sub_queue not in indexed or sub_queue.tasks.first is None:
             yield (
                 f"the sub-queue for suspects of type {sub_queue.type} in {sub_queue.partition.key} "
                 "is empty or not indexed"

@@ -42,21 +42,21 @@ def isolate(state: State) -> None:
         _serve(state)
     if not state.units_left:
         # Unfinished work in `fresh` makes the leader propose another entry.
-        state.groups.look_again(state.groups.by_profile.values())
+        state.groups.mark_groups(state.groups.by_profile.values())
 
 
-def ahead_of(state: State, task: Task, worker: Worker) -> Task | None:
+def earlier_suspect(state: State, task: Task, worker: Worker) -> Task | None:
     """A suspect that has waited longer than *task*, and that *worker* may take in its place."""
     group = state.groups.of_worker[worker.number]
-    found = []
+    candidates = []
     for partition in group.partitions:
         for sub_queue in partition.suspects.values():
             first, _ = _first(sub_queue)
             is_due = first.sort_key < task.sort_key and not transitions.is_expired(state, first)
             is_open = is_due and not partition.is_paused and group.serves(sub_queue.type)
             if is_open and is_admitted(state, sub_queue) and _may_join(state, sub_queue, worker):
-                found.append(sub_queue)
-    return min(found, key=_by_suspicion).tasks.first if found else None
+                candidates.append(sub_queue)
+    return min(candidates, key=_by_suspicion).tasks.first if candidates else None
 
 
 def grant(state: State, task: Task, worker: Worker) -> None:
@@ -151,7 +151,7 @@ def by_leases(worker: Worker) -> tuple[int, int, int]:
 
 
 def _unpaused(state: State) -> list[SubQueue]:
-    return [each for each in state.ready.suspects if not each.partition.is_paused]
+    return [sub_queue for sub_queue in state.ready.suspects if not sub_queue.partition.is_paused]
 
 
 def _serve(state: State) -> None:
@@ -229,8 +229,10 @@ def _reserve(state: State, worker: Worker) -> None:
 
 def _release_others(state: State) -> bool:
     """Release the reserved workers that no trial needs, and return whether there were any."""
-    trials = [groups_of(each) for each in _unpaused(state) if not _first(each)[1].suspects_max]
-    awaited = [each for groups in trials if not _is_trial_running(state, groups) for each in groups]
+    trials = [groups_of(trial) for trial in _unpaused(state) if not _first(trial)[1].suspects_max]
+    awaited = [
+        group for groups in trials if not _is_trial_running(state, groups) for group in groups
+    ]
     unneeded = [
         state.groups.reserved[number]
         for number in sorted(state.groups.reserved)

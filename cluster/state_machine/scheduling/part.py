@@ -94,10 +94,10 @@ def _worker_bytes(worker: Worker) -> int:
 
 
 def _dump_workers(state: State, tables: Tables) -> Contents:
-    for some in batches(tables.roster, _worker_bytes):
+    for batch in batches(tables.roster, _worker_bytes):
         yield _WORKERS.columns(
             state,
-            some,
+            batch,
             leases=lambda leases: tuple(leases.items()),
             batching=lambda by_type: tuple(sorted(by_type.items())),
         )
@@ -212,21 +212,21 @@ def _load_bundles(loading: Loading, *rows: Row) -> None:
 
 def _dump_yielded(state: State) -> Contents:
     is_stored = state.machine_version < ONE_ORDER_FROM
-    return batches(map(_source, state.groups.yielded if is_stored else ()))
+    return batches(map(_source_row, state.groups.yielded if is_stored else ()))
 
 
 def _load_yielded(loading: Loading, *sources: Row | None) -> None:
     for source in sources:
-        loading.state.groups.yielded[_found(loading.state, source)] = None
+        loading.state.groups.yielded[_source_of_row(loading.state, source)] = None
 
 
 def _dump_fresh(state: State) -> Contents:
-    return batches(map(_source, state.groups.fresh))
+    return batches(map(_source_row, state.groups.fresh))
 
 
 def _load_fresh(loading: Loading, *sources: Row | None) -> None:
     for source in sources:
-        loading.notes(_Fresh)[_found(loading.state, source)] = None
+        loading.notes(_Fresh)[_source_of_row(loading.state, source)] = None
 
 
 def _scheduler_loaded(loading: Loading) -> None:
@@ -235,13 +235,13 @@ def _scheduler_loaded(loading: Loading) -> None:
     if state.machine_version < ONE_ORDER_FROM:
         return
     # No decision depends on the indexes, so a snapshot says nothing about them.
-    state.groups.look_later(state.groups.by_profile.values())
+    state.groups.mark_groups_lazily(state.groups.by_profile.values())
     for partition in state.ready.partitions.values():
         for by_limits in partition.limited.values():
             bundle_new(state.flow, next(iter(by_limits.values())))
 
 
-def _source(source: SubQueue | WorkerGroup) -> tuple[Any, ...] | None:
+def _source_row(source: SubQueue | WorkerGroup) -> tuple[Any, ...] | None:
     """How a snapshot stores an item of `WorkerGroups.fresh`; None if the item has been removed."""
     if isinstance(source, WorkerGroup):
         return ((DEFAULT_NAMESPACE, *source.profile),) if source.members else None
@@ -250,13 +250,13 @@ def _source(source: SubQueue | WorkerGroup) -> tuple[Any, ...] | None:
     if isinstance(source, Bundle):
         return (key, source.type, source.limits, source.demand) if source.size else None
     if isinstance(source, LimitedSubQueue):
-        there = partition.limited.get(source.type, {}).get(source.limits)
-        return (key, source.type, source.limits) if there is source else None
+        current = partition.limited.get(source.type, {}).get(source.limits)
+        return (key, source.type, source.limits) if current is source else None
     return (key, source.type) if partition.sub_queues.get(source.type) is source else None
 
 
-def _found(state: State, source: Row | None) -> SubQueue | WorkerGroup:
-    """The inverse of `_source`."""
+def _source_of_row(state: State, source: Row | None) -> SubQueue | WorkerGroup:
+    """The inverse of `_source_row`."""
     match source:
         case None:
             # This sub-queue or worker group was removed before the snapshot was taken. Use an
@@ -278,7 +278,7 @@ def _free_sub_queues(state: State) -> Iterator[None]:
     for partition in state.ready.partitions.values():
         for task_list in (
             *partition.task_lists(),
-            *partition.every(),
+            *partition.all_sub_queues(),
             *partition.suspects.values(),
         ):
             yield from task_list.tasks.drain()
@@ -289,7 +289,7 @@ def _free_sub_queues(state: State) -> Iterator[None]:
                 task_list.grouped.clear()
                 task_list.closed.clear()
                 yield from task_list.in_order.drain()
-        for bundle in partition.every_bundle():
+        for bundle in partition.all_bundles():
             _detach(bundle)
             for lanes in bundle.by_tenant.values():
                 _detach(lanes)

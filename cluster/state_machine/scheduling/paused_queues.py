@@ -49,7 +49,7 @@ def resume(state: State, command: ResumeQueue) -> PauseChanged | Refused:
 
     queues.set_paused(queue, is_paused=False)
     state.ready.set_paused(queue.name, is_paused=False)
-    state.groups.look_again(state.groups.by_queue.get(queue.name, ()))
+    state.groups.mark_groups(state.groups.by_queue.get(queue.name, ()))
     state.emit_cluster_event("queue_resumed", queue=queue.name)
     queues.close_if_idle(queue)
     return PauseChanged(command.queue, is_paused=False, is_duplicate=False)

@@ -40,7 +40,7 @@ from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.cluster.state_machine.tasks import leases
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 
-_TYPES_A_LOOK = 50  # Listing this many types of a worker costs about as much as one lease.
+_TYPES_PER_LEASE = 50  # Listing this many types of a worker costs about as much as one lease.
 
 
 class RunningTask(NamedTuple):
@@ -102,7 +102,7 @@ class GetWorker(Query[WorkerView | None]):
 def get_worker(state: State, query: GetWorker) -> WorkerView | None:
     """The worker, if it exists."""
     worker = state.tables.workers.get(query.worker_id)
-    return None if worker is None else _worker(state, worker)
+    return None if worker is None else _worker_view(state, worker)
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,9 +123,9 @@ def list_workers(state: State, query: ListWorkers) -> WorkerPage:
         key=lambda worker: worker.number,
         is_wanted=lambda worker: query.sees is None or all(map(query.sees, worker.queues)),
         # The page lists the worker's tasks and types.
-        work=lambda worker: len(worker.leases) + len(worker.types) // _TYPES_A_LOOK,
+        work=lambda worker: len(worker.leases) + len(worker.types) // _TYPES_PER_LEASE,
     )
-    return WorkerPage(tuple([_worker(state, worker) for worker in workers]), following)
+    return WorkerPage(tuple([_worker_view(state, worker) for worker in workers]), following)
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,10 +163,10 @@ def worker_leases(state: State, query: WorkerLeases) -> tuple[Lease, ...]:
     worker = state.tables.workers.get(query.worker_id)
     if worker is None:
         return ()
-    wanted = leases.newer(worker, query.above)
+    selected = leases.newer(worker, query.above)
     if (skips := query.skips) is not None:
-        wanted = [(token, task_id) for token, task_id in wanted if not skips(token)]
-    return leases.with_bodies(state, worker, wanted, query.bytes_max)
+        selected = [(token, task_id) for token, task_id in selected if not skips(token)]
+    return leases.with_bodies(state, worker, selected, query.bytes_max)
 
 
 class QueueView(NamedTuple):
@@ -200,7 +200,7 @@ class GetQueue(Query[QueueView | None]):
 def get_queue(state: State, query: GetQueue) -> QueueView | None:
     """The queue, if it exists."""
     queue = state.tables.queues.by_name.get(query.queue)
-    return None if queue is None else _queue(state, queue)
+    return None if queue is None else _queue_view(state, queue)
 
 
 @dataclass(frozen=True, slots=True)
@@ -234,7 +234,7 @@ def list_queues(state: State, query: ListQueues) -> QueuePage:
         key=lambda queue: queue.name,
         is_wanted=lambda queue: query.sees is None or query.sees(queue.name),
     )
-    return QueuePage(tuple([_queue(state, queue) for queue in queues]), following)
+    return QueuePage(tuple([_queue_view(state, queue) for queue in queues]), following)
 
 
 @dataclass(frozen=True, slots=True)
@@ -254,16 +254,16 @@ def list_live_queues(state: State, query: ListLiveQueues) -> tuple[QueueView, ..
         return not (is_served or has_work), not (has_work or is_used), queue.name
 
     queues = nsmallest(query.limit, state.tables.queues, rank)
-    return tuple([_queue(state, queue) for queue in queues])
+    return tuple([_queue_view(state, queue) for queue in queues])
 
 
-def _running(state: State, task: Task) -> RunningTask:
+def _running_task(state: State, task: Task) -> RunningTask:
     run = task.run
     assert run is not None, "a leased task must have a Run record"
     return RunningTask(task.id, task.spec.type, calendar.date_ms(state, run.started_at_ms))
 
 
-def _worker(state: State, worker: Worker) -> WorkerView:
+def _worker_view(state: State, worker: Worker) -> WorkerView:
     tasks = state.tables.tasks
     running = list(islice(worker.leases.values(), leases.running_count(state, worker)))
     return WorkerView(
@@ -274,7 +274,7 @@ def _worker(state: State, worker: Worker) -> WorkerView:
         tags=worker.tags,
         types=worker.types,
         slots=worker.slots,
-        running=tuple([_running(state, tasks[task_id]) for task_id in running]),
+        running=tuple([_running_task(state, tasks[task_id]) for task_id in running]),
         tasks_processed=worker.tasks_processed,
         started_at_ms=calendar.date_ms(state, worker.started_at_ms),
         last_heartbeat_ms=calendar.date_ms(state, worker.last_heartbeat_ms),
@@ -293,7 +293,7 @@ def _worker(state: State, worker: Worker) -> WorkerView:
     )
 
 
-def _queue(state: State, queue: Queue) -> QueueView:
+def _queue_view(state: State, queue: Queue) -> QueueView:
     arrival = queue.oldest_arrival()
     return QueueView(
         name=queue.name,
@@ -317,7 +317,7 @@ class GetTypeOptions(Query[tuple[TypeOptions, ...]]):
 @answers(GetTypeOptions, scope=all_queues, hides=Hides.NOTHING)
 def _type_options(state: State, query: GetTypeOptions) -> tuple[TypeOptions, ...]:
     found = (state.of(OptionsByType).get(type_) for type_ in query.types)
-    return tuple(each for each in found if each is not None)
+    return tuple(options for options in found if options is not None)
 
 
 @dataclass(frozen=True, slots=True)

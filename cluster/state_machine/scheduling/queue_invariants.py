@@ -16,33 +16,35 @@ from quorate.cluster.state_machine.state import State
 
 def check(state: State) -> Iterator[str]:
     """Yield a message for each violated invariant."""
-    yield from _queues(state)
-    yield from _partitions(state)
+    yield from _check_queues(state)
+    yield from _check_partitions(state)
 
 
-def _queues(state: State) -> Iterator[str]:
+def _check_queues(state: State) -> Iterator[str]:
     """A queue exists if it has tasks, overruns or settings, or is paused. Its counts are right."""
     queues, archived = state.tables.queues, state.of(Archive).class_of_each_task()
-    tasks: dict[str, list[Task]] = {each.queue: [] for each in archived}
+    tasks: dict[str, list[Task]] = {record.queue: [] for record in archived}
     for task in state.tables.listing:
         tasks.setdefault(task.spec.queue, []).append(task)
     paused = [queue.name for queue in queues.by_name.values() if queue.is_paused]
-    settled = [queue.name for queue in queues.by_name.values() if queue.settings != NO_SETTINGS]
+    configured = [queue.name for queue in queues.by_name.values() if queue.settings != NO_SETTINGS]
     overrun = [queue.name for queue in queues.by_name.values() if queue.overruns or queue.held_keys]
-    if sorted(queues.by_name) != sorted(dict.fromkeys([*tasks, *paused, *settled, *overrun])):
+    if sorted(queues.by_name) != sorted(dict.fromkeys([*tasks, *paused, *configured, *overrun])):
         yield "the queues differ from those that have tasks or settings or are paused"
-    if queues.with_settings != len(settled):
+    if queues.with_settings != len(configured):
         yield f"{queues.with_settings} queues counted with settings, which is wrong"
     if [queue.name for queue in queues] != sorted(queues.by_name):
         yield "the queues are not sorted by name"
     if queues.paused != len(paused) or len(paused) > paused_queues.PAUSED_MAX:
         yield f"{queues.paused} queues counted as paused, {len(paused)} found"
     for name, queue in queues.by_name.items():
-        statuses = [each.status for each in archived if each.queue == name]
-        yield from _queue(queue, name, tasks.get(name, []), statuses)
+        statuses = [record.status for record in archived if record.queue == name]
+        yield from _check_queue(queue, name, tasks.get(name, []), statuses)
 
 
-def _queue(queue: Queue, name: str, tasks: list[Task], archived: list[TaskStatus]) -> Iterator[str]:
+def _check_queue(
+    queue: Queue, name: str, tasks: list[Task], archived: list[TaskStatus]
+) -> Iterator[str]:
     if queue.name != name:
         yield f"queue {queue.name} is stored under the name {name}"
     counted = Counter(task.status for task in tasks) + Counter(archived)
@@ -51,7 +53,9 @@ def _queue(queue: Queue, name: str, tasks: list[Task], archived: list[TaskStatus
             yield f"queue {name}: {number} tasks counted as {status}, expected {counted[status]}"
     if queue.size != counted.total():
         yield f"queue {name}: {queue.size} tasks counted, expected {counted.total()}"
-    if queue.workflows_waiting != sum(t.spec.has_steps and t.status in WAITING for t in tasks):
+    if queue.workflows_waiting != sum(
+        task.spec.has_steps and task.status in WAITING for task in tasks
+    ):
         yield f"queue {name}: {queue.workflows_waiting} waiting tasks counted with steps"
     pending = [task for task in tasks if task.status is TaskStatus.PENDING]
     waiting = [task for level in queue.pending.values() for task in level]
@@ -63,7 +67,7 @@ def _queue(queue: Queue, name: str, tasks: list[Task], archived: list[TaskStatus
             yield f"queue {name}: the list for priority {priority} is unsorted or has wrong tasks"
 
 
-def _partitions(state: State) -> Iterator[str]:
+def _check_partitions(state: State) -> Iterator[str]:
     """A queue partition is paused if and only if its queue is."""
     for (name, *_), partition in state.ready.partitions.items():
         queue = state.tables.queues.by_name.get(name)

@@ -16,11 +16,11 @@ def count(state: State, worker: Worker, change: int) -> None:
         if before + change:
             counts[queue] = before + change
         if not before or queue not in counts:
-            _line_up_anew(state, queue)
+            _rebuild_lines(state, queue)
 
 
-def _line_up_anew(state: State, queue: str) -> None:
+def _rebuild_lines(state: State, queue: str) -> None:
     """Re-sort the queue's waiters. A limiter has a separate line for a queue that takes turns."""
     for partition in state.ready.by_queue.get(queue, ()):
-        for waiter in (partition, *partition.every()):
+        for waiter in (partition, *partition.all_sub_queues()):
             waiter.keep_in_line()

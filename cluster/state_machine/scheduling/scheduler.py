@@ -4,7 +4,7 @@ The scheduler runs after every command, and each pass leases until no task can s
 therefore needs to check only the tasks and slots that have become available since then
 (`WorkerGroups.fresh`). Checking more changes no decision.
 
-Short tasks are also *prefetched* (`lease_ahead`). They wait in a busy worker, so that a slot does
+Short tasks are also *prefetched* (`prefetch`). They wait in a busy worker, so that a slot does
 not stay empty while the cluster commits the result of its last task.
 """
 
@@ -30,7 +30,7 @@ from quorate.cluster.state_machine.rule_versions import (
 from quorate.cluster.state_machine.scheduling import assignments, batches, former_passes
 from quorate.cluster.state_machine.scheduling.agenda import Agenda
 from quorate.cluster.state_machine.scheduling.assignments import suspect_before
-from quorate.cluster.state_machine.scheduling.hidden_lists import with_room
+from quorate.cluster.state_machine.scheduling.hidden_lists import task_to_lease
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
 
@@ -38,8 +38,8 @@ from quorate.cluster.state_machine.tasks import leases, transitions
 # many workers.
 LEASES_MAX = 1_000
 # Tasks with larger payloads are not prefetched, because sending them takes too long.
-AHEAD_BYTES_MAX: Final = 16 << 10
-AHEAD_EXPIRY_MS: Final = 1_000  # A task that expires within this time is not prefetched.
+PREFETCH_BYTES_MAX: Final = 16 << 10
+PREFETCH_EXPIRY_MS: Final = 1_000  # A task that expires within this time is not prefetched.
 
 
 def match(state: State) -> None:
@@ -61,7 +61,7 @@ def match(state: State) -> None:
     while groups.fresh or state.flow.opening:
         if not _serve_next(state, token_max):
             _skip_pass(state)
-            groups.look_again(groups.by_profile.values())
+            groups.mark_groups(groups.by_profile.values())
             return
 
 
@@ -129,12 +129,12 @@ def _may_take_hidden(state: State, task: Task, worker: Worker) -> bool:
 
 def _next_task(state: State, sub_queue: SubQueue) -> Task:
     first = sub_queue.next_task()
-    task = None if first is None else with_room(state, first)
+    task = None if first is None else task_to_lease(state, first)
     assert task is not None, "a sub-queue that is ready to be served must have a task"
     return task
 
 
-def lease_ahead(state: State) -> None:
+def prefetch(state: State) -> None:
     """Prefetch tasks, round robin, for the workers that reported an outcome in this log entry.
 
     An outcome (a result or a failure) shows that the worker is making progress. Requiring one keeps
@@ -150,11 +150,11 @@ def lease_ahead(state: State) -> None:
     token_max = state.newest_token + LEASES_MAX
     while served and not groups.fresh and state.newest_token < token_max:
         served = [
-            (worker, wanted) for worker, wanted in served if _serve_ahead(state, worker, wanted)
+            (worker, counts) for worker, counts in served if _prefetch_one(state, worker, counts)
         ]
 
 
-def _serve_ahead(state: State, worker: Worker, wanted: dict[str, int]) -> bool:
+def _prefetch_one(state: State, worker: Worker, counts: dict[str, int]) -> bool:
     """Try to prefetch the next task for *worker*, and return whether that succeeded.
 
     If the next task cannot be prefetched, the tasks behind it are not prefetched either.
@@ -166,7 +166,7 @@ def _serve_ahead(state: State, worker: Worker, wanted: dict[str, int]) -> bool:
     sub_queue = group.next_sub_queue()
     if sub_queue is None or not slots or worker.riders >= RIDERS_MAX:
         return False
-    if len(worker.leases) - worker.riders >= min(slots + wanted.get(sub_queue.type, 0), SLOTS_MAX):
+    if len(worker.leases) - worker.riders >= min(slots + counts.get(sub_queue.type, 0), SLOTS_MAX):
         return False
     task = sub_queue.next_task()
     assert task is not None, "a sub-queue that is ready to be served must have a task"
@@ -202,7 +202,10 @@ def _may_wait_in_worker(state: State, task: Task, takes_timeouts: bool = False) 
     # suspected of crashing a worker, so a second crash would not be attributed to it.
     if run is not None and (run.late_token is not None or run.unstarted_by):
         return False
-    if task.expires_at_ms is not None and task.expires_at_ms <= state.now.wall_ms + AHEAD_EXPIRY_MS:
+    if (
+        task.expires_at_ms is not None
+        and task.expires_at_ms <= state.now.wall_ms + PREFETCH_EXPIRY_MS
+    ):
         return False
     steps_size = 0 if run is None or run.steps is None else run.steps.size
-    return payloads.size_of(task.payload) + steps_size <= AHEAD_BYTES_MAX
+    return payloads.size_of(task.payload) + steps_size <= PREFETCH_BYTES_MAX

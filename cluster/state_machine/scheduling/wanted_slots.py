@@ -30,12 +30,12 @@ from quorate.cluster.state_machine.records.ready.sub_queues import (
 )
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.scheduling.hidden_lists import with_room
+from quorate.cluster.state_machine.scheduling.hidden_lists import task_to_lease
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 
-LOOKS_MAX = 5_000  # How many lists of tasks one query visits, in all its queues together.
+VISITS_MAX = 5_000  # How many lists of tasks one query visits, in all its queues together.
 
 T = TypeVar("T")
 
@@ -50,7 +50,7 @@ class CountWantedSlots(Query[dict[str, int]]):
 
 @answers(CountWantedSlots, scope=all_queues, hides=Hides.NOTHING)
 def _count_wanted_slots(state: State, query: CountWantedSlots) -> dict[str, int]:
-    return _in_each(state, query, _Count.wanted_slots)
+    return _count_by_queue(state, query, _SlotCounter.wanted_slots)
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,36 +65,38 @@ class CountMissingSlots(Query[dict[str, int]]):
 
 @answers(CountMissingSlots, scope=all_queues, hides=Hides.NOTHING)
 def _count_missing_slots(state: State, query: CountMissingSlots) -> dict[str, int]:
-    return _in_each(state, CountWantedSlots(query.queues), _Count.missing_slots)
+    return _count_by_queue(state, CountWantedSlots(query.queues), _SlotCounter.missing_slots)
 
 
-def _in_each(
-    state: State, query: CountWantedSlots, read: Callable[[_Count], int]
+def _count_by_queue(
+    state: State, query: CountWantedSlots, read: Callable[[_SlotCounter], int]
 ) -> dict[str, int]:
     by_name = state.tables.queues.by_name
     queues = [by_name[name] for name in query.queues if name in by_name]
     # Short queues come first, and leave the rest of their share of the visits to the long ones.
     queues.sort(key=lambda queue: queue.by_status[PENDING])
-    slots, looks = dict.fromkeys(query.queues, 0), LOOKS_MAX
+    slots, visits = dict.fromkeys(query.queues, 0), VISITS_MAX
     for done, queue in enumerate(queues):
-        count = _Count(state, queue, query, looks_max=looks // (len(queues) - done))
+        count = _SlotCounter(state, queue, query, visits_max=visits // (len(queues) - done))
         slots[queue.name] = read(count)
-        looks -= count.looks
+        visits -= count.visits
     return slots
 
 
-class _Count:
+class _SlotCounter:
     """Goes through one queue, and notes the units that its tasks would take."""
 
-    def __init__(self, state: State, queue: Queue, query: CountWantedSlots, looks_max: int) -> None:
-        self.looks = 0
-        self._looks_max = looks_max
+    def __init__(
+        self, state: State, queue: Queue, query: CountWantedSlots, visits_max: int
+    ) -> None:
+        self.visits = 0
+        self._visits_max = visits_max
         self._is_cut_short = False
         self._state, self._queue = state, queue
         self._partitions = state.ready.by_queue.get(queue.name, [])
         self._now_ms = max(query.now_ms, state.flow.now_ms)
         self._taken: dict[LimiterKey, int] = {}
-        self._room: dict[GroupKey, int] = {}  # How many more items fit into each last batch.
+        self._batch_space: dict[GroupKey, int] = {}  # How many more items fit into each last batch.
 
     def wanted_slots(self) -> int:
         slots = self._queue.by_status[PROCESSING] - self._queue.riders + self.missing_slots()
@@ -104,18 +106,18 @@ class _Count:
 
     def missing_slots(self) -> int:
         partitions = self._partitions if self._may_start() else []
-        return sum(map(self._starts_in, self._look_at(partitions)))
+        return sum(map(self._starts_in, self._visit(partitions)))
 
     def _may_start(self) -> bool:
         is_stopped = self._queue.is_paused or self._state.of(Maintenance).mode is not None
         return not is_stopped and self._queue.by_status[PENDING] > 0
 
-    def _look_at(self, items: Iterable[T]) -> Iterator[T]:
+    def _visit(self, items: Iterable[T]) -> Iterator[T]:
         for item in items:
-            if self.looks == self._looks_max:
+            if self.visits == self._visits_max:
                 self._is_cut_short = True
                 return
-            self.looks += 1
+            self.visits += 1
             yield item
 
     def _starts_in(self, waiter: Waiter) -> int:
@@ -129,7 +131,7 @@ class _Count:
             assert isinstance(waiter, TaskList), "all other waiters hold their tasks themselves"
             return self._start(waiter)
         starts = 0
-        for part in self._look_at(parts):
+        for part in self._visit(parts):
             if not self._admitted(1, waiter.limiters):
                 break
             starts += self._starts_in(part)
@@ -138,23 +140,23 @@ class _Count:
     def _start(self, task_list: TaskList) -> int:
         state, first, count = self._state, first_of(task_list), len(task_list.tasks)
         if first.spec.notify and notification_room.is_short(state) and not is_suspect(first):
-            count = int(with_room(state, first) is not None)
+            count = int(task_to_lease(state, first) is not None)
         limiters = state.flow.limiters_of(first.spec)
         count = self._admitted(count, limiters)
         for limiter, units in limiters:
             self._taken[limiter.key] = self._taken.get(limiter.key, 0) + count * units
         return self._slots_for(count, first)
 
-    def _slots_for(self, count: int, like: Task) -> int:
+    def _slots_for(self, count: int, sample: Task) -> int:
         """The further slots that *count* such tasks need. The items of a batch share one."""
-        spec = like.spec
+        spec = sample.spec
         options = self._state.of(OptionsByType).get(spec.type)
-        if options is None or options.batch is None or is_suspect(like):
+        if options is None or options.batch is None or is_suspect(sample):
             return count
         key = spec.partition_key, spec.type, spec.tenant if options.batch.is_per_tenant else None
-        left_over = count - self._room.get(key, 0)
+        left_over = count - self._batch_space.get(key, 0)
         batches = -(-left_over // options.batch.size)
-        self._room[key] = batches * options.batch.size - left_over
+        self._batch_space[key] = batches * options.batch.size - left_over
         return batches
 
     def _admitted(self, count: int, limiters: Limiters) -> int:
@@ -169,23 +171,27 @@ class _Count:
         """
         for task_list in self._lists_with_limits():
             limiters = self._state.flow.limiters_of(first_of(task_list).spec)
-            closed = [each for each in limiters if not self._admitted(1, (each,))]
-            if closed and all(self._is_contested(*each) for each in closed):
+            closed = [pair for pair in limiters if not self._admitted(1, (pair,))]
+            if closed and all(self._is_contested(*pair) for pair in closed):
                 return True
         return False
 
     def _lists_with_limits(self) -> Iterator[TaskList]:
-        for partition in self._look_at(self._partitions):
-            yield from self._look_at(partition.suspects.values())
-            sub_queues = chain.from_iterable(each.values() for each in partition.limited.values())
-            for sub_queue in self._look_at(sub_queues):
+        for partition in self._visit(self._partitions):
+            yield from self._visit(partition.suspects.values())
+            sub_queues = chain.from_iterable(
+                by_limits.values() for by_limits in partition.limited.values()
+            )
+            for sub_queue in self._visit(sub_queues):
                 if sub_queue.limits:
-                    yield from self._look_at(sub_queue.lanes.values())
+                    yield from self._visit(sub_queue.lanes.values())
 
     def _is_contested(self, limiter: Limiter, units: int) -> bool:
         if limiter.key[0] != "limit" or limiter.paused_until_ms is not None:
             return False
-        if not limiter.has_room(units):
-            return limiter.has_room(units - limiter.used)  # None of the running tasks is ours.
-        waiters = self._look_at(limiter.waiters)
-        return any(isinstance(each, TaskList) and each.queue is not self._queue for each in waiters)
+        if not limiter.has_capacity(units):
+            return limiter.has_capacity(units - limiter.used)  # None of the running tasks is ours.
+        waiters = self._visit(limiter.waiters)
+        return any(
+            isinstance(waiter, TaskList) and waiter.queue is not self._queue for waiter in waiters
+        )

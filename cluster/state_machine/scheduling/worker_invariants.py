@@ -17,12 +17,20 @@ from quorate.cluster.state_machine.tasks import leases
 
 def check(state: State) -> Iterator[str]:
     """Yield a message for each violated invariant."""
-    for rule in (_listed, _round_robin, _workers, _leases, _members, _running_suspects, _sessions):
+    for rule in (
+        _check_roster,
+        _check_round_robin,
+        _check_slots,
+        _check_leases,
+        _check_groups,
+        _check_suspects,
+        _check_sessions,
+    ):
         yield from rule(state)
-    yield from _riders(state)
+    yield from _check_riders(state)
 
 
-def _listed(state: State) -> Iterator[str]:
+def _check_roster(state: State) -> Iterator[str]:
     """The worker list and the counter match the workers."""
     tables = state.tables
     tally = tables.tally
@@ -33,16 +41,18 @@ def _listed(state: State) -> Iterator[str]:
         yield f"{tally.workers_active} workers counted as active, expected {active}"
 
 
-def _round_robin(state: State) -> Iterator[str]:
+def _check_round_robin(state: State) -> Iterator[str]:
     """A queue is served round robin exactly while an active worker asks for it."""
     tables = state.tables
-    active = [each for each in tables.roster if each.status is WorkerStatus.ACTIVE]
-    asked = Counter(queue for each in active if each.is_round_robin for queue in each.queues)
-    if tables.queues.turns.round_robin != asked:
+    active = [worker for worker in tables.roster if worker.status is WorkerStatus.ACTIVE]
+    expected = Counter(
+        queue for worker in active if worker.is_round_robin for queue in worker.queues
+    )
+    if tables.queues.turns.round_robin != expected:
         yield "the queues that take turns do not match the workers"
 
 
-def _workers(state: State) -> Iterator[str]:
+def _check_slots(state: State) -> Iterator[str]:
     """Each worker's number of free slots is consistent with its latest `Offer` command."""
     for worker in state.all_workers():
         free = worker.slots - worker.slots_used
@@ -62,15 +72,15 @@ def _workers(state: State) -> Iterator[str]:
                 yield f"worker {worker.id} offers {worker.free_slots} slots, expected {allowed}"
 
 
-def _leases(state: State) -> Iterator[str]:
+def _check_leases(state: State) -> Iterator[str]:
     """Each running task has exactly one lease, and its worker holds it."""
-    given: dict[int, str] = {}
+    granted: dict[int, str] = {}
     for worker in state.all_workers():
         tasks = state.tables.tasks
         for token, task_id in worker.leases.items():
-            if token in given:
-                yield f"lease {token} was granted for both {given[token]} and {task_id}"
-            given[token] = task_id
+            if token in granted:
+                yield f"lease {token} was granted for both {granted[token]} and {task_id}"
+            granted[token] = task_id
             task = tasks.get(task_id)
             if not _holds(worker, task, token):
                 yield (
@@ -79,11 +89,11 @@ def _leases(state: State) -> Iterator[str]:
                 )
     for task in state.all_tasks():
         newest = task.run.lease_token if task.run else None
-        if task.status is TaskStatus.PROCESSING and given.get(newest or 0) != task.id:
+        if task.status is TaskStatus.PROCESSING and granted.get(newest or 0) != task.id:
             yield f"task {task.id} has lease {newest}, which no worker holds"
 
 
-def _riders(state: State) -> Iterator[str]:
+def _check_riders(state: State) -> Iterator[str]:
     """Workers and queues count all running items of each batch but one."""
     tables = state.tables
     sizes = Counter(
@@ -91,8 +101,10 @@ def _riders(state: State) -> Iterator[str]:
         for task in tables.tasks.values()
         if task.status is TaskStatus.PROCESSING and task.run and (item := batch_of(task))
     )
-    by_worker = Counter[str | None]({each.id: each.riders for each in tables.workers.values()})
-    by_queue = Counter({each.name: each.riders for each in tables.queues})
+    by_worker = Counter[str | None](
+        {worker.id: worker.riders for worker in tables.workers.values()}
+    )
+    by_queue = Counter({queue.name: queue.riders for queue in tables.queues})
     for (worker_id, queue, _), size in sizes.items():
         by_worker[worker_id] -= size - 1
         by_queue[queue] -= size - 1
@@ -106,7 +118,7 @@ def _holds(worker: Worker, task: Task | None, token: int) -> bool:
     return leases.is_current(task, token) and task.run.worker_id == worker.id
 
 
-def _members(state: State) -> Iterator[str]:
+def _check_groups(state: State) -> Iterator[str]:
     """Each worker is in its worker group. `groups.reserved` lists exactly the reserved workers."""
     for worker in state.all_workers():
         group = state.groups.of_worker.get(worker.number)
@@ -116,7 +128,7 @@ def _members(state: State) -> Iterator[str]:
             yield f"worker {worker.id}: the flag is_reserved and the set groups.reserved disagree"
 
 
-def _running_suspects(state: State) -> Iterator[str]:
+def _check_suspects(state: State) -> Iterator[str]:
     """No worker holds more suspects than they allow. In version 3, a suspect runs alone."""
     expected: dict[int, dict[int, int]] = {}
     for worker in state.all_workers():
@@ -137,10 +149,10 @@ def _running_suspects(state: State) -> Iterator[str]:
         yield "groups.suspects_of does not match the leases of suspects"
 
 
-def _sessions(state: State) -> Iterator[str]:
+def _check_sessions(state: State) -> Iterator[str]:
     """Each worker is either in `sessions` or in `lost`, and `sessions` is sorted by deadline."""
-    there = sorted(worker.number for worker in state.all_workers())
-    if sorted([*state.sessions, *state.lost]) != there:
+    numbers = sorted(worker.number for worker in state.all_workers())
+    if sorted([*state.sessions, *state.lost]) != numbers:
         yield "the sessions do not match the workers"
     deadlines = [workers.deadline_ms(state, worker) for worker in state.sessions.values()]
     if deadlines != sorted(deadlines):

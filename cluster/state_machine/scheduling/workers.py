@@ -110,9 +110,9 @@ def register(state: State, command: Register) -> Registered | Refused:
     worker = state.tables.workers.get(command.worker_id)
     if worker is not None:
         if worker.status is WorkerStatus.LOST:
-            return _lost(worker)
-        is_abler = runs_steps > worker.runs_steps or takes_large > worker.takes_large
-        if is_abler or replay > worker.replay:
+            return _lost_refusal(worker)
+        gains_ability = runs_steps > worker.runs_steps or takes_large > worker.takes_large
+        if gains_ability or replay > worker.replay:
             worker.replay = max(worker.replay, replay)
             worker.runs_steps |= runs_steps
             worker.takes_large |= takes_large
@@ -174,14 +174,14 @@ def offer(state: State, command: Offer) -> Offered | Refused:
         worker.asked = command.slots
         worker.is_standing = command.is_standing
         if state.machine_version >= AHEAD_FROM:
-            state.bytes_used -= sizes.ahead_bytes(worker)
+            state.bytes_used -= sizes.offer_bytes(worker)
             worker.ahead = command.ahead if command.is_standing else ()
             if state.machine_version >= TIMEOUTS_PREFETCHED_FROM:
                 worker.ahead_timeouts = command.ahead_timeouts
             if state.machine_version >= BATCH_HANDLERS_FROM:
                 worker.batching = {row[0]: Batching(*row[1:]) for row in command.batching}
                 batches.end_unbatched(state, (worker,))
-            state.bytes_used += sizes.ahead_bytes(worker)
+            state.bytes_used += sizes.offer_bytes(worker)
         if command.slots > 0 and state.machine_version >= WHOLE_LEASES_FROM:
             # An offer of 0 slots does not extend the session, because the gateway also makes such
             # an offer after the worker has disconnected.
@@ -219,20 +219,20 @@ def heartbeat(state: State, command: Heartbeat) -> Renewed | Refused:
         state.groups.block(worker, blocked_slots)
         leases.update_free_slots(state, worker)
     lost = tuple(token for token in command.lease_tokens if token not in worker.leases)
-    named = dict.fromkeys(command.lease_tokens)
-    dropped_leases.revoke(state, worker, named, was_silent=was_silent)
-    cancel = _renew_named(state, worker, named)
-    overruns.reconcile(state, worker, named)
+    reported = dict.fromkeys(command.lease_tokens)
+    dropped_leases.revoke(state, worker, reported, was_silent=was_silent)
+    cancel = _renew_reported(state, worker, reported)
+    overruns.reconcile(state, worker, reported)
     return Renewed(cancel, lost, drain=worker.status is WorkerStatus.DRAINING)
 
 
-def _renew_named(state: State, worker: Worker, named: Mapping[int, None]) -> tuple[str, ...]:
+def _renew_reported(state: State, worker: Worker, reported: Mapping[int, None]) -> tuple[str, ...]:
     """Note which prefetched tasks have started, and return the tasks that must be cancelled."""
     cancel = []
     for token, task_id in worker.leases.items():
         task = state.tables.tasks[task_id]
         run = transitions.run_of(state, task)
-        if run.awaits_start and token in named:
+        if run.awaits_start and token in reported:
             leases.confirm_start(state, task, run)
         if run.cancel_requested:
             cancel.append(task_id)
@@ -458,10 +458,10 @@ def _session(state: State, worker_id: str) -> Worker | Refused:
             f"worker {worker_id} is not known: never registered, or gone for long; register it",
             ("worker_unknown", worker_id),
         )
-    return _lost(worker) if worker.status is WorkerStatus.LOST else worker
+    return _lost_refusal(worker) if worker.status is WorkerStatus.LOST else worker
 
 
-def _lost(worker: Worker) -> Refused:
+def _lost_refusal(worker: Worker) -> Refused:
     return Refused(
         Refusal.WORKER_LOST,
         f"worker {worker.id} was lost: its session has ended; register anew, under another id",
@@ -481,14 +481,14 @@ def set_type_options(state: State, command: SetTypeOptions) -> Noted:
     """Replace the default options of the task types listed in the command."""
     if state.machine_version < OPTIONS_KEPT_FROM:
         return Noted(is_news=False)
-    stated: dict[str, TypeOptions | None] = dict.fromkeys(command.types)
+    declared: dict[str, TypeOptions | None] = dict.fromkeys(command.types)
     for options in command.options:
-        stated[options.type] = options
-    known = state.of(OptionsByType)
-    before = known.bytes_used
-    news = [known.set(type_, new) for type_, new in stated.items()]
-    state.bytes_used += known.bytes_used - before
-    return Noted(any(news))
+        declared[options.type] = options
+    stored = state.of(OptionsByType)
+    before = stored.bytes_used
+    changes = [stored.set(type_, new) for type_, new in declared.items()]
+    state.bytes_used += stored.bytes_used - before
+    return Noted(any(changes))
 
 
 @handles(SuspendNode, code=20, since=1, traffic=UPKEEP, scope=all_queues, describe=all_fields)
@@ -510,5 +510,5 @@ def resume(state: State, command: ResumeNode) -> Noted:
         return Noted(is_news=False)
     node.is_suspended = False
     state.emit_cluster_event("node_resumed", node=node.id)
-    state.groups.look_again(node.groups.values())
+    state.groups.mark_groups(node.groups.values())
     return Noted(is_news=True)

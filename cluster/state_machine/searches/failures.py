@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.records.error_patterns import (
     surcharge_of_pattern,
 )
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
-from quorate.cluster.state_machine.records.task_index import Look, with_error
+from quorate.cluster.state_machine.records.task_index import SearchStep, with_error
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.records.text_search import (
     with_content,
@@ -137,7 +137,9 @@ def joined(one: FailureGroup, other: FailureGroup) -> FailureGroup:
     )
 
 
-def _children(state: State, wanted: TaskFilter, bound: int, sees: Sees | None) -> Iterator[Look]:
+def _children(
+    state: State, wanted: TaskFilter, bound: int, sees: Sees | None
+) -> Iterator[SearchStep]:
     """Exactly these children are kept without an end: see `kept_children.py`."""
     search = Search(state, wanted._replace(error=None), sees=sees, among=lambda of: of.is_child)
     for look in search.newest_first(bound):

@@ -27,7 +27,7 @@ from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, READ_BYTES_MAX, Query, Sees
 from quorate.cluster.state_machine.records.steps import StepCounts
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
-from quorate.cluster.state_machine.records.task_index import PAGE_BITS, Look, with_error
+from quorate.cluster.state_machine.records.task_index import PAGE_BITS, SearchStep, with_error
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import answers
@@ -187,7 +187,9 @@ def list_tasks(state: State, query: ListTasks) -> TaskPage:
     return TaskPage(tuple(found), None)
 
 
-def _looks(search: Search, wanted: TaskFilter, query: ListTasks, bound: int) -> Iterator[Look]:
+def _looks(
+    search: Search, wanted: TaskFilter, query: ListTasks, bound: int
+) -> Iterator[SearchStep]:
     if query.order != "last_failed":
         yield from (search.newest_first if query.order == "newest" else search.oldest_first)(bound)
         return
@@ -195,9 +197,9 @@ def _looks(search: Search, wanted: TaskFilter, query: ListTasks, bound: int) -> 
         task, work = look.task, look.examined
         if task is not None:
             (checked,) = with_error([task], wanted)
-            yield Look(look.cursor, work + checked.examined, checked.task, checked.surcharge)
+            yield SearchStep(look.cursor, work + checked.examined, checked.task, checked.surcharge)
         else:
-            yield Look(look.cursor, work, None)
+            yield SearchStep(look.cursor, work, None)
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records.steps import STEPS_AT_STAKE, Step, Steps, children_of
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.records.task_index import Look
+from quorate.cluster.state_machine.records.task_index import SearchStep
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import answers
@@ -158,12 +158,12 @@ class _Count:
         work = relatives.scanned // steps.STEPS_A_UNIT + BLOCK_WORK * len(relatives.archived)
         return self.examined + work >= EXAMINED_MAX
 
-    def candidates(self, cursor: int) -> Iterator[Look]:
+    def candidates(self, cursor: int) -> Iterator[SearchStep]:
         state, wanted = self._state, self._wanted
         if wanted is None:
             for at, task_id in enumerate(self._query.ids[cursor:], start=cursor + 1):
                 task = lookups.read_task(state, task_id)
-                yield Look(at, BLOCK_WORK, task if task and self._sees(task) else None)
+                yield SearchStep(at, BLOCK_WORK, task if task and self._sees(task) else None)
         elif state.machine_version >= TREES_FROM and (wanted := self._worth_a_search(wanted)):
             among, lost = self._action.applies_to_archived, self._query.lost()
             search = Search(state, wanted, among=among, lost=lost)
@@ -212,7 +212,7 @@ class _Count:
             self.figures["skipped"] += not is_retryable
             return is_retryable
         line = ancestors.lineage(state, operation, child)
-        selected = iter([Look(0, 0, each) for each in ancestors.selected(wanted, line[:-1])])
+        selected = iter([SearchStep(0, 0, each) for each in ancestors.selected(wanted, line[:-1])])
         looks = list(with_content(selected, wanted, state.read))
         self.examined += len(line) * ancestors.LOOKS_AN_ANCESTOR
         self.examined += sum([look.examined + look.surcharge for look in looks])

@@ -81,7 +81,7 @@ def _refuse_kept(state: State, memory: int, stored: int) -> Refused | None:
         (
             on_disk(memory, stored),
             on_disk(kept, store.kept.stored),
-            state.disk.room,
+            state.disk.capacity,
             "disk_bytes_max",
         ),
     ):

@@ -110,7 +110,7 @@ def show(state: State, task: Task) -> None:
         return
     run = task.run
     if run is not None and run.is_suspect:
-        state.groups.wait_apart(task, state.ready)
+        state.groups.wait_as_suspect(task, state.ready)
     elif run is not None and is_gathering(task):
         state.ready.gathering.add(task)
     else:

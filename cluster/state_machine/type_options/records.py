@@ -100,11 +100,11 @@ class OptionsByType:
         options = self._by_type.get(notify.type)
         return notify.queue or (None if options is None else options.queue) or DEFAULT_QUEUE
 
-    def is_in_own_queue(self, spec: TaskSpec) -> bool:
+    def is_in_default_queue(self, spec: TaskSpec) -> bool:
         """Whether a task of this *spec* would get the same queue if it named none."""
         options = self._by_type.get(spec.type)
-        own = None if options is None else options.queue
-        return self.queue_of(spec) == (own or DEFAULT_QUEUE)
+        type_queue = None if options is None else options.queue
+        return self.queue_of(spec) == (type_queue or DEFAULT_QUEUE)
 
     def hidden_option(self, spec: TaskSpec, visible: Patterns) -> str | None:
         """The option of the type that a submitter who sees only *visible* queues must not inherit.
@@ -113,7 +113,11 @@ class OptionsByType:
         inherit a `notify` to a hidden queue, nor the `meta` of options that name a hidden queue.
         """
         options = self._by_type.get(spec.type)
-        if options is None or not (options.notify or options.meta) or self.is_in_own_queue(spec):
+        if (
+            options is None
+            or not (options.notify or options.meta)
+            or self.is_in_default_queue(spec)
+        ):
             return None
         is_foreign = options.queue is not None and not matches(visible, options.queue)
         notify = options.notify

@@ -33,7 +33,7 @@ def _quotas_kept_secret(stack: ExitStack) -> None:
 def _largest_quota_applies(stack: ExitStack) -> None:
     def set_quota(original: Any, self: DiskUse, node: str, bytes_max: int | None) -> None:
         original(self, node, bytes_max)
-        self.room = max(map(disk_use.room_of, self.quotas.values()), default=self.room)
+        self.capacity = max(map(disk_use.capacity_of, self.quotas.values()), default=self.capacity)
 
     wrap(stack, DiskUse, "set_quota", set_quota)
 

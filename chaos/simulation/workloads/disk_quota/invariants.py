@@ -113,15 +113,15 @@ class DiskPromises:
             elif isinstance(command, Complete) and _is_full(reply):
                 yield "results are accepted on a full disk", reply.detail
         state = self._machine.state
-        self._capacity = disk_use.room_of(min(filter(None, self._quotas.values()), default=0))
+        self._capacity = disk_use.capacity_of(min(filter(None, self._quotas.values()), default=0))
         after = self._scan = _Scan(state) if self._capacity else None
         yield from self._check_archive_evictions(replies)
         if after is not None and after.used > self._capacity // 8 * 7:
             self._full_scans.append(after)
         if before is None or after is None:
             return
-        if state.disk.room != self._capacity:
-            yield "the smallest disk quota applies", f"{state.disk.room} from {self._quotas}"
+        if state.disk.capacity != self._capacity:
+            yield "the smallest disk quota applies", f"{state.disk.capacity} from {self._quotas}"
         due_ms = self._machine.next_deadline().cluster_ms
         is_idle = due_ms is None or due_ms > state.now.cluster_ms
         is_idle &= not state.of(Archive).tasks  # `Judge.unsettled` waits for the leader to evict.

@@ -30,7 +30,7 @@ PROFILE = "limited"
 
 @planted("limits-exceeded", removes="no more tasks run than a limit allows", profile=PROFILE)
 def _limits_exceeded(stack: ExitStack) -> None:
-    replace(stack, Limiter, "has_room", constant(True))
+    replace(stack, Limiter, "has_capacity", constant(True))
 
 
 @planted("rates-exceeded", removes="no more tasks start than a rate allows", profile=PROFILE)

@@ -68,7 +68,7 @@ def _snoozes_use_attempts(stack: ExitStack) -> None:
 @planted("paused-limits-served", removes="no task starts under a paused limit", profile=PROFILE)
 def _paused_limits_served(stack: ExitStack) -> None:
     def admits(self: Limiter, share: int, now_ms: int) -> bool:
-        return self.has_room(share) and self.opens_ms() <= now_ms
+        return self.has_capacity(share) and self.opens_ms() <= now_ms
 
     replace(stack, Limiter, "admits", lambda _original: admits)
 

@@ -89,7 +89,7 @@ class _Model:
         self._buckets: dict[str, dict[str, _Value]] = defaultdict(dict)
         self._replies: dict[Write, tuple[Any, int]] = {}  # With the cluster time of each.
         self._changes: list[tuple[str, str, str]] = []  # Those of the current entry.
-        self._capacity = machine.state.disk.room  # Before the current entry.
+        self._capacity = machine.state.disk.capacity  # Before the current entry.
 
     def after(self, done: Done) -> Iterator[Finding]:
         """Follow one entry."""
@@ -111,7 +111,7 @@ class _Model:
         for events in removals.values():
             yield from self._remove(events)
         yield from self._check_overdue()
-        self._capacity = self._machine.state.disk.room
+        self._capacity = self._machine.state.disk.capacity
 
     def agrees(self, query: ReadKeys | ListKeys, page: KeyPage) -> bool:
         """Whether *page* is the correct result of *query* now."""
@@ -171,7 +171,7 @@ class _Model:
         expires_ms = self._machine.wall_time_ms + (put.ttl_ms or inf)
         self._buckets[put.bucket][put.key] = _Value(put, version, expires_ms)
         self._changes.append(("key_stored", put.bucket, put.key))
-        capacity = max(self._capacity, self._machine.state.disk.room)
+        capacity = max(self._capacity, self._machine.state.disk.capacity)
         if (kept := self._kept_bytes()) > max(before + _RECORD_BYTES_MAX, capacity // 2):
             yield HALF, f"they take {kept} of {capacity}"
 
@@ -201,7 +201,7 @@ class _Model:
         is_idle = due_ms is None or due_ms > state.now.cluster_ms
         is_idle &= disk_quota.evicted_archive(state) is None  # Else the leader frees space.
         may_evict = is_idle and self._oldest_evictable()
-        if may_evict and disk_quota.used(state) > state.disk.room // 8 * 7:
+        if may_evict and disk_quota.used(state) > state.disk.capacity // 8 * 7:
             yield EVICTION, f"none was evicted at entry {state.now.index}"
 
     def _values(self) -> list[_Value]:

@@ -44,9 +44,9 @@ class Bundles:
                 self.common[name] = None
                 moved.extend(uses)
             uses[sub_queue] = None
-        for each in moved:
-            self._leave(each)
-            self._join(each)
+        for member in moved:
+            self._leave(member)
+            self._join(member)
         return moved
 
     def remove(self, sub_queue: LimitedSubQueue) -> None:
@@ -60,7 +60,7 @@ class Bundles:
 
     def key_of(self, sub_queue: LimitedSubQueue) -> tuple[Limits, int]:
         """A sub-queue's common limits, and the sum of all its units, which savings compare."""
-        common = tuple([each for each in sub_queue.limits if each[0] in self.common])
+        common = tuple([limit for limit in sub_queue.limits if limit[0] in self.common])
         return common, sum([units for _, units in sub_queue.limits])
 
     def _join(self, sub_queue: LimitedSubQueue) -> None:
@@ -71,7 +71,7 @@ class Bundles:
             self._flow.attach(bundle, self._flow.shared_limiters(bundle.limits))
         bundle.size += 1
         sub_queue.bundle = bundle
-        self._flow.attach_own(sub_queue)
+        self._flow.attach_sub_queue(sub_queue)
         for lane in sub_queue.lanes.values():
             attach_lane(self._flow, lane)
             lane.refresh()

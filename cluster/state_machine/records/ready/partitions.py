@@ -72,9 +72,9 @@ class Ready:
             return
         self.flow.attach(partition, ())
         del self.partitions[partition.key]
-        neighbours = self.by_queue[partition.key[0]]
-        neighbours.remove(partition)
-        if not neighbours:
+        siblings = self.by_queue[partition.key[0]]
+        siblings.remove(partition)
+        if not siblings:
             del self.by_queue[partition.key[0]]
 
     def list_for(self, spec: SharedSpec, partition: QueuePartition) -> TaskList:

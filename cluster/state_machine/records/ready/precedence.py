@@ -12,14 +12,14 @@ from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.tasks import Task
 
 
-def first_of(found: list[SubQueue]) -> SubQueue:
+def first_of(candidates: list[SubQueue]) -> SubQueue:
     """Choose among sub-queues that can start a task. They must include each queue's first ones."""
-    if len(found) == 1:
-        return found[0]
-    return started_first(next_of(found), found)
+    if len(candidates) == 1:
+        return candidates[0]
+    return started_first(next_of(candidates), candidates)
 
 
-def next_of(found: list[SubQueue]) -> SubQueue:
+def next_of(candidates: list[SubQueue]) -> SubQueue:
     """Choose the sub-queue to serve next when tenants or queues are scheduled fairly.
 
     Within a queue, the tenant with the lowest fair scheduling counter comes first. Between queues
@@ -27,25 +27,27 @@ def next_of(found: list[SubQueue]) -> SubQueue:
     with weights, the task with the highest priority comes first. If priorities are equal, the queue
     with the lowest counter comes first. Queues that are served round robin share their turns.
     """
-    firsts = _first_of_each_queue(found)
-    is_weighted = found[0].queue.turns.weighted
+    firsts = _first_of_each_queue(candidates)
+    is_weighted = candidates[0].queue.turns.weighted
     chosen = _first_by_weight(firsts) if is_weighted else min(firsts, key=by_sort_key)
     if not chosen.queue.is_round_robin:
         return chosen
     return min([each for each in firsts if each.queue.is_round_robin], key=_round_robin_order)
 
 
-def started_first(chosen: SubQueue, found: list[SubQueue]) -> SubQueue:
+def started_first(chosen: SubQueue, candidates: list[SubQueue]) -> SubQueue:
     """Give the turn of a new task to started work of the same priority and tenant, if there is any.
 
     Otherwise a burst of workflows would all begin before the first of them could end. Urgent
     workflows take the turn of other started work too.
     """
     stage = _stage(chosen)
-    others = [each for each in found if _stage(each) > stage and _may_replace(each, chosen)]
+    others = [each for each in candidates if _stage(each) > stage and _may_replace(each, chosen)]
     if not others:
         return chosen
-    return min([each for each in others if _has_turn(each, found)], key=_by_stage, default=chosen)
+    return min(
+        [each for each in others if _has_turn(each, candidates)], key=_by_stage, default=chosen
+    )
 
 
 def _stage(sub_queue: SubQueue) -> int:
@@ -58,11 +60,11 @@ def _by_stage(sub_queue: SubQueue) -> tuple[int, int]:
     return -_stage(sub_queue), sub_queue.sort_key or 0
 
 
-def _first_of_each_queue(found: list[SubQueue]) -> list[SubQueue]:
-    if all(each.partition.is_main for each in found):
-        return found
+def _first_of_each_queue(candidates: list[SubQueue]) -> list[SubQueue]:
+    if all(each.partition.is_main for each in candidates):
+        return candidates
     by_queue: dict[Queue, SubQueue] = {}
-    for sub_queue in found:
+    for sub_queue in candidates:
         other = by_queue.get(sub_queue.queue)
         if other is None or sub_queue.order < other.order:
             by_queue[sub_queue.queue] = sub_queue
@@ -80,20 +82,22 @@ def _may_replace(started: SubQueue, chosen: SubQueue) -> bool:
     return not chosen.queue.turns.weighted and one.spec.tenant == other.spec.tenant
 
 
-def _has_turn(sub_queue: SubQueue, found: list[SubQueue]) -> bool:
+def _has_turn(sub_queue: SubQueue, candidates: list[SubQueue]) -> bool:
     """Whether no tenant of the sub-queue's queue has a lower rank than the sub-queue's tenant."""
-    return all(_rank(sub_queue) <= _rank(each) for each in found if each.queue is sub_queue.queue)
+    return all(
+        _rank(sub_queue) <= _rank(other) for other in candidates if other.queue is sub_queue.queue
+    )
 
 
 def _rank(sub_queue: SubQueue) -> int:
     return sub_queue.order - (sub_queue.sort_key or 0)
 
 
-def _first_by_weight(found: list[SubQueue]) -> SubQueue:
+def _first_by_weight(candidates: list[SubQueue]) -> SubQueue:
     """The minimum by `weighted_order`. Compiled, numbers compare much faster than tuples."""
-    best = found[0]
+    best = candidates[0]
     best_level = best_served = best_key = 0
-    for sub_queue in found:
+    for sub_queue in candidates:
         task = sub_queue.next_task()
         assert task is not None, "a sub-queue that is ready to be served must have a task"
         level, served, key = weighted_order(task)

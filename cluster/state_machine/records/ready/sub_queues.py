@@ -475,14 +475,18 @@ class QueuePartition(Waiter):
             self.outdated.popitem()[0].refresh()
         return self.in_order
 
-    def every(self) -> list[SubQueue]:
+    def all_sub_queues(self) -> list[SubQueue]:
         """All sub-queues, except those in `suspects`."""
-        limited = [each for by_limits in self.limited.values() for each in by_limits.values()]
+        limited = [
+            sub_queue for by_limits in self.limited.values() for sub_queue in by_limits.values()
+        ]
         return [*self.sub_queues.values(), *limited]
 
-    def every_bundle(self) -> list[Bundle]:
+    def all_bundles(self) -> list[Bundle]:
         """The bundles of all types."""
-        return [each for bundles in self.bundles.values() for each in bundles.by_key.values()]
+        return [
+            sub_queue for bundles in self.bundles.values() for sub_queue in bundles.by_key.values()
+        ]
 
     def limited_of(self, type_: str) -> Iterable[SubQueue]:
         """The sub-queues of a type in `limited`, or their bundles if they have any."""

@@ -79,15 +79,15 @@ def attach_lane(flow: FlowControl, lane: Lane) -> None:
 
 def leave_bundle(flow: FlowControl, lane: Lane) -> None:
     """Take a lane out of its `TenantBundle`, if it has one."""
-    left = lane.bundled_in
-    if left is None:
+    tenant_bundle = lane.bundled_in
+    if tenant_bundle is None:
         return
     lane.bundled_in = None
-    left.loose.pop(lane, None)
-    left.size -= 1
-    if not left.size:
-        del left.bundle.by_tenant[left.tenant]
-        flow.attach(left, ())
+    tenant_bundle.loose.pop(lane, None)
+    tenant_bundle.size -= 1
+    if not tenant_bundle.size:
+        del tenant_bundle.bundle.by_tenant[tenant_bundle.tenant]
+        flow.attach(tenant_bundle, ())
 
 
 def _bundle_for(flow: FlowControl, lane: Lane) -> TenantBundle | None:
@@ -97,10 +97,10 @@ def _bundle_for(flow: FlowControl, lane: Lane) -> TenantBundle | None:
     limiters = flow.tenant_limiters(lane.queue, lane.tenant, bundle.limits)
     if not limiters:
         return None
-    found = bundle.by_tenant.get(lane.tenant)
-    if found is None:
-        found = bundle.by_tenant[lane.tenant] = TenantBundle(bundle, lane.tenant)
-    if found.limiters != limiters:
-        flow.attach(found, limiters)
-        found.refresh()
-    return found
+    tenant_bundle = bundle.by_tenant.get(lane.tenant)
+    if tenant_bundle is None:
+        tenant_bundle = bundle.by_tenant[lane.tenant] = TenantBundle(bundle, lane.tenant)
+    if tenant_bundle.limiters != limiters:
+        flow.attach(tenant_bundle, limiters)
+        tenant_bundle.refresh()
+    return tenant_bundle

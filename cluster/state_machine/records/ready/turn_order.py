@@ -85,7 +85,7 @@ class Walk:
         # For each tenant visited so far: its next list's order, that list, and its later lists.
         self._heap: list[tuple[int, TaskList, Iterator[TaskList]]] = []
         self._newest: Tenant | None = None  # The tenant that was added to the heap last.
-        self._reach_tenant()
+        self._add_next_tenant()
 
     @property
     def is_valid(self) -> bool:
@@ -106,9 +106,9 @@ class Walk:
         if not skips_tenant:
             self._push(later)
         if task_list.turn is self._newest:
-            self._reach_tenant()
+            self._add_next_tenant()
 
-    def _reach_tenant(self) -> None:
+    def _add_next_tenant(self) -> None:
         self._newest = tenant = next(self._tenants, None)
         if tenant is not None:
             self._push(iter(self._order.lists[tenant].records))

@@ -100,22 +100,22 @@ class WorkerGroup(Ranked):
         partitions = self.partitions
         if len(partitions) == 1:
             return partitions[0].best(self.types)
-        found: list[SubQueue] = []
+        candidates: list[SubQueue] = []
         oldest: SubQueue | None = None  # Correct only without fair scheduling.
         is_fair = has_started = False
         for partition in partitions:
             best = None if partition.in_order.first is None else partition.best(self.types)
             if best is None:
                 continue
-            found.append(best)
+            candidates.append(best)
             if oldest is None or best.order < oldest.order:
                 oldest = best
             is_fair = is_fair or best.queue.is_shared_fairly
             has_started = has_started or partition.started_priority is not None
-        if oldest is None or len(found) == 1:
+        if oldest is None or len(candidates) == 1:
             return oldest
-        chosen = precedence.next_of(found) if is_fair else oldest
-        return precedence.started_first(chosen, found) if has_started else chosen
+        chosen = precedence.next_of(candidates) if is_fair else oldest
+        return precedence.started_first(chosen, candidates) if has_started else chosen
 
 
 class WorkerGroups:
@@ -167,7 +167,7 @@ class WorkerGroups:
             tuple(sorted(dict.fromkeys(worker.tags + abilities))),
             worker.node,
         )
-        group = self.by_profile.get(profile) or self._found(profile, ready)
+        group = self.by_profile.get(profile) or self._create_group(profile, ready)
         group.members[worker.number] = worker
         self._count_blocked(group, worker.blocked_slots)
         self.of_worker[worker.number] = group
@@ -182,7 +182,7 @@ class WorkerGroups:
         self._count_blocked(group, -worker.blocked_slots)
         self.reserved.pop(worker.number, None)
         if not group.members:
-            self._disband(group, ready)
+            self._remove_group(group, ready)
 
     def move(self, worker: Worker, node: str, ready: Ready) -> None:
         """Change the node that a worker is connected to."""
@@ -199,19 +199,19 @@ class WorkerGroups:
         self.enlist(worker, ready)
         self.set_free_slots(worker, free_slots)
 
-    def look_again(self, groups: Iterable[WorkerGroup]) -> None:
+    def mark_groups(self, groups: Iterable[WorkerGroup]) -> None:
         """Make the next scheduler pass check *groups*, even though they gained no free slots.
 
         The groups are sorted first, so that every node checks them in the same order.
         """
-        found = list(groups)
-        if len(found) > 1:
-            found.sort(key=_by_profile)
-        for group in found:
+        ordered = list(groups)
+        if len(ordered) > 1:
+            ordered.sort(key=_by_profile)
+        for group in ordered:
             self.fresh[group] = None
 
-    def look_later(self, groups: Iterable[WorkerGroup]) -> None:
-        """Like `look_again`, but the leader proposes no log entry just to run that pass."""
+    def mark_groups_lazily(self, groups: Iterable[WorkerGroup]) -> None:
+        """Like `mark_groups`, but the leader proposes no log entry just to run that pass."""
         for group in sorted(groups, key=_by_profile):
             self.yielded[group] = None
 
@@ -292,11 +292,11 @@ class WorkerGroups:
         sub_queue = task_list.offered_in()
         if ready.version >= BUNDLES_FROM and isinstance(sub_queue, LimitedSubQueue):
             for moved in bundle_new(ready.flow, sub_queue):
-                self.look_at(moved.offered_in(), ready)
+                self.mark_sub_queue(moved.offered_in(), ready)
             sub_queue = task_list.offered_in()
-        self.look_at(sub_queue, ready)
+        self.mark_sub_queue(sub_queue, ready)
 
-    def look_at(self, sub_queue: SubQueue, ready: Ready) -> None:
+    def mark_sub_queue(self, sub_queue: SubQueue, ready: Ready) -> None:
         """Make the next scheduler pass check a sub-queue, if one of its workers has a free slot."""
         partition = sub_queue.partition
         if not partition.has_free_slot():
@@ -305,17 +305,19 @@ class WorkerGroups:
             self.fresh[sub_queue] = None
         else:
             # With fair scheduling, a task of another tenant or queue may have to go first.
-            self.look_at_all(partition, ready)
+            self.mark_partition(partition, ready)
 
-    def look_at_all(self, partition: QueuePartition, ready: Ready) -> None:
-        """Like `look_at` for a whole partition: check its sub-queues, or its groups if fewer."""
+    def mark_partition(self, partition: QueuePartition, ready: Ready) -> None:
+        """Like `mark_sub_queue` for a whole partition: check its sub-queues, or its groups if fewer."""
         if ready.version >= POOLS_FROM and len(partition.in_order) < len(partition.groups):
             for sub_queue in partition.sorted_sub_queues():
-                self.look_at(sub_queue, ready)
+                self.mark_sub_queue(sub_queue, ready)
         else:
-            self.look_again([each for each in partition.groups if each.available.first is not None])
+            self.mark_groups(
+                [group for group in partition.groups if group.available.first is not None]
+            )
 
-    def wait_apart(self, task: Task, ready: Ready) -> None:
+    def wait_as_suspect(self, task: Task, ready: Ready) -> None:
         """Queue a suspect (a task whose worker was lost) separately, for `isolation.py`."""
         spec = task.spec
         ready.add_suspect(ready.partitions.get(spec.partition_key) or self._open(spec, ready), task)
@@ -328,10 +330,10 @@ class WorkerGroups:
         key = spec.partition_key
         partition = ready.open(key, spec.queue_record)
         for group in self.by_queue.get(key[0], ()):
-            self._attend(group, partition)
+            self._link(group, partition)
         return partition
 
-    def _found(self, profile: Profile, ready: Ready) -> WorkerGroup:
+    def _create_group(self, profile: Profile, ready: Ready) -> WorkerGroup:
         queues, _, _, node_id = profile
         node = self.nodes.get(node_id)
         if node is None:
@@ -340,19 +342,19 @@ class WorkerGroups:
         for queue in queues:
             self.by_queue.setdefault(queue, []).append(group)
             for partition in ready.by_queue.get(queue, ()):
-                self._attend(group, partition)
+                self._link(group, partition)
         return group
 
-    def _disband(self, group: WorkerGroup, ready: Ready) -> None:
+    def _remove_group(self, group: WorkerGroup, ready: Ready) -> None:
         queues = group.profile[0]
         del self.by_profile[group.profile]
         del group.node.groups[group.profile]
         if not group.node.groups:
             del self.nodes[group.node.id]
         for queue in queues:
-            neighbours = self.by_queue[queue]
-            neighbours.remove(group)
-            if not neighbours:
+            siblings = self.by_queue[queue]
+            siblings.remove(group)
+            if not siblings:
                 del self.by_queue[queue]
         for partition in group.partitions:
             partition.groups.remove(group)
@@ -363,7 +365,7 @@ class WorkerGroups:
                 del partition.pools[group.pool_key]
             ready.close_if_idle(partition)
 
-    def _attend(self, group: WorkerGroup, partition: QueuePartition) -> None:
+    def _link(self, group: WorkerGroup, partition: QueuePartition) -> None:
         """Let *group* serve *partition*, if the group has all required tags."""
         if all(tag in group.tags for tag in partition.key[1]):
             group.partitions.append(partition)

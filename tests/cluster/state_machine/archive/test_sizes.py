@@ -101,7 +101,7 @@ def test_sealing_does_not_outrun_eviction():
         Driver.after(driver, 2_000)  # The leader does nothing.
 
     state = driver.machine.state
-    assert 0 < disk_quota.used(state) - state.disk.room < max(block_sizes(driver))
+    assert 0 < disk_quota.used(state) - state.disk.capacity < max(block_sizes(driver))
 
 
 def test_on_a_full_disk_large_rows_are_sealed_at_a_bounded_rate():

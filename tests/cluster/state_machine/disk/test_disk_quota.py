@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import Notify
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
-from quorate.cluster.state_machine.records.disk_use import room_of
+from quorate.cluster.state_machine.records.disk_use import capacity_of
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Report, Retry, Submit
 from quorate.cluster.state_machine.workflows.commands import NewStep
 from quorate.cluster.state_machine.workflows.records import Workflows
@@ -59,7 +59,7 @@ def driver():
 
 @pytest.mark.parametrize(("quota", "room"), [(300 << 20, 100 << 20), (8 << 30, 5 << 30)])
 def test_a_quota_leaves_headroom(quota, room):
-    assert room_of(quota) == room
+    assert capacity_of(quota) == room
 
 
 def test_the_smallest_quota_applies_until_its_member_leaves(driver):

@@ -12,7 +12,7 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SettingsChanged,
 )
 from quorate.cluster.state_machine.flow_control.queries import (
-    UNKNOWN_SHOWN_MS,
+    UNKNOWN_LISTED_MS,
     GetLimit,
     ListLimits,
     ListUnknownLimits,
@@ -355,7 +355,7 @@ def test_a_limit_is_listed_as_unknown_for_ten_minutes_after_a_start(driver):
     listed = driver.machine.answer(ListUnknownLimits())
     hidden = driver.machine.answer(ListUnknownLimits(sees=lambda queue: queue != "default"))
     driver.work_off()
-    driver.after(UNKNOWN_SHOWN_MS)
+    driver.after(UNKNOWN_LISTED_MS)
 
     assert (listed, hidden) == ((("crn", "default", "b", "t"),), ())
     assert driver.machine.answer(ListUnknownLimits()) == ()

@@ -96,7 +96,7 @@ def test_what_ends_after_the_request_is_left_alone(driver, monkeypatch):
 
 
 def test_an_entry_searches_a_limited_number_of_bytes(driver, monkeypatch):
-    monkeypatch.setattr(text_search, "BYTES_A_LOOK", 1)
+    monkeypatch.setattr(text_search, "BYTES_PER_CHECK", 1)
     monkeypatch.setattr(timers, "UNITS_MAX", 4)
     driver.submit(*"abc", payload=b"x" * 4 * filtered_actions.EXAMINED_A_UNIT)
 

@@ -152,9 +152,9 @@ class Judge:
 
     def __init__(self, monkeypatch):
         self.seen = Counter()
-        self._assign, self._prefetch = assignments.assign, scheduler._serve_ahead
+        self._assign, self._prefetch = assignments.assign, scheduler._prefetch_one
         monkeypatch.setattr(assignments, "assign", self.assign)
-        monkeypatch.setattr(scheduler, "_serve_ahead", self.prefetch)
+        monkeypatch.setattr(scheduler, "_prefetch_one", self.prefetch)
         self._lists, self._begun = batches._lists, None
         monkeypatch.setattr(batches, "_lists", self.lists)
 

@@ -9,7 +9,7 @@ from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQue
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
 from quorate.cluster.state_machine.scheduling.commands import Drain, Heartbeat, Offer, SuspendNode
-from quorate.cluster.state_machine.scheduling.scheduler import AHEAD_BYTES_MAX
+from quorate.cluster.state_machine.scheduling.scheduler import PREFETCH_BYTES_MAX
 from quorate.cluster.state_machine.tasks.commands import Complete, Release
 from tests.cluster.state_machine.conftest import Driver
 
@@ -68,7 +68,7 @@ def test_free_slots_are_filled_first_and_then_workers_take_turns(busy: Driver) -
         {"limits": (("api", 1),)},
         {"timeout_ms": 60_000},
         {"ttl_ms": 1_000},
-        {"payload": bytes(AHEAD_BYTES_MAX + 1)},
+        {"payload": bytes(PREFETCH_BYTES_MAX + 1)},
     ],
     ids=lambda fields: next(iter(fields)),
 )

@@ -146,7 +146,7 @@ def test_a_queue_gets_its_turn_at_a_limit_that_another_keeps_full(driver, settin
 
 
 def test_blocked_tenants_do_not_hide_other_tasks(driver, monkeypatch):
-    monkeypatch.setattr(wanted_slots, "LOOKS_MAX", 10)
+    monkeypatch.setattr(wanted_slots, "VISITS_MAX", 10)
     driver.queue(tenant_rate=HOURLY._replace(burst=2))
     driver.limit("api", concurrency=1)
     driver.worker(types=("t",))

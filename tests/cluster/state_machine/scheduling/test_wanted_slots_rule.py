@@ -132,7 +132,7 @@ def test_a_count_that_is_cut_short_is_lower_but_not_zero(seed, monkeypatch):
     for looks, machine in enumerate(machines(seed)):
         whole = count(machine)
         with monkeypatch.context() as patch:
-            patch.setattr(wanted_slots, "LOOKS_MAX", looks % 12)
+            patch.setattr(wanted_slots, "VISITS_MAX", looks % 12)
             short = count(machine)
 
         assert all(min(whole[name], 1) <= short[name] <= max(whole[name], 1) for name in whole)
