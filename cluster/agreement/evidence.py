@@ -1,7 +1,8 @@
-"""The files in which a node keeps what was wrong with it. It never deletes them.
+"""The evidence files that a node writes after it has halted or diverged. It never deletes them.
 
-They are also its memory: a node heals by itself only if no report says that it was healed before,
-and it starts out of service if a report says that it was not healed.
+Each incident has a JSON report, and a diverged node also saves its state. The reports outlive a
+restart and control what the node does next. It heals by itself only if no report says that it was
+healed before, and it starts out of service if a report says that it was not healed.
 """
 
 from __future__ import annotations
@@ -19,16 +20,16 @@ _PREFIX, _REPORT, _STATE = "evidence-", ".json", ".backup"
 class Incident(msgspec.Struct, frozen=True):
     """The content of a report."""
 
-    version: str  # Of Quorate.
+    version: str  # The version of Quorate that wrote the report.
     trouble: Trouble
     is_healed: bool = False
 
 
 class Past(NamedTuple):
-    """What the reports of a data directory say."""
+    """A summary of all reports in a data directory."""
 
-    heals: int
-    unhealed: Trouble | None
+    heals: int  # How often the node was healed.
+    unhealed: Trouble | None  # An incident from which the node has not been healed.
 
 
 def state_name(trouble: Trouble) -> str:
@@ -48,7 +49,7 @@ def names(files: Files) -> list[str]:
 
 
 def read(files: Files) -> Past:
-    """Read all reports. One that is damaged counts as healed, so the node does not heal again."""
+    """Read all reports. A damaged report counts as a heal, so the node does not heal again."""
     heals, unhealed = 0, None
     for name in names(files):
         try:
@@ -57,5 +58,6 @@ def read(files: Files) -> Past:
             heals += 1
             continue
         heals += incident.is_healed
-        unhealed = unhealed if incident.is_healed else incident.trouble
+        if not incident.is_healed:
+            unhealed = incident.trouble
     return Past(heals, unhealed)

@@ -1,8 +1,8 @@
-"""This node's marks: its running hash at recent entries, and a digest of its whole state.
+"""Records *marks*: hashes of this node's state at certain log entries, for comparison with peers.
 
-All nodes choose the same entries, because they go by the cluster time in the log. The running hash
-covers only events and the codes of refusals. So now and then, all nodes take a snapshot at the same
-entry, and make a digest of that file.
+All nodes mark the same entries, because they choose them by the cluster time in the log. Most marks
+are the state machine's running hash, which covers only events and the codes of refusals. So now and
+then, all nodes also take a snapshot at the same entry, and use a digest of that file as a mark.
 """
 
 from __future__ import annotations
@@ -23,16 +23,15 @@ from quorate.cluster.snapshots.copies import SnapshotCopy
 from quorate.cluster.state_machine.machine import HASH_BYTES, StateMachine
 
 MARK_MS = 500  # The first entry in each such period gets a mark.
-MARKS_MAX = (
-    40  # For ten seconds or more. A node that lags further is compared once it has caught up.
-)
-# The running hash covers events, and releases may word their texts differently.
+# Enough for ten seconds or more. A node that lags further is compared once it has caught up.
+MARKS_MAX = 40
+# The digest skips these sections. The running hash covers events, whose texts may vary by release.
 _NOT_COMPARED = ("ring", "events")
 _HEAD_BYTES = 128  # The number and the name of a section are within this many bytes.
 
 
 class Marks:
-    """Notes the marks while entries are applied."""
+    """Records the marks while entries are applied."""
 
     def __init__(
         self, driver: Driver, machine: StateMachine, snapshots: Snapshots, *, whole_seconds: float
@@ -57,7 +56,7 @@ class Marks:
         self._whole_due_ms = self._next(self._whole_ms)
 
     def entry_applied(self) -> None:
-        """Note a mark if the entry that the machine has just applied begins a period."""
+        """Record a mark if the entry that the machine has just applied begins a period."""
         now_ms = self._machine.cluster_time_ms
         if now_ms >= self._running_due_ms:
             self._running_due_ms = self._next(MARK_MS)
@@ -71,7 +70,7 @@ class Marks:
         return self._running | self._whole
 
     def note(self) -> None:
-        """Mark the newest entry. The nodes of an idle cluster all come to rest at the same one."""
+        """Mark the newest entry. In an idle cluster, that is the same entry on all nodes."""
         self._running[self._place(RUNNING)] = self._machine.state_hash
         if len(self._running) > MARKS_MAX:
             del self._running[next(iter(self._running))]
@@ -83,7 +82,7 @@ class Marks:
         return kind, self._machine.applied_index, self._machine.applied_term
 
     def _begin_digest(self) -> None:
-        """Skip this round if a snapshot is in progress, because two would need more memory."""
+        """Take a snapshot to digest, unless one is in progress: two would need more memory."""
         if len(self._engine.configuration.members) < 2:
             return
         taking = self._snapshots.take_if_idle()
@@ -102,17 +101,19 @@ class Marks:
 
     async def _digest(self, taking: asyncio.Task[None], place: Place) -> None:
         await asyncio.shield(taking)
-        if self._snapshots.newest_index() != place[1]:
+        _, index, _ = place
+        if self._snapshots.newest_index() != index:
             return
         with contextlib.suppress(StorageError):  # The snapshots report and repair damage.
-            async with self._snapshots.kept(place[1]) as copy:
+            async with self._snapshots.kept(index) as copy:
                 self._whole = {place: await digest_of(copy)}
 
 
 async def digest_of(copy: SnapshotCopy) -> bytes:
     """A digest of the state in a snapshot, without what may differ between healthy nodes."""
-    digest, contents = blake2b(digest_size=HASH_BYTES), copy.contents()
-    await anext(contents)  # The members.
+    digest = blake2b(digest_size=HASH_BYTES)
+    contents = copy.contents()
+    await anext(contents)  # Skip the first frame, which has the log position and the members.
     async for content in contents:
         if not body_frames.is_section(content):
             continue

@@ -31,11 +31,11 @@ class Kind(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Trouble:
-    """Only `error` and `suspects` may quote what users have sent."""
+    """A halt, divergence or dispute. Only `error` and `suspects` may contain users' data."""
 
     kind: Kind
-    index: int  # Of the entry that raised, or at which the difference was noticed.
-    message: str  # It continues the words "this node has".
+    index: int  # The log entry that raised, or at which the difference was noticed.
+    message: str  # Completes the sentence "this node has ...".
     commands: tuple[str, ...] = ()  # The names of the entry's commands, each once.
     traceback: str | None = None  # The frames and the exception's type.
     error: str | None = None  # The exception's message.
@@ -71,7 +71,7 @@ def _suspects(machine: StateMachine, running: Command[object] | None) -> list[st
     if state.last_schedule:
         suspects.append(f"schedule {state.last_schedule}")
     if running is not None:
-        with contextlib.suppress(Exception):  # The same bug may be in the way.
+        with contextlib.suppress(Exception):  # The same bug may also break the description.
             suspects += _of_command(innermost(running))
     return [each[:TEXT_CHARACTERS_MAX] for each in suspects]
 

@@ -14,8 +14,8 @@ from quorate.cluster.errors import WireError
 
 RUNNING, WHOLE = "running hash", "whole state"  # The two kinds of marks.
 
-# The kind, and the index and term of the entry. Logs that differ are not this module's concern, and
-# the term keeps them apart.
+# Identifies a mark: its kind, and the index and term of its entry. With the term, different entries
+# at the same index are never compared. Raft resolves such conflicts.
 Place = tuple[str, int, int]
 
 
@@ -24,7 +24,7 @@ class Report(NamedTuple):
 
     marks: Mapping[Place, bytes]
     is_out: bool = False
-    wanted_index: int = 0  # If not 0, it asks the leader for a snapshot that contains this entry.
+    wanted_index: int = 0  # If not 0, the node asks the leader for a snapshot with this entry.
 
     def packed(self) -> list[Any]:
         """The content of a message. New fields go at the end."""

@@ -1,9 +1,10 @@
 """Takes this node out of service when it halts or diverges, and heals it from the majority.
 
-A node that is *out* applies nothing, answers nothing from its state, takes no snapshot, and passes
-the leadership on. It keeps its term, its vote and its log, so it still counts towards a majority.
-To heal, it installs a snapshot of the leader, once a majority is known to agree with the leader.
-Without such a majority, a copy of the leader's state would wrongly count as a second opinion.
+A node that is *out* (of service) applies no entries, serves no reads, takes no snapshots, and
+transfers the leadership. It keeps its term, vote and log, so it still counts towards a majority.
+
+To heal, the node installs the leader's snapshot, once a majority is known to agree with the leader.
+Without such a majority, a copy of the leader's state would wrongly count as independent agreement.
 """
 
 from __future__ import annotations
@@ -56,11 +57,12 @@ class Watchdog:
         self._loop = asyncio.get_running_loop()
         self.marks = Marks(driver, machine, snapshots, whole_seconds=settings.compare_seconds)
         self.heals = 0  # Since this node started.
-        self._reports: dict[str, Report] = {}  # The last one of each connected peer.
+        self._reports: dict[str, Report] = {}  # The last report of each connected peer.
         self._reports_next = 0.0
         self._cause: Trouble | None = None  # Why this node is out.
         self._dispute: Trouble | None = None
-        self._undecided = (-1, 0.0)  # The oldest entry at which members differ, and since when.
+        self._undecided_index = -1  # The oldest entry at which members differ; -1 if there is none.
+        self._undecided_since = 0.0
         self._recording: asyncio.Task[None] | None = None  # Saves the evidence.
         self._noting_heal: asyncio.Task[None] | None = None
         self._may_heal = False
@@ -95,7 +97,7 @@ class Watchdog:
         self._go_out(trouble.halted(self._machine, raw, index, error), error)
 
     def look(self) -> None:
-        """Judge the reports, and send this node's own if that is due. Called often."""
+        """Every `REPORT_SECONDS`, compare the reports and send this node's report. Called often."""
         now = self._loop.time()
         if self._engine.is_out and self._engine.is_leader and self._engine.heir is None:
             self._engine.hand_over(None)
@@ -167,10 +169,11 @@ class Watchdog:
         if found is None:
             if self._dispute is not None:
                 logger.warning("the nodes no longer differ, or those that differ are gone")
-            self._dispute, self._undecided = None, (-1, now)
-        elif found.log_index != self._undecided[0]:
-            self._undecided = (found.log_index, now)
-        elif self._dispute is None and now - self._undecided[1] >= DISPUTE_SECONDS:
+            self._dispute = None
+            self._undecided_index, self._undecided_since = -1, now
+        elif found.log_index != self._undecided_index:
+            self._undecided_index, self._undecided_since = found.log_index, now
+        elif self._dispute is None and now - self._undecided_since >= DISPUTE_SECONDS:
             self._dispute = trouble.disputed(found)
             logger.error("this node has %s. %s", self._dispute.message, MANUAL)
 
@@ -207,7 +210,7 @@ class Watchdog:
         return self._recording is not None and self._recording.done()
 
     def _record_if_outvoted(self) -> None:
-        """If all nodes halt, nothing is recorded, so that a mended program can simply start."""
+        """Save the evidence. If all nodes halt, none is saved, so a fixed release can start."""
         cause = self._cause
         if cause is None or self._recording is not None:
             return
@@ -215,8 +218,8 @@ class Watchdog:
             self._recording = self._snapshots.run(self._record(cause))
 
     async def _record(self, cause: Trouble) -> None:
-        """The state of a halted node is half applied, so it must never be saved."""
-        is_known = evidence.read(self._storage).unhealed == cause  # Then the node has restarted.
+        """Write the report, and a diverged state. A halted state is half applied: never save it."""
+        is_known = evidence.read(self._storage).unhealed == cause  # True after a restart.
         await self._write(cause, is_healed=False)
         if cause.kind is Kind.DIVERGED and not is_known:
             try:
@@ -244,7 +247,7 @@ class Watchdog:
         """If this node is out, wait until a majority has confirmed the *received* state.
 
         Raises:
-            StorageError: none has in time.
+            StorageError: no majority has confirmed the state in time.
         """
         until = self._loop.time() + CONFIRM_SECONDS
         while self._cause is not None:

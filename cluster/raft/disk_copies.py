@@ -40,13 +40,13 @@ class DiskComparison(MemberTracking):
         # The term at startup. Any vote in a later term was cast by this process.
         self._first_term = self.term
 
-    # These properties compare this node's log with the log that it once had, and with the peers'
-    # logs.
+    # These properties compare this node's log with its former log, and with the peers' logs.
 
     @property
     def end(self) -> Position:
         """The position of the last entry of this node's log."""
-        return self.log[-1][2], self.log.last_index
+        _, _, term = self.log[-1]
+        return term, self.log.last_index
 
     @property
     def is_behind_itself(self) -> bool:
@@ -60,7 +60,7 @@ class DiskComparison(MemberTracking):
 
     @property
     def waits_for(self) -> tuple[str, ...]:
-        """The members without which this node will not vote for any of the connected ones."""
+        """The absent members that must return before this node votes for a connected member."""
         if self.memory.is_unverified:
             return self._unheard()
         if not self.is_behind_itself:

@@ -84,8 +84,8 @@ class DiskExchange:
         """Wait for the peers' reports, unless this disk is new and so cannot have lost data."""
         engine = self._engine
         if not is_new:
-            members = (member.id for member in engine.configuration.members)
-            self._awaited = {member for member in members if member != engine.node_id}
+            members = engine.configuration.members
+            self._awaited = {member.id for member in members if member.id != engine.node_id}
         self._timer = self._loop.call_later(REMEMBER_SECONDS, self._on_timer)
         self._start_when_ready()
 
@@ -130,9 +130,10 @@ class DiskExchange:
         """
         match content:
             case ["remembered", [int(term), int(index)], committed, list(rows), bool(is_starting)]:
-                told = parse_held(committed), parse_records(rows)
+                held = parse_held(committed)
+                records = parse_records(rows)
                 starts = self._engine.memory.start
-                self._engine.told(connection.peer, (term, index), *told)
+                self._engine.told(connection.peer, (term, index), held, records)
                 if self._engine.memory.start != starts:
                     # The report changed this node's startup count (see `Memory.follow`), so send
                     # the updated records to all peers.
@@ -208,9 +209,8 @@ class DiskExchange:
             self._tell_all()  # This shortens the wait of nodes that are still starting.
             self._announce_waits()
             early, self._early = self._early, []
-            self._begin(
-                [each for each in early if each[0] is self._mesh.connections.get(each[0].peer)]
-            )
+            current = self._mesh.connections  # Frames from older connections are dropped.
+            self._begin([frame for frame in early if frame[0] is current.get(frame[0].peer)])
 
     def _on_timer(self) -> None:
         self._timer = self._loop.call_later(REMEMBER_SECONDS, self._on_timer)

@@ -59,10 +59,8 @@ class DiskRecord(NamedTuple):
 
     node_id: str
     incarnation: str
-    # How many times the node has started with this disk. `token` is the random id of its latest
-    # startup.
-    start: int = 0
-    token: str = ""
+    start: int = 0  # How many times the node has started with this disk.
+    token: str = ""  # The random id of the node's latest startup.
     term: int = 0  # The newest term that the disk's node is known to have seen.
     held: Held = Held()
 

@@ -54,7 +54,7 @@ class DiskSpeed:
         self._ended_at = 0.0
         self._latest = (0.0, 0.0)  # The durations of the last two writes.
         self._fast_writes = 0
-        # The comparison within `_term`: own writes, and how long each follower took to answer.
+        # Durations within `_term`: of this node's writes, and of each follower's acknowledgements.
         self._term = 0
         self._writes: deque[float] = deque(maxlen=_WRITES_MAX)
         self._answers: dict[str, deque[float]] = {}
@@ -72,7 +72,8 @@ class DiskSpeed:
         """Record that the write has ended, and compare a slow leader with its followers."""
         assert self._began_at is not None
         self._ended_at = self._engine.clock()
-        seconds, self._began_at = self._ended_at - self._began_at, None
+        seconds = self._ended_at - self._began_at
+        self._began_at = None
         self._latest = self._latest[1], seconds
         self._fast_writes = 0 if seconds >= SLOW_SECONDS else self._fast_writes + 1
         if self._fast_writes and not self.is_slow:
@@ -92,26 +93,31 @@ class DiskSpeed:
         """While `is_slow`, start to time each follower that is sent entries."""
         for peer, message in messages:
             if peer not in self._awaited and message.get("entries"):
-                self._awaited[peer] = message["entries"][-1][1], self._engine.clock()
+                _, last_index, _ = message["entries"][-1]
+                self._awaited[peer] = last_index, self._engine.clock()
 
     def heard(self, peer: str) -> None:
         """While `is_slow`, check whether *peer* has acknowledged the entry that is being timed."""
-        awaited = self._awaited.get(peer)
-        if awaited is not None and (self._engine.match_index(peer) or 0) >= awaited[0]:
+        if peer not in self._awaited:
+            return
+        index, sent_at = self._awaited[peer]
+        if (self._engine.match_index(peer) or 0) >= index:
             del self._awaited[peer]
             answers = self._answers.setdefault(peer, deque(maxlen=_ANSWERS_MAX))
-            answers.append(self._engine.clock() - awaited[1])
+            answers.append(self._engine.clock() - sent_at)
 
     def look(self) -> None:
         """Update `is_too_slow`, and log a change. Called regularly."""
         running = self.writing_seconds()
         is_recent = running or self._engine.clock() - self._ended_at < FORGET_SECONDS
-        seconds = min(self._latest[1], max(self._latest[0], running)) if is_recent else 0.0
+        previous, last = self._latest
+        # Two consecutive writes must be slow: the last, and the previous or the current one.
+        seconds = min(last, max(previous, running)) if is_recent else 0.0
         is_too_slow = seconds >= TOO_SLOW_SECONDS or running >= STUCK_SECONDS
         if is_too_slow and not self.is_too_slow:
             logger.warning(
                 "a write to the disk takes %.1f s; this node is not ready until its disk is faster",
-                max(running, self._latest[1]),
+                max(running, last),
             )
         elif self.is_too_slow and not is_too_slow:
             logger.info("the disk no longer keeps this node from being ready")
@@ -127,12 +133,15 @@ class DiskSpeed:
             writes.popleft()
         needed = self._engine.configuration.votes_needed
         fastest = sorted(self._followers())[:needed]
-        if len(fastest) < needed or not _is_much_slower(own_seconds, fastest[-1][0]):
+        if len(fastest) < needed:
             return None
-        return Outpaced(own_seconds, fastest[-1][0], [peer for _, peer in fastest])
+        majority_seconds, _ = fastest[-1]
+        if own_seconds < max(SLOW_SECONDS, SLOWER_FACTOR * majority_seconds):
+            return None
+        return Outpaced(own_seconds, majority_seconds, [peer for _, peer in fastest])
 
     def _followers(self) -> Iterable[tuple[float, str]]:
-        """Each connected voter that was timed, after the longest time that it took to answer."""
+        """Yield (longest time to acknowledge, id) for each connected voter that was timed."""
         engine, now = self._engine, self._engine.clock()
         for peer in engine.connected_voters():
             if peer in self._answers:
@@ -144,7 +153,3 @@ class DiskSpeed:
         self._writes.clear()
         self._answers.clear()
         self._awaited.clear()
-
-
-def _is_much_slower(own_seconds: float, majority_seconds: float) -> bool:
-    return own_seconds >= max(SLOW_SECONDS, SLOWER_FACTOR * majority_seconds)

@@ -66,7 +66,7 @@ class DriverHooks(Protocol):
         """See `EngineHooks`."""
 
     def peer_reached(self) -> None:
-        """The first frame of a new connection has arrived, so its peer too uses that connection."""
+        """The first frame has arrived on a new connection, so the peer uses the connection too."""
 
     def peer_disconnected(self, peer: str) -> None:
         """The connection to *peer* broke; messages in flight are lost."""
@@ -95,8 +95,8 @@ class Seen(NamedTuple):
 class Driver:
     """Runs one member's Raft engine, and manages its log, connections and timers."""
 
-    _has_put_off = False  # Whether the last turn has left the applying to the next.
-    _asked_at = -math.inf  # When this node last sent a request to another.
+    _has_put_off = False  # Whether the last `turn` left committed entries for the next to apply.
+    _asked_at = -math.inf  # When this node last sent a request to another node.
     _postponed: Callable[[], None] | None = None  # See `postpones`.
 
     def __init__(
@@ -118,7 +118,8 @@ class Driver:
         wall_ms: Callable[[], int],
     ) -> None:
         self._loop = asyncio.get_running_loop()
-        self._log, self._log_thread = log, log_thread
+        self._log = log
+        self._log_thread = log_thread
         self._hooks = hooks
         self._timing = timing
         self._outbox: Outbox = []
@@ -191,7 +192,7 @@ class Driver:
             self._scheduled = self._loop.call_soon(self.turn)
 
     def postpones(self, append: Callable[[], None]) -> bool:
-        """If the log is being written, return True, and call *append* when that has ended.
+        """If the log is being written, return True, and call *append* when the write has ended.
 
         No entry could be written or sent before then, so all commands until then can share one.
         """
@@ -239,7 +240,8 @@ class Driver:
         if connection is None:
             return False
         frame = pack_frame(channel, content)
-        (connection.write_urgent if is_urgent else connection.write)(frame)
+        write = connection.write_urgent if is_urgent else connection.write
+        write(frame)
         if channel is Channel.SNAPSHOT:
             connection.copied_bytes += len(frame)
         elif channel is Channel.REPLICA:
@@ -306,9 +308,9 @@ class Driver:
             connection.write_urgent(pack_frame(Channel.RAFT, [message]))
         else:
             self._outbox.append((connection, message))
-            for entry in message.get("entries", ()):
+            for command, _, _ in message.get("entries", ()):
                 size = self._outbox_bytes.get(connection, 0)
-                self._outbox_bytes[connection] = size + len(entry[0])
+                self._outbox_bytes[connection] = size + len(command)
 
     def is_congested(self, peer: str) -> bool:
         connection = self.mesh.connections.get(peer)
@@ -411,10 +413,10 @@ class Driver:
             self.fail(error)
 
     def _serves_nobody(self) -> bool:
-        """Whether this follower can leave committed entries to its next turn.
+        """Whether no client waits on this follower, so that it may apply entries one turn later.
 
-        While it applied them, the log thread would wait for the GIL, and the leader for that
-        thread. After the write, it applies them while the leader answers its client.
+        Applying holds the GIL, which would delay the log thread's write and thus the leader's
+        commit. After the write, the follower applies the entries while the leader replies.
         """
         return not self.engine.is_watched and self._loop.time() > self._asked_at + CLIENTS_SECONDS
 
@@ -424,7 +426,7 @@ class Driver:
             at = due_at + _TIMER_RESOLUTION_SECONDS
             self._batch_timer = self._loop.call_at(at, self._on_batch_timer)
         elif self._batch_timer is not None and due_at == math.inf:
-            self._batch_timer.cancel()  # Waking up for nothing would cost much more.
+            self._batch_timer.cancel()  # Cancelling is much cheaper than a needless wake-up.
             self._batch_timer = None
 
     def _on_batch_timer(self) -> None:
@@ -450,8 +452,8 @@ class Driver:
         self.disk_speed.writing()
         generation = self._log.seal()
         if generation.is_plain and self.engine.may_send_ahead:
-            self._send_now([each for each in outbox if each[1]["type"] in AHEAD])
-            outbox = [each for each in outbox if each[1]["type"] not in AHEAD]
+            self._send_now([(to, message) for to, message in outbox if message["type"] in AHEAD])
+            outbox = [(to, message) for to, message in outbox if message["type"] not in AHEAD]
             reach("driver.after_delivery_ahead")
         write = partial(self._log.write, generation)
         run_on(self._log_thread, write, partial(self._written, generation, outbox))
@@ -501,8 +503,8 @@ def _seen(connection: PeerConnection) -> Seen:
 def _deliver(outbox: Outbox) -> None:
     """Send the messages of each connection as one frame, in order.
 
-    Large entries get a frame of their own, so that they have the same place in it if they must be
-    sent again (`remains.py`).
+    Large entries get a frame of their own. If they must be resent, they then have the same offset
+    in the new frame, so that the peer can reuse the bytes that it has (`transport/remains.py`).
     """
     by_connection: dict[PeerConnection, list[Message]] = {}
     for connection, message in outbox:
@@ -518,6 +520,6 @@ def _deliver(outbox: Outbox) -> None:
 def _entry_bytes(messages: list[Message]) -> int:
     size = 0
     for message in messages:
-        for entry in message.get("entries", ()):
-            size += len(entry[0])
+        for command, _, _ in message.get("entries", ()):
+            size += len(command)
     return size

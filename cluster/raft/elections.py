@@ -24,13 +24,12 @@ class Elector(DiskComparison):
         # leadership to others.
         self.unfit: set[str] = set()
         self._is_log_needed = False  # Whether a candidate lacks entries that this node has.
-        self._votes: set[str] = set()
-        self._grants: set[str] = set()
+        self._votes: set[str] = set()  # The members that voted for this node in its election.
+        self._grants: set[str] = set()  # The members that granted the current pre-vote.
         self._prevote_term = 0  # The term of the current pre-vote; 0 if there is none.
         # Unanswered pre-vote requests, and when they were received: see `_reconsider`.
         self._withheld: dict[str, tuple[float, Message]] = {}
-        # Whether this node is campaigning because of a leadership transfer.
-        self._is_forced = False
+        self._is_forced = False  # Whether this node campaigns because of a leadership transfer.
         self._transfer_to: str | None = None
         self._transfer_until = 0.0
         self._leader_heard_at = float("-inf")
@@ -142,7 +141,7 @@ class Elector(DiskComparison):
         self.forget_leader()
         if not self.is_member or self.is_behind_itself:
             return
-        # A node that is out of service leads only to pass on entries without which no other could.
+        # A node that is out of service campaigns only if other candidates lack its entries.
         if self.is_out and not self._is_log_needed:
             return
         self._prevote_term = self.term + 1
@@ -191,7 +190,7 @@ class Elector(DiskComparison):
         mine, theirs = self.standing, _end_in(message)
         if theirs < mine:
             self._is_log_needed = True
-            # A lagging follower has had its turn, so the next member need not wait for it.
+            # The peer cannot win. If this node is next in the staggered order, it starts at once.
             if self._is_leader_gone and self.election_deadline <= self.clock() + _TURN_SECONDS:
                 self.look_for_leader_at(self.clock())
             return

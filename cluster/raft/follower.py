@@ -15,18 +15,17 @@ from quorate.cluster.raft.elections import Elector
 from quorate.cluster.raft.interfaces import EngineSettings, Message
 from quorate.cluster.raft.membership import Configuration
 
-WANTED_HEARTBEATS = 10  # For how many heartbeat intervals `want_entries` holds.
+WANTED_HEARTBEATS = 10  # How many heartbeat intervals a call of `want_entries` stays in effect.
 
 
 class Follower(Elector):
     """The part of the engine that follows a leader."""
 
     def __init__(self, settings: EngineSettings) -> None:
-        self._keep_tail = False
-        # A pair (term, index). Up to `index`, this log is known to match the log of the leader of
-        # `term`.
+        self._keep_tail = False  # Whether `truncate` must ignore the append that is in progress.
+        # (term, index): this log is known to match the log of that term's leader up to the index.
         self._matched = (0, 0)
-        self._conflict_term = 0  # The newest term whose leader has another entry than this log.
+        self._conflict_term = 0  # The newest term whose leader's log has conflicted with this log.
         self._wanted_until = -math.inf
         super().__init__(settings)
 
@@ -36,7 +35,7 @@ class Follower(Elector):
         return self.clock() < self._wanted_until
 
     def want_entries(self) -> None:
-        """Somebody watches this node's state, so entries must not wait for the next heartbeat."""
+        """Ask the leader not to delay entries until a heartbeat, because a client is watching."""
         now = self.clock()
         if now >= self._wanted_until and self.leader is not None and not self.is_leader:
             self.dispatch(self.leader, {"type": "entries_wanted"}, is_urgent=True)
@@ -86,7 +85,7 @@ class Follower(Elector):
         """Stop if the leader's log differs from entries that this node's state may contain.
 
         Raises:
-            BrokenPromise: it does.
+            BrokenPromise: the leader's log contradicts a committed entry.
         """
         if message["prevLogIdx"] > self.commit_index:
             return
@@ -95,8 +94,13 @@ class Follower(Elector):
         count = min(len(entries), self.commit_index - message["prevLogIdx"])
         index = message["prevLogIdx"] + count
         term = entries[count - 1][2] if count else message["prevLogTerm"]
-        # Of an entry that is only in the snapshot, only the highest possible term is known.
-        if term > log[0][2] if index < log.first_index else term != log.term_at(index):
+        if index < log.first_index:
+            # The entry is only in the snapshot, so its term is at most that of the first entry.
+            _, _, first_term = log[0]
+            is_contradicted = term > first_term
+        else:
+            is_contradicted = term != log.term_at(index)
+        if is_contradicted:
             raise BrokenPromise(
                 f"ACKNOWLEDGED TASKS ARE LOST: the leader of term {message['term']} contradicts "
                 f"entry {index}, but entries up to {self.commit_index} are committed. This node's "
@@ -144,7 +148,8 @@ class Follower(Elector):
         for _, index, term in entries:
             if log.term_at(index) != term:
                 break
-            known, previous, previous_term = known + 1, index, term
+            known += 1
+            previous, previous_term = index, term
         message["entries"] = new = entries[known:]
         message["prevLogIdx"], message["prevLogTerm"] = previous, previous_term
         message["commit_index"] = min(message["commit_index"], matched)
@@ -163,7 +168,7 @@ class Follower(Elector):
         return False
 
     def _rule_committed(self, _peer: str, message: Message) -> bool:
-        """Process a commit index that the leader sent ahead of its next append. Sends no answer.
+        """Process a commit index that the leader sent without entries. Sends no reply.
 
         Commits only entries that are known to match the leader's log.
         """
@@ -185,7 +190,7 @@ class Follower(Elector):
             self.log.deleteEntriesFrom(index - self.log.first_index)
 
     def answer(self, peer: str, next_index: int | None) -> None:
-        """Answer an append.
+        """Reply to an append.
 
         If the logs conflict, ask for all entries after this node's commit index (defect D11). If
         this log may only be shorter, ask for those after its end: after a restart, the commit index

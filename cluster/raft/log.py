@@ -8,7 +8,7 @@ The state machine already holds the data of applied entries. To save memory, the
 *evicts* the commands of older applied entries, and reads them from the disk if they are needed
 again.
 
-The camel-case methods implement the journal interface of pysyncobj.
+An entry is a tuple (command, index, term). The camel-case methods implement pysyncobj's journal.
 """
 
 from __future__ import annotations
@@ -259,7 +259,7 @@ class Log:
                 self._segment_ends[name] = min(end, index - 1)
 
     def _pin_from(self, index: int) -> None:
-        """Never evict the entries from *index* on that the log has now."""
+        """Keep the log's current entries from *index* on from ever being evicted."""
         while self._evictable and self._evictable[-1][2] >= index:
             self._evictable_bytes -= self._evictable.pop()[0].size
 

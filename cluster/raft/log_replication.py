@@ -1,4 +1,4 @@
-"""What a leader sends (entries, commit indexes, heartbeats), and how it counts the answers.
+"""What a leader sends (entries, commit indexes, heartbeats), and how it counts the replies.
 
 The leader limits how many unacknowledged entries it sends to a follower, and a delayed message
 cannot undo an acknowledgement from the same term (defects D2, D13 and D19 in `raft.md`).
@@ -46,8 +46,8 @@ class Replicator(Follower):
     def __init__(self, settings: EngineSettings) -> None:
         self.round = 0  # The newest heartbeat round of this leader, for `ReadIndex`.
         self.next_batch_at = math.inf  # When the next delayed batch must be sent.
-        # The oldest uncommitted entry, and since when it has been the oldest.
-        self._awaited = (0, 0.0)
+        self._awaited_index = 0  # The oldest uncommitted entry.
+        self._awaited_since = 0.0  # Since when that entry has been the oldest.
         super().__init__(settings)
 
     def peer_connected(self, peer: str, incarnation: str) -> None:
@@ -147,13 +147,13 @@ class Replicator(Follower):
     def _replicate_news(self) -> None:
         """Send each follower its missing entries. Up-to-date followers get the new commit index."""
         now = self.clock()
-        if self._awaited[0] != self.commit_index + 1 <= self.log.last_index:
-            self._awaited = (self.commit_index + 1, now)
+        uncommitted = self.commit_index + 1
+        if uncommitted != self._awaited_index and uncommitted <= self.log.last_index:
+            self._awaited_index, self._awaited_since = uncommitted, now
         for peer, progress in self._roster.items():
             lacks_entries = self._lacks_entries(peer, progress)
-            if not (
-                lacks_entries or (progress.is_linked and progress.sent_commit < self.commit_index)
-            ):
+            lacks_commit = progress.is_linked and progress.sent_commit < self.commit_index
+            if not (lacks_entries or lacks_commit):
                 continue
             due_at = self._batch_due_at(progress)
             if progress.has_clients_until < now < due_at:
@@ -170,13 +170,14 @@ class Replicator(Follower):
 
     def _batch_due_at(self, progress: PeerProgress) -> float:
         """When a follower without clients gets what it lacks, unless a heartbeat comes first."""
-        due_at, last_index = progress.sent_at + BATCH_SECONDS, self.log.last_index
+        due_at = progress.sent_at + BATCH_SECONDS
+        last_index = self.log.last_index
         held_index = min(progress.sent_commit, progress.next_index)
         if not progress.may_lag or last_index - held_index >= LAG_ENTRIES:
             return due_at
         if self.commit_index == last_index:
             return math.inf
-        stalled_at = self._awaited[1] + BATCH_SECONDS  # The fastest followers have not answered.
+        stalled_at = self._awaited_since + BATCH_SECONDS  # The fastest followers are late by then.
         return max(due_at, min(stalled_at, progress.sent_at + RACE_SECONDS))
 
     def _is_needed(self, progress: PeerProgress) -> bool:
@@ -226,10 +227,8 @@ class Replicator(Follower):
         self.dispatch(peer, message, is_urgent=True)
 
     def _announce_commit(self, peer: str) -> None:
-        """Tell *peer* the commit index."""
-        self.dispatch(
-            peer, {"type": "committed", "term": self.term, "commit_index": self.commit_index}
-        )
+        message = {"type": "committed", "term": self.term, "commit_index": self.commit_index}
+        self.dispatch(peer, message)
 
     def _lacks_entries(self, peer: str, progress: PeerProgress) -> bool:
         """Whether *peer* lacks entries and flow control allows sending it some now."""
@@ -294,7 +293,7 @@ class Replicator(Follower):
         )
 
     def _rule_entries_wanted(self, peer: str, _message: Message) -> bool:
-        self.note_clients(peer)  # Until the next acknowledgement, which lacks `may_lag`.
+        self.note_clients(peer)  # Covers the time until an acknowledgement without `may_lag`.
         self._roster[peer].may_lag = False
         return False
 

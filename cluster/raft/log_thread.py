@@ -87,8 +87,9 @@ class LogThread(Executor):
 
     def _serve(self, waking: RawIOBase) -> None:
         while (job := self._jobs.get()) is not None:
-            self._finished.append((job[1], _error_of(job[0])))
-            del job  # Free the job's data before the thread waits for the next job.
+            work, done = job
+            self._finished.append((done, _error_of(work)))
+            del job, work, done  # Free the job's data before the thread waits for the next job.
             waking.write(b"!")
         waking.close()
 

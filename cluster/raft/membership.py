@@ -49,9 +49,7 @@ class Configuration(NamedTuple):
     """The members, sorted by id."""
 
     stage: Stage
-    # Empty until the cluster forms. A cluster that was restored from a backup has an id from the
-    # start.
-    cluster_id: str
+    cluster_id: str  # Empty until the cluster forms, unless it was restored from a backup.
     members: tuple[Member, ...]
 
     @property
@@ -122,12 +120,12 @@ def unpack(command: bytes) -> Configuration:
 
 def unformed(addresses: Mapping[str, str]) -> Configuration:
     """The initial configuration from the command line, used until all members have connected."""
-    members: Iterable[Member] = (Member(id_, raft, "") for id_, raft in sorted(addresses.items()))
-    return Configuration(Stage.UNFORMED, "", tuple(members))
+    members = tuple(Member(id_, raft, "") for id_, raft in sorted(addresses.items()))
+    return Configuration(Stage.UNFORMED, "", members)
 
 
 def majority_is_lost(new_disks: Iterable[str]) -> str:
-    """Explain why there will be no leader, although the members run."""
+    """The message that explains why no leader can be elected, although the members are running."""
     return (
         f"a majority is lost, because these members have new, empty disks: {', '.join(new_disks)}"
     )

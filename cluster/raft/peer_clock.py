@@ -23,14 +23,14 @@ class Bounds(NamedTuple):
 
 
 class Measured(NamedTuple):
-    """The cluster's wall time, and the sleep of hosts that it does not include yet."""
+    """The cluster's wall time, and how long hosts were suspended without that being counted yet."""
 
     wall_ms: int
     slept_ms: int
 
     @property
     def latest_ms(self) -> int:
-        """The wall time if all that sleep is counted."""
+        """The wall time if all of `slept_ms` is counted."""
         return self.wall_ms + self.slept_ms
 
 
@@ -42,8 +42,8 @@ class PeerClock:
         self._measured: Measured | None = None  # The measurement in that ping.
         self._sent_ms = 0  # When the peer sent its last ping, in the peer's event-loop time.
         self._came_ms = 0  # When the peer's last ping arrived, in this node's event-loop time.
-        self._came_uptime_ms = 0  # The same in this host's uptime, which includes its sleep.
-        self.delay_ms = math.inf  # The round trip, which limits how long a ping was under way.
+        self._came_uptime_ms = 0  # That time as this host's uptime, which includes suspension.
+        self.delay_ms = math.inf  # The round-trip time: an upper bound for a ping's delay.
         self.answered_ms = -1  # When this node sent the newest ping that the peer has answered.
 
     def ping(
@@ -60,11 +60,12 @@ class PeerClock:
         return wall_ms, now_ms, self._sent_ms, now_ms - self._came_ms, *(measured or ())
 
     def heard(self, ping: Any, *, now_ms: int, uptime_ms: int) -> bool:
-        """Process a ping; returns whether the peer wants an answer."""
+        """Process a ping, and return whether the peer wants a reply."""
         match ping:
             case [int(wall_ms), int(sent_ms), (int() | None) as answered_ms, int(held_ms), *rest]:
                 self._wall_ms, self._sent_ms, self._came_ms = wall_ms, sent_ms, now_ms
-                self._measured, self._came_uptime_ms = _measured_in(rest), uptime_ms
+                self._measured = _measured_in(rest)
+                self._came_uptime_ms = uptime_ms
                 if answered_ms is not None:
                     self.answered_ms = max(self.answered_ms, answered_ms)
                     self.delay_ms = max(0, now_ms - answered_ms - held_ms)
@@ -72,7 +73,7 @@ class PeerClock:
         return False
 
     def measured(self, now_ms: int, *, uptime_ms: int) -> Measured | None:
-        """What the peer's stopwatch shows now, at least; None if it has no measurement."""
+        """A lower bound for the peer's current measurement; None if the peer has sent none."""
         if self._measured is None:
             return None
         awake_ms = now_ms - self._came_ms

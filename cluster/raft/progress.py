@@ -35,21 +35,20 @@ class PeerProgress:
     def __init__(self, node: Any, next_index: int) -> None:
         self.node = node  # pysyncobj's object for this peer.
         self.incarnation = ""  # The id of the peer's disk, sent when the peer last connected.
-        self.is_linked = False
-        self.unlinked_at = -math.inf
-        self.is_counted = False  # Whether the peer is a member whose votes and answers count.
+        self.is_linked = False  # Whether there is a connection to the peer.
+        self.unlinked_at = -math.inf  # When the last connection was closed.
+        self.is_counted = False  # Whether the peer is a member whose votes and replies count.
         self.next_index = next_index  # The next entry to send.
         self.match_index = 0  # Up to this index, the peer's log is known to match the leader's.
         self.matched_at = 0.0  # When `match_index` last grew.
-        self.may_lag = False  # Whether the peer has said that nobody on it waits for entries.
+        self.may_lag = False  # Whether the peer has said that no client on it waits for entries.
         self.held_index = 0  # The highest index that the peer has acknowledged in this term.
         self.round = 0  # The newest heartbeat round that the peer has answered.
         self.sent_at = -math.inf  # When the leader last sent the peer a batch.
         self.sent_commit = 0  # The newest commit index that was sent to the peer.
         # The last entry of the snapshot from which the peer is catching up; 0 if there is none.
         self.snapshot_index = 0
-        # Until this time, the leader assumes that the peer has clients.
-        self.has_clients_until = -math.inf
+        self.has_clients_until = -math.inf  # Until then, the peer is assumed to have clients.
         self._goal = 0  # The end of the log when the current catch-up round started.
         self._goal_set_at = -math.inf
 
@@ -89,8 +88,7 @@ class Roster:
         self._active: dict[str, PeerProgress] = {}
         self._members: tuple[str, ...] = ()
         self.learners: set[str] = set()
-        # Whether the cluster is formed and the votes of all other members count.
-        self.is_complete = False
+        self.is_complete = False  # Whether the cluster is formed and all peers' votes count.
 
     def __getitem__(self, peer: str) -> PeerProgress:
         return self._all[peer]
@@ -145,7 +143,7 @@ class Roster:
             progress.next_index = progress.held_index + 1
             progress.match_index = 0
         else:
-            # Ask with an empty append. On a slow link, a large one would be rejected only late.
+            # Probe with an empty append: on a slow link, a large one takes long to be rejected.
             progress.next_index = next_index
         progress.is_linked = True
         return progress
@@ -166,7 +164,7 @@ class Roster:
             progress.forget()
 
     def fastest(self, count: int) -> list[PeerProgress]:
-        """The *count* connected members with the longest logs. In a tie, the earlier one wins."""
+        """The *count* connected members with the longest logs. Ties go to the first to reply."""
         peers = [each for each in self._active.values() if each.is_linked and each.is_counted]
         peers.sort(key=_speed_rank)
         return peers[:count]

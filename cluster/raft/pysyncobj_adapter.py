@@ -126,11 +126,11 @@ class PlainState(PrivateState):
             self._next_tick_at = -math.inf
 
     def note_answer(self, node: Node) -> None:
-        """Record the current time as the time of *node*'s last answer to this leader."""
+        """Record the current time as the time of *node*'s last reply to this leader."""
         self._SyncObj__lastResponseTime[node] = self.clock()
 
     def answered_at(self) -> list[float]:
-        """When each other member last answered, the latest first."""
+        """When each other member last replied, the latest first."""
         return sorted(self._SyncObj__lastResponseTime.values(), reverse=True)
 
 

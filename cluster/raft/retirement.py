@@ -1,7 +1,10 @@
-"""Keeps a node of a replaced cluster from serving, once it has met a node of the successor.
+"""Retires a node whose cluster was replaced, so that it does not serve outdated data.
 
-The records are the names of empty files. So they cannot be damaged, and it does not matter which
-user has made them.
+A cluster that was restored from a backup is the *successor* of the original cluster. An old node
+retires once it has met a node of the successor, and refuses to start until it is *reinstated*.
+
+Both facts are stored as the names of empty files. So they cannot be damaged, and it does not matter
+which user has created the files.
 """
 
 from __future__ import annotations
@@ -27,9 +30,10 @@ def check_not_retired(files: Files) -> None:
 
 
 def retire(storage: Storage, successor: str) -> ClusterReplaced | None:
-    """Record that this node has met *successor*. Return why it must stop, if it must.
+    """Record that this node has met *successor*. Return the error with which it must stop.
 
-    This blocks, but a node that is about to stop need not answer anything meanwhile.
+    Returns None if the node was reinstated despite *successor*. This call blocks, which is harmless
+    in a node that is about to stop.
     """
     try:
         if successor in _named(storage, REINSTATED):
@@ -65,12 +69,13 @@ def reinstate(data: Path) -> list[str]:
 
 
 def marked(cluster_id: str, files: Files) -> str:
-    """The cluster's id for a backup of *files*. That of a retired node also names the successor."""
-    return f" {_RETIRED}".join([cluster_id, *_named(files, _RETIRED)[:1]])
+    """The cluster id to store in a backup of *files*. For a retired node, append the successor."""
+    successors = _named(files, _RETIRED)
+    return f" {_RETIRED}".join([cluster_id, *successors[:1]])
 
 
 def unmarked(marked_id: str) -> tuple[str, str]:
-    """The id of a backup's cluster, and that of its successor or ""."""
+    """Split the result of `marked` into the cluster id and the successor's id, if there is one."""
     cluster_id, _, successor = marked_id.partition(f" {_RETIRED}")
     return cluster_id, successor
 

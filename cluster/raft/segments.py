@@ -10,8 +10,8 @@ is *damaged*, even if it is the last frame. Its content may have been acknowledg
 not continue without it (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage",
 FAST 2018).
 
-Segments are appended to. Overwriting a preallocated file would sync faster, but a node could not
-tell the gap that a power cut leaves from a damaged disk.
+Segments are only appended to. Overwriting a preallocated file would sync faster, but a node could
+not distinguish the gap that a power cut leaves from a damaged disk.
 """
 
 from __future__ import annotations
@@ -169,7 +169,8 @@ class Replay:
         """The body of the frame at *offset*, or None if the frame is torn."""
         body_start = offset + _FRAME_BYTES
         header = content[offset : offset + _HEADER.size]
-        if len(content) < body_start or (not any(header) and not any(content[offset:])):
+        is_only_zeros = not any(header) and not any(content[offset:])
+        if len(content) < body_start or is_only_zeros:
             return self._torn(name, offset, is_last=is_last)
         magic, body_bytes, generation, body_crc = _HEADER.unpack(header)
         (header_crc,) = _CRC.unpack(content[offset + _HEADER.size : body_start])
@@ -204,17 +205,17 @@ class Replay:
     def _replay_records(self, name: str, offset: int, body: bytes) -> None:
         for record in _records(body):
             match record:
-                case (0, int(index), int(term), bytes(command)):
+                case (0, int(index), int(term), bytes(command)):  # ENTRY
                     if self.entries and index != self.entries[-1][1] + 1:
                         last = self.entries[-1][1]
                         raise self._damaged(name, offset, f"entry {index} follows entry {last}")
                     self.entries.append((command, index, term))
-                case (1, int(from_index)):
+                case (1, int(from_index)):  # TRUNCATE
                     first = self.entries[0][1] if self.entries else from_index
                     del self.entries[max(0, from_index - first) :]
-                case (2, int(term), voted_for):
+                case (2, int(term), voted_for):  # VOTE
                     self.term, self.voted_for = term, voted_for
-                case (3, int(version), int(term), voted_for):
+                case (3, int(version), int(term), voted_for):  # SEGMENT
                     if version > VERSION:
                         raise UnsupportedVersion(
                             f"{self._storage.path(name)} has log version {version}; "

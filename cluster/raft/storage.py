@@ -124,7 +124,7 @@ class _RealFiles:
         self._path = path
 
     def names(self) -> list[str]:
-        with os.scandir(self._path) as entries:  # It needs no system call for each file.
+        with os.scandir(self._path) as entries:  # Avoids a system call for each file.
             names = [entry.name for entry in entries if entry.is_file()]
         return sorted(name for name in names if name != "lock" and not name.endswith(".tmp"))
 
@@ -165,8 +165,7 @@ class ReadOnlyDirectory(_RealFiles):
 class Directory(_RealFiles):
     """A real directory, locked against other processes while it is open.
 
-    *sync* makes appended data durable. A caller can pass a function that also measures how long it
-    takes.
+    *sync* makes appended data durable. A caller can pass a function that also times the sync.
     """
 
     def __init__(self, path: Path, *, sync: Callable[[int], None] = files.sync_data) -> None:

@@ -21,6 +21,7 @@ class MemberTracking(SyncObjAdapter):
 
     def __init__(self, settings: EngineSettings) -> None:
         self.incarnation = settings.memory.incarnation
+        # `_base` is the configuration that is in effect if the log contains none.
         self.configuration = self._base = settings.start.configuration
         self._formed_index = 0  # The entry that formed the cluster; 0 if a snapshot contains it.
         self._adopted: Entry | None = None  # The log entry that `configuration` was read from.
@@ -44,7 +45,7 @@ class MemberTracking(SyncObjAdapter):
         return [peer for peer, each in self._roster.items() if each.is_linked and each.is_counted]
 
     def has_new_disk(self, member: Member) -> bool:
-        """Whether *member* is known to run without the disk whose votes count."""
+        """Whether *member* is known to run with another disk than the configuration names."""
         is_self = member.id == self.node_id
         disk = self.incarnation if is_self else self.incarnation_of(member.id)
         return disk is not None and not self.configuration.counts(member.id, disk)
@@ -131,8 +132,8 @@ class MemberTracking(SyncObjAdapter):
 
     def configuration_at(self, index: int) -> Configuration:
         """The configuration in effect at the entry *index*."""
-        known = [entry for entry in self.log.configurations if entry[1] <= index]
-        return unpack(known[-1][0]) if known else self._base
+        earlier = [command for command, at, _ in self.log.configurations if at <= index]
+        return unpack(earlier[-1]) if earlier else self._base
 
     def _append(self, command: bytes) -> tuple[int, int]:
         assert self.is_leader, "only the leader may append entries"
@@ -150,9 +151,9 @@ class MemberTracking(SyncObjAdapter):
             {self._roster[m.id].node for m in configuration.members if m.id != self.node_id},
             {progress.node for _, progress in self._roster.items() if progress.is_linked},
         )
-        formed = (entry for entry in entries if unpack(entry[0]).stage is Stage.FORMED)
+        formed = (index for command, index, _ in entries if unpack(command).stage is Stage.FORMED)
         is_old = self._base.stage is Stage.FORMED
-        self._formed_index = 0 if is_old else next(formed, (b"", 0, 0))[1]
+        self._formed_index = 0 if is_old else next(formed, 0)
         changed = configuration != self.configuration
         self.configuration = configuration
         self._push_matches()

@@ -36,7 +36,7 @@ class Backlog:
         self._refusal: str | None = None
 
     def refuse_submissions(self, reason: str | None) -> None:
-        """Refuse all submissions with this message. None accepts them again."""
+        """Refuse all submissions with the message *reason*, or accept them again if it is None."""
         self._refusal = reason
 
     def check(self, traffic: Traffic) -> None:

@@ -1,6 +1,8 @@
-"""Proposes a command again with the rows of the archive that it needs. Its caller only waits.
+"""Reads the archived rows that a command needs, and proposes the command again with these rows.
 
-`state_machine/archive/lookups.py` has the rules.
+Applying an entry cannot read the archive. A command that may need archived tasks or keys therefore
+changes nothing, and gets the reply `NotLookedUp`. Its caller does not see that reply, and just
+waits longer. `state_machine/archive/lookups.py` has the rules.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.archive.commands import ReadRows, WithRows
 from quorate.cluster.state_machine.commands import NotLookedUp, Refusal, Refused
 
-NAMES_A_STEP = 16  # Each may need a block of its own in memory.
+NAMES_A_STEP = 16  # Each id or key may need its own archive block in memory.
 STEPS_MAX = 4  # How many commands are looked up at a time.
 ROWS_BYTES_MAX = 8 << 20  # For one command.
 
@@ -35,7 +37,7 @@ class ArchiveLookups:
         self._turns = asyncio.Semaphore(STEPS_MAX)
 
     def start(self, proposal: Proposal, committed: Committed[NotLookedUp]) -> asyncio.Task[None]:
-        """Read what *proposal* needs, and propose it again. Its time limit stays."""
+        """Read the rows that *proposal* needs, and propose it again with the same deadline."""
 
         def ended(task: asyncio.Task[None]) -> None:
             if task.cancelled():
@@ -69,12 +71,12 @@ class ArchiveLookups:
     async def _with_rows(self, proposal: Proposal, needs: NotLookedUp) -> WithRows[Any] | Refused:
         (command,) = codec.unpack_commands([proposal.packed])
         outer = command if isinstance(command, WithRows) else WithRows(command, ())
-        found, size = {each.name: each for each in outer.found}, 0
+        found = {each.name: each for each in outer.found}
+        size = 0
         for start in range(0, len(needs.names), NAMES_A_STEP):
             query = ReadRows(needs.names[start : start + NAMES_A_STEP], needs.needs_whole_rows)
-            for each in await self._reads.answer(
-                query, (proposal.deadline - self._loop.time()) / 2
-            ):
+            timeout_seconds = (proposal.deadline - self._loop.time()) / 2
+            for each in await self._reads.answer(query, timeout_seconds):
                 found[each.name] = each
                 size += sum([len(row) for _, _, row in each.rows])
             if size > ROWS_BYTES_MAX and len(needs.names) > 1:

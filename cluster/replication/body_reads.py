@@ -1,7 +1,8 @@
-"""Answers queries that need bodies from files or peers.
+"""Runs queries that need *bodies*: large values that the state keeps in files, not in memory.
 
-The state may change while bodies load. So the query is asked again after each load, and its answer
-comes from one state: the current one. A loaded body cannot be outdated, because none ever changes.
+A body is loaded from this node's disk or from a peer, and the state may change meanwhile. So the
+query runs again after each load, and its result reflects only the current state. A loaded body
+cannot be outdated, because bodies never change.
 """
 
 from __future__ import annotations
@@ -20,11 +21,11 @@ logger = logging.getLogger(__name__)
 
 A = TypeVar("A")
 
-LOADS_MAX = 10  # For one answer. Five are enough unless the state changes.
+LOADS_MAX = 10  # For one query. Five are enough unless the state changes.
 
 
 class Load(Protocol):
-    """Reads bodies from files or peers. It leaves out those that it cannot get."""
+    """Reads bodies from files or peers. The result omits the bodies that cannot be read."""
 
     async def __call__(
         self, bodies: tuple[Stored, ...], /, *, timeout_seconds: float
@@ -32,7 +33,7 @@ class Load(Protocol):
 
 
 class BodyReads:
-    """The state machine's answers, with the bodies of one node."""
+    """Runs queries on one node's state machine, and loads the bodies that they need."""
 
     def __init__(
         self,
@@ -47,10 +48,10 @@ class BodyReads:
         self.lost = lost  # The bodies that no member has.
 
     async def answer(self, query: Query[A], timeout_seconds: float) -> A:
-        """Answer *query*. This waits only for bodies, and never after the answer.
+        """Return the result of *query*. This waits only for bodies, never after the last run.
 
         Raises:
-            BodyUnavailable: the answer still needs a body that could not be loaded, or it needs
+            BodyUnavailable: the query still needs a body that could not be loaded, or it needs
                 other bodies after every load.
         """
         self._check()
@@ -60,7 +61,8 @@ class BodyReads:
             needs = error
         unread: set[Stored] = set()
         skipped: dict[Stored, bytes] = {}
-        cache, loads = self._machine.state.search_cache, 0
+        cache = self._machine.state.search_cache
+        loads = 0
         while loads < LOADS_MAX:
             additions = cache.additions
             loaded = await self._load(needs.bodies, timeout_seconds=timeout_seconds)
@@ -68,7 +70,7 @@ class BodyReads:
             failed = [each for each in needs.bodies if each not in loaded]
             unread.update(failed)
             if query.skips_lost_bodies:
-                # Without a block or a page, hundreds of tasks would seem not to exist.
+                # Skip a part of the archive only if it is lost: it may hold hundreds of tasks.
                 awaited = {each for each in needs.of_archive if each not in self.lost()}
                 skipped |= {each: b"" for each in failed if each not in awaited}
             try:
@@ -85,6 +87,7 @@ class BodyReads:
                     f"this node's disk, or from another node within {timeout_seconds:g} s",
                     needed,
                 )
-            # A search needs further blocks if another has read its blocks meanwhile.
-            loads += cache.additions == additions
+            # A load does not count if the search cache grew: a search then needs further blocks.
+            if cache.additions == additions:
+                loads += 1
         raise BodyUnavailable(f"the bodies changed {LOADS_MAX} times while they were read")

@@ -4,7 +4,8 @@ Every member proposes its own quota, and the leader removes those of former memb
 still applies while its node is down, whichever node leads.
 
 A lower quota removes tasks on all nodes, and a measurement can be low by accident, for example
-beside an old copy of the data. So a node never proposes a measured quota that would do that.
+if the disk also holds an old copy of the data. So a node never proposes a measured quota that
+would remove tasks.
 """
 
 from __future__ import annotations
@@ -30,25 +31,26 @@ from quorate.cluster.state_machine.state import State
 
 logger = logging.getLogger(__name__)
 
-# A cluster counts as empty while its tasks would fill at most one in this many bytes of the room.
+# A cluster counts as empty while its tasks fill at most 1/EMPTY_PARTS of the space for tasks.
 EMPTY_PARTS = 64
-# Measurements of equal disks differ a little. `QuorateNodeTooSmall` has the same tolerance.
+# Measurements of equal disks differ a little. The alert `QuorateNodeTooSmall` tolerates the same.
 _TOLERATED_SHARE = 0.95
 
 
 def harmless_quota(state: State, node: str, measured: int) -> int:
     """The quota that *node* may propose: *measured*, or more if that could remove tasks."""
-    quotas, used = state.disk.quotas, disk_quota.used(state)
+    quotas = state.disk.quotas
+    used = disk_quota.used(state)
     if node not in quotas and used <= capacity_of(measured) // EMPTY_PARTS:
         return measured
     if quotas:
         return max(measured, min(quotas.values()))
-    # A restored or upgraded cluster has tasks, but no quota. They fill three quarters of this one.
+    # A restored or upgraded cluster has tasks but no quota. Pick one whose space they fill to 3/4.
     return max(measured, 2 * used + min(RESERVED_BYTES, 2 * used))
 
 
 class DiskQuotas:
-    """Proposes one correction at a time, until the state is right."""
+    """Proposes one correction at a time, until the state has the members' current quotas."""
 
     def __init__(
         self, driver: Driver, machine: StateMachine, proposals: Proposals, settings: ReplicaSettings
@@ -92,7 +94,7 @@ class DiskQuotas:
     def _propose(self, command: Command[Any], then: Callable[[], None] = lambda: None) -> None:
         def ended(proposal: asyncio.Future[Any]) -> None:
             self._is_proposing = False
-            if proposal.exception() is None:  # After a failure, the next look starts again.
+            if proposal.exception() is None:  # After a failure, the next `look` starts again.
                 then()
 
         if self._engine.leader is None:

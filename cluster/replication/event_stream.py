@@ -42,7 +42,7 @@ class Subscriber(Protocol):
 
     @property
     def has_waiters(self) -> bool:
-        """Whether anybody would notice if events came late."""
+        """Whether a client is waiting for events, and so would notice a delay."""
 
     def dispatch(self, *events: Event) -> None:
         """Handle the next events."""
@@ -85,7 +85,7 @@ class Watch:
         self.is_closed = False
         self._opened_at = history.newest
         found = history.find(after)
-        # Only the state's own events have lost what an erasure has removed.
+        # An erasure removes data only from the state's events, so `history` may still have it.
         if found is None or after.index < machine.state.of(Operations).erase_before - 1:
             self._catch_up()
         else:
@@ -140,7 +140,7 @@ class Watch:
         """Load the next group of events from the history. Return False if there is none yet.
 
         Raises:
-            EventsLost: they are no longer kept.
+            EventsLost: the next events are no longer kept.
         """
         while not self._events and self._next != self._history.end:
             if self._next < self._history.first:

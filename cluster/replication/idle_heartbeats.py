@@ -1,9 +1,11 @@
 """Lets the heartbeats of idle workers share log entries.
 
 Each entry costs every node a sync and a round of messages, and heartbeats seldom arrive together.
-So a node passes the *routine* ones on in rounds, a few times a second. They still go through the
-log before they are answered. An answer therefore promises what it always does, a new leader knows
-all that the old one knew, and the other nodes need not know of rounds.
+So a node collects *routine* heartbeats and proposes them in rounds, a few times a second. A
+heartbeat is routine if it arrives on time and only extends the session of a worker without leases.
+
+These heartbeats still go through the log before the worker gets its reply. So the reply has the
+usual guarantee, a new leader knows all that the old one knew, and rounds stay local to this node.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import WHOLE_LEASES_FROM
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat
 
-ROUNDS_PER_INTERVAL = 20  # Of the workers' heartbeats.
+ROUNDS_PER_INTERVAL = 20  # The number of rounds in one heartbeat interval of the workers.
 ROUND_SECONDS_MAX = 0.25
 
 
@@ -32,7 +34,7 @@ class IdleHeartbeats:
         self._round: asyncio.Event | None = None  # None if no heartbeat waits.
 
     async def wait_for_round(self, heartbeat: Heartbeat) -> Heartbeat:
-        """Return the command to propose: at once, or for a routine heartbeat in the next round."""
+        """Return the command to propose. If *heartbeat* is routine, wait for the next round."""
         if not self._is_routine(heartbeat):
             return heartbeat
         if self._round is None:
@@ -60,7 +62,7 @@ class IdleHeartbeats:
         return self._is_punctual(worker) and not self._has_news(worker, heartbeat)
 
     def _is_punctual(self, worker: Worker) -> bool:
-        """A late heartbeat has no time to lose. A worker that sends one early may wait for it."""
+        """Whether the heartbeat is on time. A late one is urgent; an early one may be awaited."""
         state = self._machine.state
         now_ms = self._view.cluster_now_ms() + 1000 * self._view.staleness_seconds()
         silence_ms = now_ms - (worker.deadline_ms - state.lease_ms)

@@ -1,7 +1,8 @@
-"""Lets a write wait for the node's next one, so that both share a log entry and its syncs.
+"""Delays a write until the node's next write, so that both share a log entry and its syncs.
 
-A write waits only while submissions arrive in quick succession. The next one may in turn wait for
-this write, so the node stops lingering for a while if too many waits are in vain.
+A write *lingers* only while submissions arrive in quick succession. But the next submission may
+depend on the delayed write, so the wait can time out. Each shared entry earns one credit, and each
+timeout costs `MISS_COST`. When the credit runs out, the node stops lingering for `PAUSE_SECONDS`.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from collections.abc import Callable
 
 LINGER_SECONDS = 0.01
 PAUSE_SECONDS = 1.0
-MISS_COST = 10  # This many shared entries pay for one wait in vain.
+MISS_COST = 10  # This many shared entries make up for one wait that timed out.
 CREDIT_MAX = 50
 
 
@@ -43,19 +44,21 @@ class Lingering:
         self._submitted_at = now
 
     def hurry(self) -> None:
-        """Dispatch now, because somebody may have begun to wait for one of the writes."""
+        """Dispatch now, because a client may now be waiting for one of the delayed writes."""
         if self._timer is not None:
             self._dispatch()
 
     def dispatched(self) -> None:
-        """Note that the waiting writes are on their way."""
+        """Note that the delayed writes were sent."""
         if self._timer is not None:
             self._timer.cancel()
-            self._timer, self._credit = None, min(self._credit + 1, CREDIT_MAX)
+            self._timer = None
+            self._credit = min(self._credit + 1, CREDIT_MAX)
 
     def _miss(self) -> None:
         self._timer = None
         self._credit -= MISS_COST
         if self._credit < 0:
-            self._credit, self._paused_until = 0, self._loop.time() + PAUSE_SECONDS
+            self._credit = 0
+            self._paused_until = self._loop.time() + PAUSE_SECONDS
         self._dispatch()

@@ -27,7 +27,7 @@ from quorate.cluster.replication.upgrade import Upgrade
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.transport.mesh import split_address
 
-# How long one request waits for a new node, and how long that node then waits for the next one.
+# How long a request waits for a new node, and how long the node may then wait for another request.
 CATCH_UP_SECONDS = 60.0
 HAND_OVER_SECONDS = 2.0
 
@@ -48,7 +48,7 @@ class MembershipChanges:
         self._upgrade = upgrade
         self._engine = driver.engine
         self._loop = asyncio.get_running_loop()
-        self._moved = asyncio.Event()
+        self._moved = asyncio.Event()  # Makes `_until` check its condition again.
         self._is_busy = False
         self.newcomer = Newcomer(driver)
         self._requests = 0
@@ -112,15 +112,15 @@ class MembershipChanges:
     def continue_without(self, node_id: str) -> None:
         """See `Replica.continue_without`. Unlike the other changes, this needs no leader."""
         disks, members = self._driver.disks, self._engine.configuration.members
-        known = {each for member in members for each in (member.id, *disks.waits_for(member.id))}
-        if node_id not in known:
+        awaited = {peer for member in members for peer in disks.waits_for(member.id)}
+        if self._engine.configuration.member(node_id) is None and node_id not in awaited:
             raise MemberUnknown(f"{node_id} is not a member")
         if node_id == self._engine.node_id or node_id in self._driver.mesh.connections:
             raise ChangeRefused(f"{node_id} is running, so its tasks need not be given up")
         disks.continue_without(node_id)
 
     def message(self, peer: str, content: list[Any]) -> None:
-        """Process a request or an answer from *peer*.
+        """Process a request or a reply from *peer*.
 
         Raises:
             WireError: it is invalid.
@@ -129,16 +129,16 @@ class MembershipChanges:
             case ["steer", int(request), str(what), list(arguments)]:
                 self._run(self._answer(peer, request, what, arguments))
             case ["steered", int(request), "done", str()]:
-                if (asked := self._asked.get(request)) and not asked[1].done():
-                    asked[1].set_result(None)
+                if (future := self._pending_future(request)) is not None:
+                    future.set_result(None)
             case ["steered", int(request), str(kind), str(problem)] if kind in _KINDS:
-                if (asked := self._asked.get(request)) and not asked[1].done():
-                    asked[1].set_exception(_KINDS[kind](problem))
+                if (future := self._pending_future(request)) is not None:
+                    future.set_exception(_KINDS[kind](problem))
             case _:
                 raise WireError(f"invalid membership request: {content!r:.80}")
 
     def peer_disconnected(self, peer: str) -> None:
-        """Fail the pending requests to *peer*, because their answers can no longer arrive."""
+        """Fail the pending requests to *peer*, because their replies can no longer arrive."""
         for leader, future in self._asked.values():
             if leader == peer and not future.done():
                 lost = f"the connection to the leader {peer} broke before it answered"
@@ -185,15 +185,14 @@ class MembershipChanges:
             self.newcomer.dismiss_after(CATCH_UP_SECONDS if engine.is_leader else 0)
             raise
         self.newcomer.dismiss()
-        incarnation = engine.incarnation_of(node_id) or ""
-        member = Member(node_id, address, incarnation)
+        member = Member(node_id, address, incarnation=engine.incarnation_of(node_id) or "")
         await self._change(lambda now: now.with_member(member))
 
     async def _until_caught_up(self, node_id: str, address: str) -> None:
         """Wait for the new node, or until this node no longer leads.
 
         Raises:
-            ChangeRefused: it was removed, has made no progress, or needs another request.
+            ChangeRefused: the new node was removed, has made no progress, or needs another request.
         """
         engine, newcomer = self._engine, self.newcomer
         before = newcomer.progress()
@@ -290,7 +289,11 @@ class MembershipChanges:
         if engine.log.term_at(index) != term or engine.certain_index < index:
             raise OutcomeUnknown("the leader changed before the change was committed")
 
-    # These methods exchange requests and answers between nodes.
+    # These methods exchange requests and replies between nodes.
+
+    def _pending_future(self, request: int) -> asyncio.Future[None] | None:
+        _, future = self._asked.get(request, (None, None))
+        return None if future is None or future.done() else future
 
     def _leader(self) -> str | None:
         """The leader's id; None if this node leads or is not connected to the leader."""

@@ -1,7 +1,8 @@
 """The node that the leader is about to add, while it catches up without a vote.
 
-Copying may take any time, but no request waits that long. So the node goes on copying between two
-requests. It becomes a member only while one waits, so a request that was refused has added nothing.
+Copying the cluster's data may take longer than a request can wait. So the new node keeps copying
+between two requests to add it. It becomes a member only while such a request is waiting, so a
+refused request has added no member.
 """
 
 from __future__ import annotations
@@ -11,19 +12,19 @@ from typing import NamedTuple
 
 from quorate.cluster.raft.driver import Driver
 
-_PROGRESS_BYTES = 4_096  # Less than this is chatter, and no part of a snapshot or of a body.
+_PROGRESS_BYTES = 4_096  # Fewer bytes are only control messages, not snapshot or body data.
 
 
 class Joining(NamedTuple):
-    """How far a new node has come."""
+    """The progress of a node that is catching up."""
 
     id: str
-    copied_bytes: int  # Of snapshots and bodies, since it connected.
+    copied_bytes: int  # Bytes of snapshots and bodies that were sent on the current connection.
     match_index: int
 
 
 class Newcomer:
-    """At most one node that catches up. Only the leader has one."""
+    """Tracks the node that is catching up. There is at most one, and only on the leader."""
 
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
@@ -32,7 +33,7 @@ class Newcomer:
         self._timer: asyncio.TimerHandle | None = None
 
     def admit(self, node_id: str, address: str) -> None:
-        """Let this node catch up, in place of any other. If it does so already, it goes on."""
+        """Let *node_id* start or continue to catch up. It replaces any other new node."""
         self._cancel_timer()
         if (node_id, address) != (self.id, self._address):
             self.dismiss()
@@ -52,7 +53,7 @@ class Newcomer:
             self._timer = asyncio.get_running_loop().call_later(seconds, self.dismiss)
 
     def progress(self) -> Joining | None:
-        """How far the node has come; None if there is none, or if this node no longer leads."""
+        """The new node's progress; None if there is no new node, or this node no longer leads."""
         if self.id is None or not self._driver.engine.is_leader:
             return None
         connection = self._driver.mesh.connections.get(self.id)
@@ -64,7 +65,7 @@ class Newcomer:
         now = self.progress()
         if now is None or before is None:
             return False
-        is_reconnected = now.copied_bytes < before.copied_bytes  # It then counts from zero.
+        is_reconnected = now.copied_bytes < before.copied_bytes  # The count restarts at zero.
         copied_bytes = now.copied_bytes - (0 if is_reconnected else before.copied_bytes)
         return copied_bytes >= _PROGRESS_BYTES or now.match_index > before.match_index
 

@@ -1,7 +1,11 @@
-"""Passes the leadership to a member with a higher priority, once that member has been steady.
+"""Transfers leadership to a member with a higher priority, once that member has been steady.
 
-Priorities play no part in elections, so a preferred node that is down delays nothing. Each node
-counts how often the others have lost the leadership, and as the leader waits longer for those.
+Priorities play no part in elections, so a preferred node that is down delays nothing. A node with a
+priority announces it in regular *offers*. It is *fit* if it could win an election and keep the
+leadership, and *steady* once it has been fit for a while.
+
+Each node counts the others' *setbacks*: lost leaderships and failed transfers. The more setbacks a
+member has had, the longer the leader waits before it transfers leadership to that member.
 """
 
 from __future__ import annotations
@@ -19,8 +23,9 @@ logger = logging.getLogger(__name__)
 PRIORITY_MAX = 100
 PRIORITY_VERSION = 6  # Nodes that support this state machine version understand an offer.
 STEADY_SECONDS = 10.0  # How long a member must have been fit, if it has had at most one setback.
-SETBACK_FACTOR = 4  # Each further setback makes that this much longer.
+SETBACK_FACTOR = 4  # Each further setback multiplies `STEADY_SECONDS` by this factor.
 SETBACK_SECONDS = 3_600.0  # How long a setback counts.
+_SETBACK_EXPONENT_MAX = 10
 _LOOK_SECONDS = 1.0
 _OFFER_SECONDS = 1.5  # After this long without its next offer, a member is not fit.
 
@@ -35,7 +40,7 @@ class _Offer(NamedTuple):
 
 
 class Priorities:
-    """The members' priorities. While all are 0, it sends nothing."""
+    """Tracks the members' priorities. No messages are sent while all priorities are 0."""
 
     def __init__(self, driver: Driver, clock: MajorityClock, priority: int) -> None:
         self._driver = driver
@@ -45,9 +50,9 @@ class Priorities:
         self._loop = asyncio.get_running_loop()
         self._offers: dict[str, _Offer] = {}
         self._fit_since: dict[str, float] = {}  # Only while this node leads.
-        self._setbacks: list[tuple[str, float]] = []  # Lost leaderships, and failed transfers.
-        self._latest: str | None = None  # The latest leader, or the heir of this node's transfer.
-        self._goal = 0  # The end of the log at the last look.
+        self._setbacks: list[tuple[str, float]] = []  # The member and the time of each setback.
+        self._latest: str | None = None  # The latest leader, or the target of this node's transfer.
+        self._goal = 0  # The end of the log at the last check. A fit member has reached it.
         self._looks_next = 0.0
 
     def of(self, node_id: str) -> int | None:
@@ -80,7 +85,7 @@ class Priorities:
             self._succeed(self._engine.leader)
 
     def look(self, *, may_transfer: bool) -> None:
-        """Called often, on all nodes."""
+        """Send this node's offer, and as the leader start a transfer if it is due. Called often."""
         now = self._loop.time()
         if now < self._looks_next or not (self._own or self._offers):
             return
@@ -124,12 +129,13 @@ class Priorities:
     def _patience(self, peer: str) -> float:
         since = self._loop.time() - SETBACK_SECONDS
         count = sum(node_id == peer and at > since for node_id, at in self._setbacks)
-        return float(STEADY_SECONDS * SETBACK_FACTOR ** min(max(count - 1, 0), 10))
+        exponent = min(max(count - 1, 0), _SETBACK_EXPONENT_MAX)
+        return float(STEADY_SECONDS * SETBACK_FACTOR**exponent)
 
     def _succeed(self, node_id: str) -> None:
         if self._latest not in (None, node_id):
             now = self._loop.time()
-            recent = [each for each in self._setbacks if each[1] > now - SETBACK_SECONDS]
+            recent = [(peer, at) for peer, at in self._setbacks if at > now - SETBACK_SECONDS]
             self._setbacks = [*recent, (str(self._latest), now)]
         self._latest = node_id
 

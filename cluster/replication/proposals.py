@@ -5,7 +5,7 @@ The leader may be this node. On the leader, `sequencer.py` processes the command
 Commands are sent in batches (`SentBatch`). A batch has the commands that a node proposes in one
 iteration of its event loop, and has a number that is unique on that node. The whole batch goes into
 a single log entry, so it is committed atomically. The entry records the node and the batch number,
-so the node learns the outcome from the log and needs no answer from the leader.
+so the node learns the outcome from the log and needs no reply from the leader.
 
 After most failures, a batch can safely be sent again, for two reasons. First, a leader accepts a
 batch only in the term for which it was sent, and terms in the log never decrease. So once a node
@@ -17,8 +17,8 @@ duplicate.
 A batch contains either only submissions or only other commands, so that an overloaded leader can
 refuse the submissions and accept the rest. Submissions are sent last.
 
-While a slow link carries a large command, the time limits wait, and the heartbeats of workers
-overtake it. Their batches have their own origin, so the leader sees each origin in order.
+While a slow link carries a large command, deadlines are extended, and workers' heartbeats overtake
+the command. Their batches use a separate origin, so the leader still sees each origin in order.
 """
 
 from __future__ import annotations
@@ -46,9 +46,9 @@ BATCH_BYTES_MAX: Final = 1024 * 1024
 # How long to wait before resending refused commands, to give a new leader time to get ready.
 _REFUSED_SECONDS: Final = 0.05
 _EXPIRY_SECONDS: Final = 0.1  # Seconds between two checks for proposals that have timed out.
-SLOW_SECONDS_MAX: Final = 120.0  # How long a slow link can put off a time limit.
+SLOW_SECONDS_MAX: Final = 120.0  # How far a slow link can extend a deadline.
 _TELL_SECONDS: Final = 0.5  # How often `on_slow` is called.
-_URGENT: Final = "/urgent"
+_URGENT: Final = "/urgent"  # Appended to the origin of batches that overtake the others.
 _SUBMISSION: Final = Traffic.SUBMISSION
 
 
@@ -62,7 +62,8 @@ class Proposal:
     ) -> None:
         self.packed = packed
         self.future = future
-        self.deadline = self.waits_until = deadline  # A slow link moves the one up to the other.
+        self.deadline = deadline
+        self.waits_until = deadline  # A slow link can extend `deadline` up to this time.
         self.is_urgent = False
 
     def fail(self, error: Exception) -> None:
@@ -123,8 +124,7 @@ class Proposals:
         self._pause: asyncio.TimerHandle | None = None
         self._expiry: asyncio.TimerHandle | None = None  # The next check for timeouts.
         self._is_stopped = False
-        # The connection over which the last batch was sent.
-        self._forwarded_over: PeerConnection | None = None
+        self._forwarded_over: PeerConnection | None = None  # The connection of the last batch.
 
     def add(
         self, command: Command[Any], timeout_seconds: float, *, may_linger: bool = False
@@ -315,8 +315,7 @@ class Proposals:
     def skipped(self) -> None:
         """Fail all sent batches with `OutcomeUnknown` after a snapshot is installed.
 
-        The snapshot may cover the entries that contain them, so this node may never see the
-        replies.
+        The snapshot may cover their entries, so this node may never see the replies.
         """
         for batch in self._sent.values():
             self._ended(batch.proposals)
@@ -354,12 +353,13 @@ class Proposals:
         self._schedule_expiry()
 
     def _wait_for_link(self, now: float) -> None:
-        """Giving up would only make the caller send the same bytes again."""
+        """Extend the deadlines, because a timeout would only make callers resend the same bytes."""
         for batch in self._sent.values():
             for each in batch.proposals:
                 later = min(now + PROPOSE_TIMEOUT_SECONDS, each.waits_until)
                 each.deadline = max(each.deadline, later)
-        is_late = now > next(iter(self._sent.values())).sent_at + _TELL_SECONDS
+        oldest = next(iter(self._sent.values()))
+        is_late = now > oldest.sent_at + _TELL_SECONDS
         if is_late and now >= self._told_at + _TELL_SECONDS:
             self._told_at = now
             for listener in self._on_slow:

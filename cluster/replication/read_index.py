@@ -66,7 +66,8 @@ class AppliedWaiters:
 
     def fail_all(self, reason: str) -> None:
         """Raise `OutOfService` in all callers that are waiting."""
-        waiting, self._waiting, self._given_up = self._waiting, [], 0
+        waiting, self._waiting = self._waiting, []
+        self._given_up = 0
         for _, _, future in waiting:
             if not future.done():
                 future.set_exception(OutOfService(reason))
@@ -75,7 +76,7 @@ class AppliedWaiters:
         """Wake the callers that wait for an index that this node has now applied."""
         applied = self._applied_index()
         while self._waiting and self._waiting[0][0] <= applied:
-            future = heapq.heappop(self._waiting)[2]
+            _, _, future = heapq.heappop(self._waiting)
             if future.cancelled():
                 self._given_up -= 1
             else:
@@ -122,7 +123,7 @@ class ReadIndex:
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[_Reader, None] = {}
         self._round: _Round | None = None
-        # Readers that wait for the leader's answer, by request number.
+        # Readers that wait for the leader's reply, by request number.
         self._asked: dict[int, list[_Reader]] = {}
         self._requests = 0
         self._is_advance_scheduled = False
@@ -146,7 +147,7 @@ class ReadIndex:
             self._waiting.pop(future, None)
 
     def message(self, peer: str, content: list[Any]) -> None:
-        """Process a request or an answer from *peer*.
+        """Process a request or a reply from *peer*.
 
         Raises:
             WireError: it is invalid.
@@ -182,8 +183,8 @@ class ReadIndex:
         if self._round is not None:
             under_way.append(self._round.readers)
         for readers in under_way:
-            # A restarted process numbers its requests from 1 again, so it could mistake the answer
-            # to an old request for the answer to a new one.
+            # A restarted process numbers its requests from 1 again, so it could mistake the reply
+            # to an old request for the reply to a new one.
             readers[:] = [reader for reader in readers if not _is_of(peer, reader)]
 
     def advance(self) -> None:
@@ -204,7 +205,7 @@ class ReadIndex:
             if self._round is None:
                 readers = self._take_waiting()
                 self._round = _Round(engine.begin_round(), engine.certain_index, readers)
-                self._end_round()  # If this node is the only member, the round needs no answers.
+                self._end_round()  # If this node is the only member, the round needs no replies.
         elif engine.leader not in (None, engine.node_id):
             self._ask(str(engine.leader))
 

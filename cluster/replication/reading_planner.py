@@ -1,4 +1,8 @@
-"""On the leader, reads bodies for the work that waits for that, because no entry may read them."""
+"""On the leader, runs the background work that needs bodies, such as searches of the archive.
+
+Bodies are large values in files, and applying a log entry must not read them. So the work advances
+in *steps*: a query reads the bodies outside the log, and the leader proposes the resulting command.
+"""
 
 from __future__ import annotations
 
@@ -24,14 +28,14 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.workflows import kept_children, orphans
 
 PAUSE_SECONDS = 1.0  # After a step that could not read what it needed.
-# While there is no such work, look only this often. Each look delays the answers to clients.
+# While there is no such work, check only this often. Each check delays the replies to clients.
 IDLE_SECONDS = 0.02
 
 
 class ReadingWork(NamedTuple):
-    """One kind of such work. The answer to its query is the command to propose."""
+    """One kind of background work. The result of its query is the command to propose."""
 
-    name: str  # For the log.
+    name: str  # For log messages.
     duty: Duty
     is_due: Callable[[State], object]
     query: Callable[[], Query[Command[Any] | None]]
@@ -40,7 +44,11 @@ class ReadingWork(NamedTuple):
 def all_work(
     lost: Callable[[], Collection[Stored]], is_paused: Callable[[int], bool]
 ) -> tuple[ReadingWork, ...]:
-    """All kinds. *lost* gives the bodies that no member has. *is_paused* takes a block's number."""
+    """All kinds of background work.
+
+    *lost* returns the bodies that no member has. *is_paused* says whether the archive block with a
+    given number is paused after a failure.
+    """
     return (
         ReadingWork(
             "searching data for a bulk action",
@@ -91,7 +99,7 @@ def all_work(
 
 
 class ReadingPlanner:
-    """Runs one step of each kind at a time (`leader.Planner`)."""
+    """A `sequencer.Planner` that runs at most one step at a time for each `Duty`."""
 
     def __init__(self, machine: StateMachine, *, sequencer: Sequencer, reads: BodyReads) -> None:
         self._machine = machine
@@ -101,22 +109,23 @@ class ReadingPlanner:
         self._work = all_work(reads.lost, lambda block: failures.is_paused(_changing(block)))
         self._loop = asyncio.get_running_loop()
         self._steps: dict[Duty, asyncio.Task[None]] = {}
-        self._looked_at = -1  # The applied index at the last look.
-        self._looks_again_at = 0.0  # Even if no entry is applied until then.
+        self._looked_at = -1  # The applied index at the last check.
+        self._looks_again_at = 0.0  # When to check again even if no entry is applied.
         self._rests_until = 0.0
 
     def begin(self) -> None:
-        """Look again: the state says where the work goes on."""
+        """Check for work again. The state records where a former leader has stopped."""
         self._looked_at = -1
 
     def look(self) -> None:
-        """Start a step for the work that waits for one."""
+        """Start a step for each kind of work that is due."""
         now = self._loop.time()
         if now < self._rests_until:
             return
         if self._looked_at == self._machine.applied_index and now < self._looks_again_at:
             return
-        self._looked_at, self._looks_again_at = self._machine.applied_index, now + PAUSE_SECONDS
+        self._looked_at = self._machine.applied_index
+        self._looks_again_at = now + PAUSE_SECONDS
         is_awaited = False
         for work in self._work:
             if work.duty in self._steps or self._sequencer.is_busy(work.duty):

@@ -14,9 +14,7 @@ from typing import Any
 
 from quorate.cluster.state_machine.events import Event, Position
 
-# This many of the newest events stay in plain form instead of columns, because they are read most
-# often.
-PLAIN_EVENTS = 1_000
+PLAIN_EVENTS = 1_000  # The newest events are read most often, so this many are not in columns.
 # Smaller groups of events are not stored by column, because that would save too little memory.
 _COLUMN_EVENTS_MIN = 8
 
@@ -29,11 +27,12 @@ class _Columns:
     def __init__(self, events: tuple[Event, ...]) -> None:
         self.ends = first, last = events[0], events[-1]
         self._count = count = len(events)
+        # Comparing the ends first avoids counting in most columns whose values differ.
         columns: list[Sequence[Any]] = [
             column[:1] if column[0] == column[-1] and column.count(column[0]) == count else column
             for column in zip(*events, strict=True)
         ]
-        if first.index == last.index:
+        if first.index == last.index:  # Within one entry, the offsets (column 1) are consecutive.
             columns[1] = range(first.offset, last.offset + 1)
         self._columns = tuple(columns)
 
@@ -80,8 +79,7 @@ class History:
         The final group may extend beyond *last*.
         """
         entries = islice(self._entries, number - self.first, None)
-        found = takewhile(lambda group: _ends(group)[0].index <= last, entries)
-        return list(found)
+        return list(takewhile(lambda group: _ends(group)[0].index <= last, entries))
 
     def add(self, events: tuple[Event, ...]) -> None:
         """Add the events of one entry, and drop the oldest ones above the limit."""

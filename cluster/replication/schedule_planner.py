@@ -38,8 +38,7 @@ MOMENTS_MAX = 60  # The maximum number of future due times that are planned for 
 # How many schedules the planner works on at a time, and how many plans one command may contain.
 _SCHEDULES_MAX = 200
 _STEP_SECONDS = 0.005  # How long the planner works at a time, and how long it then pauses.
-# When the planner has no other work, each step rechecks this many schedules against this host's
-# time zone data.
+# A step without other work rechecks this many schedules against this host's time zone data.
 _COMPARED_MAX = 10
 _PLANNING = "planning schedules"
 
@@ -115,7 +114,7 @@ class SchedulePlanner:
         now_ms = self._clock.date_ms()
         for schedule in self._machine.answer(ListUnplanned(_SCHEDULES_MAX)):
             version = schedule.number, schedule.after_ms
-            if not any(version in each for each in (self._working, self._plans, self._failed)):
+            if not (version in self._working or version in self._plans or version in self._failed):
                 self._working[version] = schedule.name, _plan(schedule, now_ms)
         if self._working or self._plans or self._compares_next is None:
             return
@@ -151,7 +150,9 @@ def _plan(schedule: Unplanned, now_ms: int) -> _Work:
     missed = missed_until_ms = 0
     is_last_known = True
     newest_ms = found[-1] if found else schedule.after_ms
-    if skipped := _late_intervals(schedule.timing, newest_ms, late_ms)[: -late_max - 1]:
+    late = _late_intervals(schedule.timing, newest_ms, late_ms)
+    skipped = late[: -late_max - 1]  # The loop below computes the last `late_max + 1` again.
+    if skipped:
         missed = len(found) + len(skipped)
         missed_until_ms = newest_ms = skipped[-1]
         found.clear()
@@ -185,14 +186,16 @@ def _late_intervals(timing: Timing, after_ms: int, until_ms: int) -> range:
 def _compare(schedule: Unplanned, now_ms: int) -> _Work:
     """Replan a schedule if its stored due times differ from those that this host computes."""
     for plan in _plan(schedule._replace(occurrences=()), now_ms):
-        known = schedule.occurrences[: len(plan.occurrences)] if plan is not None else ()
-        if plan is None or plan.occurrences[: len(known)] != known:
+        if plan is None:
+            yield None
+            continue
+        stored = schedule.occurrences[: len(plan.occurrences)]
+        if plan.occurrences[: len(stored)] != stored:
             yield plan
 
 
 def _is_enough(found: deque[int], now_ms: int) -> bool:
     if len(found) < OCCURRENCES_MIN or found[-OCCURRENCES_MIN] <= now_ms:
         return False
-    return found[-1] > now_ms + AHEAD_MS or (
-        len(found) >= MOMENTS_MAX and found[-MOMENTS_MAX] > now_ms
-    )
+    is_full = len(found) >= MOMENTS_MAX and found[-MOMENTS_MAX] > now_ms
+    return is_full or found[-1] > now_ms + AHEAD_MS

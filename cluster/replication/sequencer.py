@@ -143,17 +143,15 @@ class Sequencer:
         self._appended: deque[tuple[int, int, int, float]] = deque()
         # The newest entries that this leader committed, and how many seconds each took.
         self._committed: deque[tuple[int, float]] = deque(maxlen=COMMITTED_REMEMBERED_MAX)
-        self._held: list[
-            ForwardedBatch
-        ] = []  # Batches that are deferred until this leader is ready.
+        self._held: list[ForwardedBatch] = []  # Deferred until this leader is ready.
         # For each sending process, the number of the last batch accepted in `_taken_term`.
         self._taken: dict[str, int] = {}
         self._taken_term = 0
         # Before it restarted, this node may have accepted batches in any term up to this one.
         self._started_term = driver.engine.term
-        self._begun_term = 0
-        self._clock_base_ms = 0
-        self._clock_start = 0.0
+        self._begun_term = 0  # The last term in which this node began to serve as the leader.
+        self._clock_base_ms = 0  # The cluster time at that moment.
+        self._clock_start = 0.0  # The event-loop time at that moment.
         self._is_clock_behind = False  # Whether wall time may still need to jump forward.
         self._is_polling_clock = False
         self._timer: asyncio.TimerHandle | None = None
@@ -303,7 +301,7 @@ class Sequencer:
             self._timer = self._loop.call_later(max(0, min(waits)) / 1000, self._tick)
 
     def follow_clock(self) -> None:
-        """Let the date follow the members' clocks. After a jump, `plan_tick` resets the timer."""
+        """Adjust the date to the members' clocks. After a jump, `plan_tick` resets the timer."""
         self._is_clock_behind |= self._clock.detect_jump()
         has_jumped, command = self._clock.follow()
         if has_jumped:

@@ -55,12 +55,12 @@ class MemberStatus(NamedTuple):
     match_index: int | None  # Known only to the leader.
     last_contact_seconds: float | None  # None if the member was never connected.
     is_reachable: bool
-    # If its disk is an older copy: the members without which it does not vote.
+    # If the member's disk is an older copy: the members that must return before it votes.
     waits_for: tuple[str, ...] = ()
     has_new_disk: bool = False  # If so, it does not vote until a leader has sent it all data.
     priority: int | None = None  # None if the member is not connected.
-    round_trip_seconds: float | None = None  # Likewise.
-    other_cluster: str | None = None  # If it last came with another cluster's data: that id.
+    round_trip_seconds: float | None = None  # None if the member is not connected.
+    other_cluster: str | None = None  # The foreign cluster id that the member last claimed.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,7 +91,7 @@ class ClusterStatus:
     # The members with new disks, if the others are too few to ever elect a leader.
     lost_majority: tuple[str, ...] = ()
     old_nodes: tuple[str, ...] = ()  # See `Mesh.old_nodes`.
-    is_forming: bool = False  # Whether it takes the cluster for a new one, which needs all members.
+    is_forming: bool = False  # Whether the cluster is still forming, which needs all members.
     is_empty: bool = False  # Whether another member has data, and this node has none yet.
 
 
@@ -108,7 +108,7 @@ class View:
         priorities: Priorities,
     ) -> None:
         self._priorities = priorities
-        self._logged: tuple[str, ...] = ()  # The `lost_majority` at the last look.
+        self._logged: tuple[str, ...] = ()  # The `lost_majority` at the last check.
         self._looks_next = 0.0
         self._settings = settings
         self._driver = driver
@@ -198,8 +198,11 @@ class View:
         return new if len(configuration.members) - len(new) < configuration.votes_needed else ()
 
     def _is_empty(self) -> bool:
-        greetings = (each.greeting for each in self._driver.mesh.connections.values())
-        return not self._driver.mesh.cluster_id and any(e and e.cluster_id for e in greetings)
+        mesh = self._driver.mesh
+        return not mesh.cluster_id and any(
+            connection.greeting and connection.greeting.cluster_id
+            for connection in mesh.connections.values()
+        )
 
     def _member(self, member: Member) -> MemberStatus:
         id_, engine = member.id, self._engine
@@ -247,7 +250,7 @@ class Usage(NamedTuple):
     unfinished_bytes: int
     unfinished_bytes_max: int | None
     disk_quotas: dict[str, int]  # Each member's `disk_bytes_max`.
-    # The same four numbers for the disk. The limits are None until a member has set a quota.
+    # The four corresponding numbers for the disk. Limits are None until a member has set a quota.
     stored_bytes: int
     stored_bytes_max: int | None
     unfinished_stored_bytes: int
@@ -257,10 +260,10 @@ class Usage(NamedTuple):
     log_last: int
     log_bytes: int
     snapshot_bytes: int
-    damaged_files: int  # How many the node has found since it started.
+    damaged_files: int  # How many damaged files the node has found since it started.
     lost_backups: int  # How many files hold tasks that the cluster has lost.
     evidence_files: int  # How many reports say that this node has halted alone or diverged.
-    missing_bodies: int  # How many the node lacks, and could not fetch.
+    missing_bodies: int  # How many bodies the node lacks, and could not fetch.
 
 
 def usage(

@@ -3,8 +3,7 @@
 A new cluster switches at once. After an upgrade of Quorate, the cluster keeps its old state machine
 version and file formats until an operator asks for the new ones, or until every member has
 supported them for an hour. Until the cluster switches, any node can be downgraded to the previous
-version of Quorate. Every node runs this one-hour timer, so that a change of leader does not reset
-it.
+version of Quorate. Every node runs the one-hour timer, so a change of leader does not reset it.
 """
 
 from __future__ import annotations
@@ -87,7 +86,7 @@ class Upgrade:
         """Check that a connected member supports the newest state machine version.
 
         Raises:
-            ChangeRefused: it runs an older version.
+            ChangeRefused: the member runs an older version.
         """
         known = self._known.get(node_id, self._newest)
         if known < self._newest:

@@ -37,9 +37,9 @@ logger = logging.getLogger(__name__)
 # If the leader hears nothing from a node for this long, it suspends the workers that are connected
 # to that node. Nodes ping twice a second.
 SILENCE_SECONDS = 1.0
-# While tasks wait, the leader writes an entry if it has written none for a whole such period.
+# While tasks are pending, the leader appends a `Tick` after a period of this length with no entry.
 QUIET_SECONDS = 5.0
-# The share of `erase_seconds` for which an entry with data may be the last one of the log.
+# For this fraction of `erase_seconds`, an entry with users' data may stay the last one of the log.
 _NEWEST_SHARE = 1 / 12
 _LOOK_SECONDS = 0.1
 _TRANSFER_PAUSE_SECONDS = 5.0  # Seconds between two attempts to transfer leadership.
@@ -78,7 +78,8 @@ class Upkeep:
         self._quiet_until = 0.0
         self._quiet_index = 0  # The applied index when the current period began.
         self._newest_seconds = erase_seconds * _NEWEST_SHARE
-        self._newest = (0, math.inf)  # The last entry, and when it must get a successor.
+        self._newest_index = 0  # The last entry of the log at the last check.
+        self._newest_until = math.inf  # When another entry must follow that one.
         driver.disk_speed.on_outpaced = self._transfer_from_slow_disk
 
     def begin(self) -> None:
@@ -109,7 +110,7 @@ class Upkeep:
                 return
 
     def _propose(self, decision: Callable[[], Command[Any] | None]) -> bool:
-        """Return whether *decision* has a command. It is dropped if the last is not applied yet."""
+        """Propose the result of *decision* unless the duty is busy. Return whether there is one."""
         command = decision()
         if command is not None:
             self._sequencer.decide(Duty.UPKEEP, command)
@@ -154,7 +155,7 @@ class Upkeep:
         self._driver.wake()
 
     def _key_retention(self) -> SetKeyRetention | None:
-        """Put this node's retention of idempotency keys into the state, if that has another."""
+        """Put this node's retention of idempotency keys into the state, if it differs."""
         is_set = self._machine.state.of(Keys).retention_ms == self._key_retention_ms
         if is_set or self._machine.version < KEY_RETENTION_FROM:
             return None
@@ -176,23 +177,21 @@ class Upkeep:
         before, self._quiet_index = self._quiet_index, self._machine.applied_index
         if before != self._quiet_index:
             return None
-        return (
-            Tick()
-            if dict(self._machine.answer(GetCounts()).by_status)[TaskStatus.PENDING]
-            else None
-        )
+        counts = dict(self._machine.answer(GetCounts()).by_status)
+        return Tick() if counts[TaskStatus.PENDING] else None
 
     def _tick_after_data(self, now: float) -> Tick | None:
-        """A log keeps its last entry, which may have a deleted value. So end it with a tick."""
+        """End an idle log with a tick: the last entry is always kept, and may hold deleted data."""
         log = self._engine.log
-        if self._newest[0] != log.last_index:
-            self._newest = (log.last_index, now + self._newest_seconds)
-        if now < self._newest[1] or self._engine.applied_index < log.last_index:
+        if self._newest_index != log.last_index:
+            self._newest_index = log.last_index
+            self._newest_until = now + self._newest_seconds
+        if now < self._newest_until or self._engine.applied_index < log.last_index:
             return None
-        content = log[-1][0]
+        content, _, _ = log[-1]
         groups = codec.unpack_entry(content[1:]).groups if content[:1] == REGULAR else ()
         if all(isinstance(command, Tick) for group in groups for command in group.commands):
-            self._newest = (log.last_index, math.inf)
+            self._newest_until = math.inf
             return None
         return Tick()
 

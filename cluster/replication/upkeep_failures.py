@@ -1,7 +1,7 @@
-"""Reports and counts upkeep that fails before it is in the log, and says when to try it again.
+"""Logs and counts failures of the leader's background work (*upkeep*), and backs off retries.
 
-Such work has changed nothing yet, so its failure must not stop the node: the next leader would fail
-in the same way. Never apply an entry through this class.
+Work that fails before its command is in the log has changed nothing. So the failure must not stop
+the node: the next leader would fail in the same way. Never apply an entry through this class.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-FIRST_PAUSE_SECONDS = 1.0  # It doubles with each further failure of the same work.
+FIRST_PAUSE_SECONDS = 1.0  # The pause doubles with each further failure of the same work.
 PAUSE_SECONDS_MAX = 60.0
 
 
@@ -25,10 +25,10 @@ class _Pause(NamedTuple):
 
 
 class UpkeepFailures:
-    """Each piece of work has a name, such as "planning schedules", and pauses by itself."""
+    """Keeps a separate backoff for each kind of work, by a name such as "planning schedules"."""
 
     def __init__(self) -> None:
-        self.count = 0  # Since this node started.
+        self.count = 0  # The number of failures since this node started.
         self.newest: Exception | None = None
         self._loop = asyncio.get_running_loop()
         self._pauses: dict[str, _Pause] = {}
@@ -58,5 +58,6 @@ class UpkeepFailures:
         last = self._pauses.get(work)
         seconds = FIRST_PAUSE_SECONDS if last is None else min(2 * last.seconds, PAUSE_SECONDS_MAX)
         self._pauses[work] = _Pause(seconds, now + seconds)
-        self.count, self.newest = self.count + 1, error
+        self.count += 1
+        self.newest = error
         logger.error("upkeep failed: %s; trying again in %g s", work, seconds, exc_info=error)

@@ -49,8 +49,8 @@ LOG_GROWTH = 0.5
 # The number of entries between two snapshots also scales with the snapshot size. The log must grow
 # by at least one entry for this many bytes of the last snapshot.
 BYTES_AN_ENTRY = 1_000
-# Batches make few entries that take long to replay. So after this time, each new task counts as
-# this many entries.
+# Batch submissions make few entries, which take long to replay. So once the last snapshot is
+# `BATCHES_SECONDS` old, each new task counts as `ENTRIES_A_TASK` entries.
 BATCHES_SECONDS = 60.0
 ENTRIES_A_TASK = 2
 DELETED_PACKS = 8  # A snapshot is also due once it would free this many packs.
@@ -91,18 +91,19 @@ class Snapshots:
         self._thread = host.open_log_thread()
         self._on_installed = on_installed
         self._loop = asyncio.get_running_loop()
+        # Where the log, the task numbers and the clock stood when the last snapshot began.
         self._taken_at_bytes = 0
         self._taken_at_index = machine.applied_index
-        self._number_then, self._taken_at = machine.state.newest_number, self._loop.time()
+        self._number_then = machine.state.newest_number
+        self._taken_at = self._loop.time()
         self._last_size = 0
         self._taking: asyncio.Task[None] | None = None
         self._is_stopped = False
-        self._has_compared = False  # Whether it has looked for packs that went while it was down.
+        self._has_compared = False  # Whether body files were checked since the node started.
         self._pace = Pace()
         self._turns = SnapshotTurns(driver)
         self._tasks: dict[asyncio.Task[None], None] = {}
-        # For each file, how many are still writing or reading it.
-        self._kept: Counter[str] = Counter()
+        self._kept: Counter[str] = Counter()  # The number of writers and readers of each file.
         self._error: StorageError | None = None  # Why the last snapshot could not be taken.
         self._damaged: str | None = None  # The name of a snapshot that could not be read.
         self._has_leftovers = False  # Whether a snapshot was kept for a reader that has finished.
@@ -203,7 +204,7 @@ class Snapshots:
         return self._taking
 
     def _deleted_bytes(self) -> int:
-        """Grows by the size of each deleted body, even of one that was in no entry or snapshot."""
+        """A running total of the sizes of deleted bodies, even those in no entry or snapshot."""
         return self.bodies.memory.added_bytes - stored_bytes(self._machine.state)
 
     def take_if_idle(self) -> asyncio.Task[None] | None:
@@ -214,10 +215,10 @@ class Snapshots:
         return self._taking
 
     async def save_as(self, name: str) -> None:
-        """Write the state to a file that is no snapshot. It lacks the bodies that are in packs.
+        """Write the state to a file that is not used as a snapshot. It lacks the bodies in packs.
 
         Raises:
-            StorageError: it cannot be written.
+            StorageError: the file cannot be written.
         """
         if self._is_taking():
             await asyncio.shield(self.take())
@@ -227,7 +228,8 @@ class Snapshots:
     @property
     def is_log_long(self) -> bool:
         """Whether a snapshot would be due if this node had applied all its entries."""
-        settings, grown = self._settings, self._log.bytes_appended - self._taken_at_bytes
+        settings = self._settings
+        grown = self._log.bytes_appended - self._taken_at_bytes
         entries = self._log.last_index - self._taken_at_index
         is_large = grown > max(settings.snapshot_bytes, self._last_size * LOG_GROWTH)
         return is_large or entries > settings.snapshot_entries
@@ -256,7 +258,8 @@ class Snapshots:
         return self._taking is not None and not self._taking.done()
 
     def _start(self) -> None:
-        self._number_then, self._taken_at = self._machine.state.newest_number, self._loop.time()
+        self._number_then = self._machine.state.newest_number
+        self._taken_at = self._loop.time()
         self._deleted_then = self._deleted_bytes()
         self._taken_at_bytes = self._log.bytes_appended
         self._taken_at_index = self._engine.applied_index
@@ -312,7 +315,7 @@ class Snapshots:
             return [LiveList.of(file.read_contents(self._storage, name)) for name in names]
 
         try:
-            # Snapshots are deleted on this thread too, so none goes while it is read.
+            # Snapshots are deleted on this thread too, so none disappears while it is read.
             return await self._loop.run_in_executor(self._thread, read)
         except StorageDamaged:
             raise StorageDamaged("a snapshot is damaged") from None
@@ -321,7 +324,7 @@ class Snapshots:
     async def kept(self, index: int) -> AsyncIterator[SnapshotCopy]:
         """Provide a snapshot that contains the entry *index*, and keep the file while it is in use.
 
-        If its reader finds that it is damaged, it is replaced.
+        If the reader finds that the snapshot is damaged, a new snapshot replaces it.
 
         Raises:
             StorageError: no snapshot could be taken.
@@ -484,8 +487,10 @@ class Snapshots:
             logger.info("installed a snapshot at %d", place.log_index)
             self.run(_free_gradually(remains))
         self._driver.wake()
-        # A node that stays out of service takes no snapshots, after which it would cut its log.
-        await (self._cut(self._first_to_keep(place.log_index)) if was_out else self._drop_older())
+        if was_out:  # Such a node takes no snapshots itself, so nothing else would cut its log.
+            await self._cut(self._first_to_keep(place.log_index))
+        else:
+            await self._drop_older()
 
     # Background tasks.
 

@@ -34,7 +34,7 @@ from quorate.cluster.state_machine.payloads import Stored
 
 logger = logging.getLogger(__name__)
 
-DISCARD_SECONDS = 5.0  # A target that hangs delays an error or a stop by this long.
+DISCARD_SECONDS = 5.0  # How long to wait for the cleanup of a target that hangs.
 
 
 class SnapshotCopy:
@@ -45,7 +45,7 @@ class SnapshotCopy:
         self._storage = bodies.packs.storage
         self._thread = thread
         self.name = name
-        self.log_index = index_of(name)  # The last entry that it contains.
+        self.log_index = index_of(name)  # The last entry that the snapshot contains.
 
     async def parts(self) -> AsyncIterator[bytes]:
         """Yield the bytes of a backup. It lacks only bodies that all members are known to lack.
@@ -54,7 +54,8 @@ class SnapshotCopy:
             StorageError: a file is damaged, and no peer could help. The bytes that were already
                 yielded must be discarded.
         """
-        live, start = LiveList(), MAGIC
+        live = LiveList()
+        start = MAGIC
         async for content in self.contents():
             live.feed(content)
             yield start + frame(content)
@@ -93,7 +94,10 @@ class SnapshotCopy:
                 discarded.
         """
         reader, offset = FrameReader(), 0
-        while part := (await self._read(reader, offset))[0]:
+        while True:
+            part, _ = await self._read(reader, offset)
+            if not part:
+                return
             offset += len(part)
             yield part
 
@@ -133,12 +137,12 @@ async def save(
 ) -> int:
     """Write a backup to *target*, and return its size there.
 
-    An existing file is replaced only by a backup that has ended and lacks nothing. A pipe gets the
-    bytes as they arrive, so after an error it may have got a part of the backup.
+    An existing file is replaced only by a backup that is complete and has all bodies. A pipe gets
+    the bytes as they arrive, so after an error it may have received a part of the backup.
 
     Raises:
         BackupIncomplete: the backup was saved, but lacks bodies.
-        BackupDiscarded: it lacks bodies, and *must_be_whole* is true or the target exists.
+        BackupDiscarded: the backup lacks bodies, and *must_be_whole* is true or the target exists.
         StorageDamaged: the backup is damaged or cut short.
         StorageError: the file cannot be written, for example because the disk is full.
     """

@@ -1,9 +1,11 @@
-"""Decides when a node rewrites its files, so that deleted tasks leave even an idle disk.
+"""Decides when a node rewrites its files, so that deleted tasks disappear even from an idle disk.
 
-In each round, the node begins a new log segment, takes a snapshot, deletes all dead bodies, and
-deletes the log from before the previous round. So a deleted task is gone after two rounds.
+The node works in *rounds*. In each round, it begins a new log segment, takes a snapshot, deletes
+all dead bodies (large values that nothing refers to), and deletes the log from before the previous
+round. So a deleted task is gone after two rounds.
 
-After the erasure of a tenant, a round begins at once, and keeps none of the earlier log.
+The *erasure* of a tenant sets `Operations.erase_before` to a log index. A round then begins at
+once, and keeps none of the earlier log.
 """
 
 from __future__ import annotations
@@ -14,9 +16,9 @@ from collections.abc import Awaitable, Callable
 from quorate.cluster.bodies.peers import Run
 from quorate.cluster.raft.engine import Engine
 
-ROUNDS = 3  # Within the promised time. The third is the margin for the work itself.
-RETRY_SECONDS = 30.0  # Until an erasure asks again for a snapshot that has not cut the log.
-PAUSE_SECONDS = 2.0  # Until it looks again at packs that a reader of an older snapshot has needed.
+ROUNDS = 3  # Per `erase_seconds`. Two are needed, and the third is a margin for the work itself.
+RETRY_SECONDS = 30.0  # An erasure starts another round if the log is not cut after this long.
+PAUSE_SECONDS = 2.0  # The wait before retrying body files that a snapshot's reader still needed.
 
 
 class Eraser:
@@ -40,11 +42,11 @@ class Eraser:
         self._next_at = self._loop.time() + self._round_seconds
         self._task: asyncio.Task[None] | None = None
         self._segment_index = 0  # The entry with which the last round's segment began.
-        self.keep_from = 0  # The log before this entry must go.
-        self._erased_index = 0  # The log before this entry has gone.
-        self._cut_index = 0  # The segments before this entry have gone.
+        self.keep_from = 0  # The log before this entry must be deleted.
+        self._erased_index = 0  # The log before this entry has been deleted.
+        self._cut_index = 0  # The segment files before this entry have been deleted.
         self._retry_at = 0.0
-        self.erased_before = 0  # The newest `erase_before` that is done. A restart repeats it.
+        self.erased_before = 0  # The newest `erase_before` that is done. It is not persisted.
         self.wants_snapshot = False
 
     def look(self, erase_before: int) -> None:
@@ -65,7 +67,7 @@ class Eraser:
     def snapshot_taken(self, keep_from: int) -> None:
         """Note that a round's snapshot is durable, and that the log was cut as far as possible."""
         self._erased_index = min(keep_from, self._engine.log.first_index)
-        if self._erased_index == keep_from:  # Otherwise a follower has needed the older segments.
+        if self._erased_index == keep_from:  # Otherwise older segments were kept for a follower.
             self._cut_index = keep_from
 
     async def _begin_round(self, *, keeps_last: bool) -> None:

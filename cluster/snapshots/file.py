@@ -26,7 +26,7 @@ _FRAME = struct.Struct("<II")  # The length of the content in bytes, and its CRC
 END = _FRAME.pack(0, 0x514E4453)
 FRAME_HEADER_BYTES = _FRAME.size
 READ_BYTES = 1024 * 1024
-_CONTENT_BYTES_MAX = 256 * 1024 * 1024  # More than the largest block that rules 4 can archive.
+_CONTENT_BYTES_MAX = 256 * 1024 * 1024  # Fits the largest archive block of rules version 4.
 _SUFFIX = ".snapshot"
 
 

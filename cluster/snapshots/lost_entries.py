@@ -37,8 +37,8 @@ def names(storage: Storage) -> list[str]:
 def contradicts(machine: StateMachine, committed: Held) -> bool:
     """Whether the history of *machine* is known to lack the entry *committed*.
 
-    Terms never decrease along a log. So it lacks the entry if it has a later term before it, or an
-    earlier term after it.
+    Terms never decrease along a log. So the history lacks the entry if it has a later term at or
+    before the entry's index, or an earlier term at or after that index.
     """
     known = (*machine.state.term_starts, (machine.applied_term, machine.applied_index))
     return committed.log_index > 0 and any(
@@ -53,7 +53,7 @@ def _absolute(path: str) -> Path:
 
 
 class LostEntries:
-    """Saves the state that all entries of this node's log lead to."""
+    """Saves the state that results from applying all entries of this node's log."""
 
     def __init__(
         self, *, host: Host, bodies: BodyStore, engine: Engine, machine: StateMachine
@@ -74,18 +74,18 @@ class LostEntries:
         """Save the history if the state *other* lacks an entry that is known to be committed.
 
         Raises:
-            StorageError: it cannot be saved.
+            StorageError: the backup cannot be saved.
         """
         if contradicts(other, self._engine.memory.committed):
             await self.save(first_index=None)
 
     async def save(self, *, first_index: int | None) -> None:
-        """Save the history, of which the entries from *first_index* on are lost; None if unknown.
+        """Save the history, and then let the leader replace the entries that it lacks.
 
-        Afterwards the engine lets the leader replace those entries.
+        *first_index* is the first entry that the leader lacks, or None if that is unknown.
 
         Raises:
-            StorageError: it cannot be saved.
+            StorageError: the backup cannot be saved.
         """
         async with self._lock, self._bodies.keeping_packs():
             known = self._engine.memory.committed
@@ -113,5 +113,6 @@ class LostEntries:
             loader.feed(section)
         machine, log = loader.finish(), self._engine.log
         offline.apply(machine, log[self._engine.applied_index + 1 - log.first_index :])
-        place = SnapshotPoint(log.last_index, log[-1][2], self._engine.configuration)
+        _, last_index, last_term = log[-1]
+        place = SnapshotPoint(last_index, last_term, self._engine.configuration)
         return file.frames(file.contents(place, codec.dump_state_machine(machine)))

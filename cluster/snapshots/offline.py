@@ -32,7 +32,7 @@ from quorate.cluster.system.volumes import describe_error
 
 
 class Until(NamedTuple):
-    """Stop before the entry with this index, or before the first from this date on."""
+    """Where a replay stops: before the entry *log_index*, or the first entry from *date_ms* on."""
 
     log_index: float = math.inf
     date_ms: float = math.inf  # Milliseconds since 1970.
@@ -81,7 +81,8 @@ def read_files(files: Files, until: Until = THE_END) -> Backup:
             place = place._replace(configuration=unpack(content))
     for entry in takewhile(lambda each: _is_before(each, until, machine), entries):
         apply(machine, [entry])
-        place = place._replace(log_index=entry[1], term=entry[2])
+        _, index, term = entry
+        place = place._replace(log_index=index, term=term)
     return Backup(machine, place)
 
 
@@ -117,7 +118,7 @@ def _is_before(entry: Entry, until: Until, machine: StateMachine) -> bool:
 
 
 def _snapshot_before(files: Files, until: Until) -> Backup:
-    """The newest state before *until* from which the log goes on. It may be the empty one."""
+    """The newest snapshot before *until*, or else the empty state if the whole log exists."""
     oldest = None
     for name in reversed(file.names(files)):
         oldest = _snapshot(files, name)

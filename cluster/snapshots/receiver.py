@@ -1,7 +1,7 @@
 """Receives a snapshot: writes it to disk and loads it into a second state machine.
 
-It then fetches the bodies that it lacks. When all are durable, the node switches
-to the new state in one step.
+The receiver then fetches the bodies (large values in separate files) that this node lacks. When all
+are durable, the node switches to the new state in one step. `sender.py` is the other side.
 """
 
 from __future__ import annotations
@@ -52,15 +52,14 @@ class SnapshotReceiver:
         self._engine = driver.engine
         self._storage = storage
         self._bodies = bodies
-        self._missed: set[Stored] = set()  # The bodies for lack of which the last transfer failed.
+        self._missed: set[Stored] = set()  # The bodies that the last transfer could not fetch.
         self._thread = thread
         self._prepare = prepare  # Called when the snapshot is complete, before it is stored.
         self._install = install  # Called when the snapshot is complete and durable.
         self._run = run  # Starts a background task.
         self._loop = asyncio.get_running_loop()
         self._transfer: _Transfer | None = None
-        # When the pause after a failed transfer ends, in event-loop time.
-        self._paused_until = float("-inf")
+        self._paused_until = float("-inf")  # When the pause after a failed transfer ends.
 
     @property
     def received_bytes(self) -> int | None:
@@ -170,7 +169,8 @@ class SnapshotReceiver:
 
     async def _take_in(self, transfer: _Transfer) -> tuple[StateMachine, SnapshotPoint]:
         """Write and load frames until the snapshot is complete."""
-        loader, live = codec.StateMachineLoader(self._bodies.memory), LiveList()
+        loader = codec.StateMachineLoader(self._bodies.memory)
+        live = LiveList()
         place: SnapshotPoint | None = None
         await self._loop.run_in_executor(self._thread, transfer.open_draft, self._storage)
         draft = transfer.draft
@@ -247,12 +247,12 @@ class _Transfer:
         self.term = term  # The leader's term.
         self.is_whole = False  # Whether all frames have arrived and are queued.
         self.draft: Draft | None = None
-        self.queued = 0
-        self.written = 0
+        self.queued = 0  # How many frames have arrived.
+        self.written = 0  # How many of these frames are in the draft.
         self.frame_bytes = 0  # The size of the written frames.
-        self.fetched_before = fetched_before  # `Peers.fetched_bytes` when it began.
-        self.broken_at = float("-inf")  # When its connection last broke.
-        self.connected = asyncio.Event()  # Clear from then until the sender resumes it.
+        self.fetched_before = fetched_before  # `Peers.fetched_bytes` when the transfer began.
+        self.broken_at = float("-inf")  # When the connection to the sender last broke.
+        self.connected = asyncio.Event()  # Cleared from a break until the sender resumes.
         self.connected.set()
         self.waiting_bytes = 0  # The size of the frames that are queued but not written.
         self.frames: asyncio.Queue[bytes | None] = asyncio.Queue()

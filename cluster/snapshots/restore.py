@@ -33,8 +33,7 @@ from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.system.volumes import describe_error
 
-# A directory with only these entries counts as empty. These entries can exist on a new disk, or in
-# the directory of a node that never ran.
+# A directory with only these entries counts as empty. A new disk or an unused node can have them.
 _HARMLESS = frozenset({"lock", "lost+found"})
 _GZIP_MAGIC = b"\x1f\x8b"  # RFC 1952.
 
@@ -139,8 +138,7 @@ def restore_to(backup: Backup, storage: Storage, *, cluster_id: str, wall_ms: in
     new_cluster.leap(machine, log_index=old.log_index, wall_ms=wall_ms)
     record_restore(machine.state, date_ms=wall_ms)
     configuration = Configuration(Stage.UNFORMED, cluster_id, ())
-    place = SnapshotPoint(machine.applied_index, old.term, configuration)
-    _write(storage, machine, place)
+    _write(storage, machine, SnapshotPoint(machine.applied_index, old.term, configuration))
 
 
 def check_empty(data: Path) -> None:
@@ -193,7 +191,8 @@ def _moved_to_packs(frames: Iterator[bytes], packs: Packs) -> Iterator[bytes]:
     size = 0
     for frame in frames:
         if not body_frames.is_bodies(frame):
-            yield from () if body_frames.is_owed(frame) else (frame,)
+            if not body_frames.is_owed(frame):
+                yield frame
             continue
         bodies.update(body_frames.unpack_bodies(frame))
         size += len(frame)

@@ -1,8 +1,9 @@
-"""Finds and repairs damaged files while the node runs, so that its disk is whole when it is needed.
+"""Finds and repairs damaged files while the node runs, so that the disk is intact at a restart.
 
-Only a damaged pack needs another node (`bodies/collector.py`). The state is in memory. So a damaged
-snapshot is replaced by a new one. A damaged log segment is deleted, after a new snapshot and a new
-segment have replaced everything in it. Until a repair is complete, the node would refuse to start.
+Only the repair of a pack (a file of large values) needs another node: see `bodies/collector.py`.
+The state is in memory, so a damaged snapshot is simply replaced by a new one. A damaged log segment
+is deleted after a new snapshot and a new segment have replaced everything in it. Until a repair is
+complete, the node would refuse to start.
 """
 
 from __future__ import annotations
@@ -145,16 +146,20 @@ class Scrubber:
         return index
 
     async def _check_packs(self) -> None:
-        packs, size = self._owner.bodies.packs, 0
-        if (known := packs.all) and not self._last_pack:
+        packs = self._owner.bodies.packs
+        known = packs.all
+        if known and not self._last_pack:
             # Begin anywhere, so that a node which often restarts reaches all packs.
             self._last_pack = known[self._engine.applied_index % len(known)].name
+        size = 0
+        # The packs after `_last_pack` come first.
         for pack in sorted(known, key=lambda pack: pack.name <= self._last_pack):
             if size >= PACK_BYTES_MAX:
                 break
             await self._on_thread(partial(packs.check, pack))
             await asyncio.sleep(pack.size / BYTES_PER_SECOND)
-            self._last_pack, size = pack.name, size + pack.size
+            self._last_pack = pack.name
+            size += pack.size
         self._owner.collect()
 
     async def _check_snapshot(self) -> None:

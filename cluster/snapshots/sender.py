@@ -66,7 +66,8 @@ class SnapshotSender:
         """Pause a transfer to *peer*, if it has begun."""
         transfer = self._transfers.get(peer)
         if transfer is not None and transfer.term is not None:
-            transfer.paused_at, transfer.has_asked = self._engine.clock(), False
+            transfer.paused_at = self._engine.clock()
+            transfer.has_asked = False
 
     def look(self) -> None:
         """Resume or stop the transfers whose connections have broken. Called often."""
@@ -83,22 +84,20 @@ class SnapshotSender:
                 transfer.stop()
 
     def message(self, peer: str, content: list[Any]) -> None:
-        """Process an answer from the receiver.
+        """Process a reply from the receiver.
 
         Raises:
             WireError: it is invalid.
         """
+        transfer = self._transfers.get(peer)
         match content:
             case ["got", int(number), int(count)]:
-                transfer = self._transfers.get(peer)
                 if transfer is not None and transfer.number == number:
                     transfer.answered(count)
             case ["have", int(number), int(count)]:
-                transfer = self._transfers.get(peer)
                 if transfer is not None and transfer.number == number:
                     self._resume(transfer, count)
             case ["stop", int(number)]:
-                transfer = self._transfers.get(peer)
                 if transfer is not None and transfer.number == number:
                     transfer.stop()
             case _:
@@ -160,9 +159,9 @@ class _Transfer:
         self.sent = 0
         self._credit_bytes = flight_bytes
         self.in_flight: deque[bytes] = deque()  # The unacknowledged frames.
-        self.term: int | None = None  # None until it has begun.
+        self.term: int | None = None  # The leader's term; None until the transfer has begun.
         self.is_whole = False  # Whether there are no further frames.
-        self.paused_at: float | None = None  # When its connection broke, until it goes on.
+        self.paused_at: float | None = None  # When the connection broke; None unless paused.
         self.has_asked = False  # Whether "resume" was sent on the present connection.
         self._is_stopped = False
         self._moved = asyncio.Event()

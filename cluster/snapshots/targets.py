@@ -52,7 +52,7 @@ class Target(ABC):
 
     @property
     def sent_bytes(self) -> int:
-        """How many bytes it got that cannot be taken back. If any, no new attempt may begin."""
+        """How many bytes were sent irrevocably. Unless this is 0, no new attempt may begin."""
         return 0
 
 
@@ -106,12 +106,12 @@ class Pipe(Target):
         return self._sent_bytes
 
     def discard(self) -> None:
-        """The reader has the bytes already."""
+        """Do nothing, because the reader has the bytes already."""
 
 
 @asynccontextmanager
 async def opened(target: Path | BinaryIO | Target) -> AsyncIterator[Target]:
-    """The target for a path or an open file. It replaces no named pipe, device or link.
+    """Provide the target for a path or an open file. Pipes, devices and links are not replaced.
 
     For a named pipe, this waits until it has a reader.
 

@@ -13,8 +13,7 @@ from quorate.cluster.errors import WireError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.transport.wire import Channel
 
-# Nodes that support at least this state machine version understand this module's messages. Older
-# nodes reject them.
+# Nodes that do not support this state machine version reject this module's messages.
 TURNS_FROM = 3
 
 # The stages that a node goes through to take a snapshot.
@@ -72,7 +71,7 @@ class SnapshotTurns:
             self._note(self._engine.node_id, stage)
         elif leader and leader.greeting and leader.greeting.machine_version >= TURNS_FROM:
             self._driver.tell(leader.peer, ["stage", stage], channel=Channel.SNAPSHOT)
-        elif leader:
+        elif leader:  # An older leader grants no turns, so this node does not wait for one.
             self.has_turn = stage == WAITING
 
     def _note(self, node_id: str, stage: str) -> None:

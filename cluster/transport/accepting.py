@@ -8,10 +8,10 @@ _PAUSE_SECONDS = 0.001  # Any time above zero would do.
 
 
 async def finish_accepting() -> None:
-    """Return at a moment when a server can be closed. The caller must do that at once.
+    """Wait until a server can be closed safely. The caller must then close it without awaiting.
 
-    asyncio leaks a connection if the server closes in the turn after it was accepted (CPython's
-    issue 109564). A timer wakes the caller only after that turn's connections have their
-    transports. Their protocols learn of them one turn later.
+    asyncio leaks a connection if the server closes in the event-loop iteration after it accepted
+    the connection (CPython issue 109564). A timer wakes the caller only after the connections of
+    that iteration have their transports. Their protocols are notified one iteration later.
     """
     await asyncio.sleep(_PAUSE_SECONDS)

@@ -1,9 +1,9 @@
 """Authentication between nodes: a shared secret, or a TLS certificate with the node's id.
 
 The secret is never sent. Each side proves that it knows the secret by sending an HMAC over both
-greetings (the first frame from each side) and its own role (dialler or acceptor). Each greeting has
-a fresh nonce, so a proof can be neither replayed nor reflected (RFC 2104; challenge and response as
-in SCRAM, RFC 5802).
+handshakes (the first frame from each side) and its own role (dialler or acceptor). Each handshake
+has a fresh nonce, so a proof can be neither replayed nor reflected (RFC 2104; challenge and
+response as in SCRAM, RFC 5802).
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class Security:
         )
 
     def flaw(self) -> str | None:
-        """Why a node with the same --tls-ca would refuse this node's certificate, if it would."""
+        """Try a TLS handshake in memory. Return why this node's certificate fails it, or None."""
         if self.server_tls is None or self.client_tls is None:
             return None
         there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -76,7 +76,7 @@ class Security:
         return None
 
     def report_refusals(self, report: Callable[[str], None]) -> None:
-        """Call *report* when a dialler's certificate is refused. Event loops tell nobody."""
+        """Call *report* when a dialler's certificate is refused. Event loops hide that error."""
 
         class Reporting(ssl.SSLObject):
             def do_handshake(self) -> None:
@@ -110,7 +110,7 @@ class Security:
         """Check that a certificate belongs to *node_id*.
 
         Raises:
-            WireError: it names another node.
+            WireError: the certificate names another node.
         """
         if self.server_tls is None:
             return
@@ -135,7 +135,7 @@ def _proof(secret: bytes, *parts: bytes) -> bytes:
 def _context(protocol: int, files: TlsFiles) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    # Certificates contain node ids, not host names. The id is checked after the greeting.
+    # Certificates contain node ids, not host names. `check_name` checks the id later.
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_cert_chain(files.certificate, files.key)

@@ -1,4 +1,4 @@
-"""One connection between two nodes: greeting, authentication, then frames in both directions.
+"""One connection between two nodes: handshake, authentication, then frames in both directions.
 
 It does not interpret the frames. `mesh.py` decides which connections should exist.
 """
@@ -62,13 +62,13 @@ class Owner(Protocol):
     uptime_ms: Callable[[], int]
 
     def greeting(self) -> Handshake:
-        """The greeting that this node sends on a new connection."""
+        """The handshake that this node sends on a new connection."""
 
     def warn(self, text: str) -> None:
         """Log why a connection has failed."""
 
     def opened(self, connection: PeerConnection) -> None:
-        """The connection is open, but neither side has sent a greeting."""
+        """The connection is open, but neither side has sent a handshake."""
 
     def check_stranger(self, greeting: Handshake) -> None:
         """Check whether this node may talk to the sender of *greeting*.
@@ -81,7 +81,7 @@ class Owner(Protocol):
         """Whether the sender's cluster replaces this node's, or is replaced by it."""
 
     def relative_met(self, greeting: Handshake) -> None:
-        """Such a node is authenticated. Its connection is never used."""
+        """A node for which `is_relative` holds is authenticated. Its connection is never used."""
 
     def is_needed(self, connection: PeerConnection) -> bool:
         """Whether to use *connection*, whose peer is authenticated.
@@ -93,7 +93,7 @@ class Owner(Protocol):
         """
 
     def greeted(self, connection: PeerConnection) -> None:
-        """Both sides have sent a greeting and are authenticated."""
+        """Both sides have sent a handshake and are authenticated."""
 
     def pinged(self, connection: PeerConnection) -> None:
         """The peer asks for this node's wall clock."""
@@ -105,14 +105,14 @@ class Owner(Protocol):
 class PeerConnection(asyncio.Protocol):
     """One connection. `peer` is set once both sides are authenticated.
 
-    The node that dialled sends its greeting first. The node that accepted replies with its own
-    greeting and its proof (an HMAC that shows that it knows the secret). Then the dialling node
+    The node that dialled sends its handshake first. The node that accepted replies with its own
+    handshake and its proof (an HMAC that shows that it knows the secret). Then the dialling node
     sends its proof. Each side uses the connection as soon as it has checked the other side's proof.
     """
 
     def __init__(self, owner: Owner, *, expects: str | None) -> None:
         self.peer = ""
-        self.greeting: Handshake | None = None
+        self.greeting: Handshake | None = None  # The peer's handshake, once it has arrived.
         self.opened_at = self.heard_at = 0.0
         self.clock = PeerClock()
         self.copied_bytes = 0  # How much of snapshots and bodies this node has sent to the peer.
@@ -121,7 +121,8 @@ class PeerConnection(asyncio.Protocol):
         # peer must close the connection.
         self._is_refused = False
         self._has_ended_it = False  # Whether this node has closed or refused it.
-        self._asker, self._asked_at = "", -math.inf  # See `ask`.
+        self._asker = ""  # The process that caused the last call of `ask`.
+        self._asked_at = -math.inf
         self._owner = owner
         self._expects = expects  # The peer that this node dialled; None if the peer dialled.
         self._mine = owner.greeting()
@@ -165,19 +166,19 @@ class PeerConnection(asyncio.Protocol):
 
     @property
     def can_resume(self) -> bool:
-        """Whether both sides go on with frames and transfers after a broken connection."""
+        """Whether both sides can resume frames and transfers after a broken connection."""
         assert self.greeting is not None
         version = min(self.greeting.machine_version, self._mine.machine_version)
         return version >= remains.RESUMED_VERSION
 
     def take_remains(self) -> bytes:
-        """What the next connection may use, now that this one is closed."""
+        """After the close, return the start of an incomplete frame for the next connection."""
         kept, self._remains = self._remains, b""
         start = self._parts.incomplete
         return bytes(start[: remains.BYTES_MAX]) if len(start) >= remains.BYTES_MIN else kept
 
     def offer_remains(self, start: bytes) -> None:
-        """Tell the peer that it need not send this start of a frame again."""
+        """Tell the peer that this node already has *start*, the beginning of a frame."""
         if start and self.can_resume:
             self._remains = start
             self.write_urgent(pack_frame(Channel.REMAINS, ["have", *remains.Remains.of(start)]))
@@ -195,10 +196,10 @@ class PeerConnection(asyncio.Protocol):
     @property
     def is_congested(self) -> bool:
         """Whether data is written faster than the peer receives it."""
-        transport, paced = self._transport, 0 if self._pacer is None else self._pacer.waiting_bytes
-        return (
-            transport is None or paced + transport.get_write_buffer_size() > WRITE_BUFFER_BYTES_MAX
-        )
+        if self._transport is None:
+            return True
+        paced = 0 if self._pacer is None else self._pacer.waiting_bytes
+        return paced + self._transport.get_write_buffer_size() > WRITE_BUFFER_BYTES_MAX
 
     @property
     def is_backed_up(self) -> bool:
@@ -207,7 +208,7 @@ class PeerConnection(asyncio.Protocol):
 
     @property
     def moved_at(self) -> float:
-        """When entries or commands that wait for the link last moved, in either direction."""
+        """When a part of delayed entries or commands was last sent or received."""
         return -math.inf if self._pacer is None else max(self._part_at, self._pacer.moved_at)
 
     def close(self) -> None:
@@ -289,7 +290,7 @@ class PeerConnection(asyncio.Protocol):
         self._owner.closed(self)
 
     def _explain_refusal(self) -> None:
-        """The peer has closed the connection during the handshake, and only it knows why."""
+        """Log a likely reason why the peer has closed the connection during the handshake."""
         security = self._owner.security
         if self.greeting is not None and security.secret is not None:
             name, hint = self.greeting.node_id, "does it have another secret?"
@@ -348,7 +349,8 @@ class PeerConnection(asyncio.Protocol):
         if channel is not Channel.GREETING:
             raise WireError(f"a frame on channel {channel.name} came before the greeting")
         greeting = parse_greeting(content)
-        if not self._owner.is_relative(greeting):  # The older of two relatives needs a proof.
+        # Do not reject a related cluster yet: the replaced node retires only after a valid proof.
+        if not self._owner.is_relative(greeting):
             self._check_peer(greeting)
         assert self._transport is not None
         certificate = self._transport.get_extra_info("peercert")
@@ -377,7 +379,7 @@ class PeerConnection(asyncio.Protocol):
             self.close()
             self._owner.relative_met(self.greeting)
             return
-        self._check_peer(self.greeting)  # This node may have joined a cluster since the greeting.
+        self._check_peer(self.greeting)  # This node may have joined a cluster meanwhile.
         if not self._owner.is_needed(self):
             self._is_refused = self._has_ended_it = True
             return
@@ -393,7 +395,7 @@ class PeerConnection(asyncio.Protocol):
         self.write(pack_frame(Channel.PROOF, proof))
 
     def _greetings(self) -> tuple[bytes, bytes]:
-        """The greetings of the dialler and the acceptor, as they were sent."""
+        """The handshakes of the dialler and the acceptor, as they were sent."""
         assert self.greeting is not None
         mine, theirs = pack_greeting(self._mine), pack_greeting(self.greeting)
         return (mine, theirs) if self._expects is not None else (theirs, mine)

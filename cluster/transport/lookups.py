@@ -21,7 +21,7 @@ class Lookups:
         """Return the IP addresses of *host*. If this is cancelled, the look-up continues.
 
         Raises:
-            OSError: there are none.
+            OSError: the name cannot be resolved.
         """
         running = self._running.get(host)
         if running is None:
@@ -31,7 +31,7 @@ class Lookups:
         return await asyncio.shield(running)
 
     def stop(self) -> None:
-        """Forget the look-ups in progress."""
+        """Cancel the tasks that wait for look-ups."""
         for running in self._running.values():
             running.cancel()
 

@@ -29,7 +29,7 @@ from quorate.cluster.transport.wire import Channel, Handshake, pack_frame
 
 logger = logging.getLogger(__name__)
 
-_OLD_NODE_SHOWN_MS = 86_400_000
+_OLD_NODE_SHOWN_MS = 86_400_000  # How long `old_nodes` lists a node after its last connection.
 PING_SECONDS = 0.5
 DIAL_TIMEOUT_SECONDS = 1.0
 REDIAL_SECONDS = 0.1
@@ -75,11 +75,11 @@ class Mesh:
         self.receiver = receiver
         self.cluster_id = ""  # Empty until the cluster has formed.
         self.connections: dict[str, PeerConnection] = {}
-        # What absent members last claimed as their cluster. It is only shown, and needs no proof.
+        # The foreign cluster id that each absent member last claimed. Unverified: only for display.
         self.other_clusters: dict[str, str] = {}
         self._old_nodes: dict[str, float] = {}  # By `_name_of`: when each was last met.
         self._peers: dict[str, str] = {}
-        self._remains: dict[str, bytes] = {}  # Of each absent peer: see `remains.py`.
+        self._remains: dict[str, bytes] = {}  # Incomplete frames by peer: see `remains.py`.
         self._bind = bind
         self._diallers: dict[str, asyncio.Task[None]] = {}
         self._pinger: asyncio.Task[None] | None = None
@@ -114,7 +114,9 @@ class Mesh:
 
     async def stop(self) -> None:
         """Close all connections and the listener."""
-        tasks = [*self._diallers.values(), *([self._pinger] if self._pinger else [])]
+        tasks = list(self._diallers.values())
+        if self._pinger is not None:
+            tasks.append(self._pinger)
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -145,7 +147,7 @@ class Mesh:
                 self._diallers[peer] = task
 
     def join(self, cluster_id: str) -> None:
-        """Set the cluster's id. A node with an empty disk may have connections to two clusters."""
+        """Set the cluster's id, and close any earlier connections to other clusters."""
         self.cluster_id = cluster_id
         for connection in list(self.connections.values()):
             assert connection.greeting is not None
@@ -153,7 +155,7 @@ class Mesh:
                 connection.abort()
 
     def greeting(self) -> Handshake:
-        """The greeting that this node sends on a new connection."""
+        """The handshake that this node sends on a new connection."""
         return self._greeting._replace(cluster_id=self.cluster_id, nonce=self._nonce())
 
     def warn(self, text: str) -> None:
@@ -222,7 +224,8 @@ class Mesh:
         if len(processes) == 2 and "" not in processes:
             self._resolve_conflict(older, connection)
             return False
-        if connection.is_dialled is not (self._greeting.node_id < peer):
+        should_dial = self._greeting.node_id < peer
+        if connection.is_dialled != should_dial:
             # This is usual when two nodes start together, because both may dial.
             logger.debug("closing a second connection to %s", peer)
             connection.abort()
@@ -232,7 +235,7 @@ class Mesh:
     def _resolve_conflict(self, older: PeerConnection, connection: PeerConnection) -> None:
         """Reject *connection*, which comes from a second process with the same node id as *older*.
 
-        This node pings the older process. If there is no answer, the peer has probably restarted or
+        This node pings the older process. If there is no reply, the peer has probably restarted or
         moved, so this node closes *older* and accepts the new process on its next connection. If
         the older process answers, the new process is told to stop, because it may be running on a
         copy of the data directory.
@@ -264,7 +267,7 @@ class Mesh:
         self.other_clusters.pop(connection.peer, None)
         if connection.greeting is not None:
             self._old_nodes.pop(_name_of(connection.greeting), None)
-        self._warned.clear()  # After a success, the same failure is news.
+        self._warned.clear()  # After a success, a repeated failure is logged again.
         older = self.connections.get(connection.peer)
         if older is not None:
             older.abort()
@@ -277,7 +280,7 @@ class Mesh:
 
     def opened(self, connection: PeerConnection) -> None:
         """Keep track of a new connection, and close the oldest if there are too many."""
-        if self._is_stopped:  # It was accepted before, or its TLS handshake has just ended.
+        if self._is_stopped:  # It was accepted before the stop, or has just completed TLS.
             connection.abort()
             return
         self._unauthenticated[connection] = None

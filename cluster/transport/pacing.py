@@ -1,8 +1,9 @@
-"""Keeps a connection's bytes in flight to what its link carries in a tenth of a second.
+"""Limits a connection's unconfirmed bytes to about what its link carries in a tenth of a second.
 
 A heartbeat cannot overtake bytes that the kernel or the network already has. So large frames wait
-here, and go out in parts, between which urgent frames fit. A write on a slow link then delays no
-heartbeat for long, and no buffer speaks for a node that has frozen. This module does no I/O.
+here and are sent in *parts*, between which urgent frames fit. The peer confirms each part with a
+*receipt*, and the *window* limits the unconfirmed bytes. A write on a slow link then delays no
+heartbeat for long, and buffered data cannot make a frozen node seem alive. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -21,25 +22,25 @@ WINDOW_BYTES_MIN = 32 * 1024
 WINDOW_BYTES_MAX = 8 * 1024 * 1024
 _PARTS_A_WINDOW = 4
 _PART_BYTES_MAX = 256 * 1024
-_TOGETHER_SECONDS = 0.005
+_TOGETHER_SECONDS = 0.005  # Parts that arrive within this time count as one burst.
 
 
 class Pacer:
-    """The frames that one connection sends in order. The peer confirms each part with a receipt."""
+    """Sends one connection's frames in order, as fast as the window allows."""
 
     def __init__(self, write: Callable[[bytes], None], clock: Callable[[], float]) -> None:
         self.waiting_bytes = 0
-        self.moved_at = -math.inf  # When the link last took a part of entries or of commands.
+        self.moved_at = -math.inf  # When a part was last sent, not counting snapshots and bodies.
         self.remains: Remains | None = None  # What the peer has kept from the last connection.
         self._write = write
         self._clock = clock
         self._waiting: deque[memoryview] = deque()
-        self._is_copy = False  # Whether the first of these belongs to a snapshot or to bodies.
+        self._is_copy = False  # Whether the first waiting frame has snapshot or body data.
         self._window = WINDOW_BYTES_MIN
-        # Counts of bytes: those that were sent, for which a receipt was asked, and that have one.
+        # Running totals of bytes: sent, sent up to the last request for a receipt, and confirmed.
         self._sent = self._asked = self._confirmed = 0
-        # When recent parts have arrived, by the peer's clock, and their bytes. The times of their
-        # receipts would mislead: those wait behind the peer's own data, and then come together.
+        # The arrival time (by the peer's clock) and size of recent parts. The times of the receipts
+        # would mislead, because receipts queue behind the peer's own data and arrive in bursts.
         self._arrivals: deque[tuple[float, int]] = deque()
         self._confirmed_at = -math.inf
         self._round_trip_seconds = math.inf
@@ -57,7 +58,7 @@ class Pacer:
             self._send_part(b"")
 
     def confirmed(self, receipt: object) -> None:
-        """The peer says how many bytes it has received, and when.
+        """Process a receipt, which says how many bytes the peer has received, and when.
 
         Raises:
             WireError: no such receipt was asked for.
@@ -72,7 +73,7 @@ class Pacer:
         self._send_parts(self._window)
 
     def look(self, round_trip_seconds: float) -> None:
-        """Call this regularly, so that an idle connection does not rely on an old measurement."""
+        """Refresh the window. Called regularly, so that an idle link's measurement expires."""
         self._round_trip_seconds = min(self._round_trip_seconds, round_trip_seconds)
         if self._sent > self._asked + WINDOW_BYTES_MIN // _PARTS_A_WINDOW:
             self._send_part(b"")
@@ -80,18 +81,19 @@ class Pacer:
             self._fit_window()
 
     def flush(self) -> None:
-        """Send all that waits, because the connection is about to close."""
+        """Send all waiting frames, because the connection is about to close."""
         self._send_parts(self._sent + self.waiting_bytes)
 
     def _fit_window(self) -> None:
-        """The window is what the link has carried in the time that a byte may be under way."""
-        arrivals, idle_seconds = self._arrivals, self._clock() - self._confirmed_at
+        """Set the window to what the link has carried in a round trip plus `QUEUED_SECONDS`."""
+        arrivals = self._arrivals
+        idle_seconds = self._clock() - self._confirmed_at
         now = arrivals[-1][0] + idle_seconds if arrivals else 0.0
         round_trip = 0 if self._round_trip_seconds == math.inf else self._round_trip_seconds
         while arrivals and arrivals[0][0] < now - round_trip - QUEUED_SECONDS:
             arrivals.popleft()
         carried = sum(size for _, size in arrivals)
-        # A busy process or the distance has held up parts that arrive together, not the link.
+        # Parts that arrive in a burst were delayed by latency or a busy process, not by bandwidth.
         together = sum(size for at, size in arrivals if at > now - _TOGETHER_SECONDS)
         self._window = min(max(WINDOW_BYTES_MIN, carried, 2 * together), WINDOW_BYTES_MAX)
 
@@ -101,7 +103,8 @@ class Pacer:
             if self.remains is not None:
                 self._skip(self.remains)
             first = self._waiting[0]
-            if len(first) == len(first.obj):  # type: ignore[arg-type]
+            is_frame_start = len(first) == len(first.obj)  # type: ignore[arg-type]
+            if is_frame_start:
                 self._is_copy = channel_of(first) == Channel.SNAPSHOT
             if len(first) > size:
                 self._waiting[0] = first[size:]
@@ -115,7 +118,7 @@ class Pacer:
             self._send_part(b"")
 
     def _skip(self, remains: Remains) -> None:
-        """Leave out what the peer has of the first large frame, once its header is sent."""
+        """Skip the bytes of the first large frame that the peer has, once the header is sent."""
         frame = memoryview(self._waiting[0].obj)
         sent = len(frame) - len(self._waiting[0])
         if not HEADER_BYTES <= sent < remains.size < len(frame):
@@ -127,5 +130,6 @@ class Pacer:
             self.waiting_bytes -= remains.size - sent
 
     def _send_part(self, part: bytes | memoryview) -> None:
+        """Send *part*, and so ask for a receipt. An empty part only asks for the receipt."""
         self._sent = self._asked = self._sent + len(part)
         self._write(pack_frame(Channel.PART, (part, self._sent)))

@@ -1,6 +1,7 @@
-"""Lets a large frame go on where a broken connection has left it. This module does no I/O.
+"""Resumes a large frame after a broken connection. This module does no I/O.
 
-Otherwise an entry or a body that needs longer than a connection lasts would never arrive.
+Otherwise an entry or a body would never arrive if sending it takes longer than a connection lasts.
+The *remains* are the bytes of the frame that arrived before the connection broke.
 
 1. The receiver keeps the incomplete frame, and tells the sender its length and digest.
 2. Raft or a transfer sends the same data again, with a new header.
@@ -13,10 +14,10 @@ from hashlib import blake2b
 from typing import NamedTuple
 
 RESUMED_VERSION = 7  # Nodes that support this state machine version resume frames and transfers.
-RESUME_SECONDS = 30.0  # How long they wait for a new connection.
-BYTES_MIN = 64 * 1024  # Less is not worth keeping.
-BYTES_MAX = 16 * 1024 * 1024  # More would take too long to digest on the event loop.
-HEADER_BYTES = 256  # These may differ, for example in a commit index or the number of a request.
+RESUME_SECONDS = 30.0  # How long a transfer waits for a new connection.
+BYTES_MIN = 64 * 1024  # Smaller remains are not worth keeping.
+BYTES_MAX = 16 * 1024 * 1024  # Larger remains would take too long to hash on the event loop.
+HEADER_BYTES = 256  # Not hashed: a resent frame may have another commit index or request number.
 
 
 class Remains(NamedTuple):

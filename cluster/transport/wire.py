@@ -1,7 +1,7 @@
 """The wire format between nodes: length-prefixed msgpack frames.
 
 Nothing in a frame is executed; pickle is not used. A frame is `[channel, content]`. The first frame
-of each side is its greeting. An invalid frame raises WireError, and the connection is closed,
+of each side is its handshake. An invalid frame raises WireError, and the connection is closed,
 because the start of the next frame is unknown.
 """
 
@@ -29,20 +29,19 @@ _LENGTH = struct.Struct(">I")
 class Channel(IntEnum):
     """The type of a frame."""
 
-    GREETING = 0
+    GREETING = 0  # The sender's `Handshake`.
     RAFT = 1  # A list of Raft messages, in order.
     REPLICA = 2  # One message between replicas: proposals, refusals, read indexes.
     PROOF = 5  # Proves that the sender knows the cluster's secret.
     SNAPSHOT = 4  # A part of a snapshot transfer.
     PING = 3  # A heartbeat with the sender's wall clock.
-    # Reports about the members' disks. They are sent only to nodes whose version understands them.
-    DISKS = 6
-    TOPICS = 7  # Published messages. They too are sent only to nodes that understand them.
-    HASHES = 8  # Reports of a node's hashes. Likewise.
-    # Some bytes of other frames, and a count that the peer returns as a receipt. Likewise.
-    PART = 9
-    RECEIPT = 10
-    REMAINS = 11  # About a frame that the last connection left incomplete. Likewise.
+    # The remaining channels are used only with nodes whose version understands them.
+    DISKS = 6  # Reports about the members' disks.
+    TOPICS = 7  # Published messages.
+    HASHES = 8  # Reports of a node's hashes.
+    PART = 9  # Some bytes of other frames, and a count of bytes: see `pacing.py`.
+    RECEIPT = 10  # Returns the count of a part to its sender.
+    REMAINS = 11  # About a frame that the last connection left incomplete.
 
 
 _CHANNELS = {int(channel): channel for channel in Channel}  # Faster than calling `Channel`.
@@ -88,12 +87,11 @@ def pack_greeting(greeting: Handshake) -> bytes:
 
 
 def parse_greeting(content: Any) -> Handshake:
-    """Parse a peer's greeting.
+    """Parse a peer's handshake.
 
     Raises:
-        WireError: the greeting is invalid.
-        UnsupportedVersion: the peer uses another wire version. The rest of its greeting is not
-            checked.
+        WireError: the handshake is invalid.
+        UnsupportedVersion: the peer uses another wire version. The other fields are not checked.
     """
     match content:
         case [int(version), _, str(node_id), *_] if version != WIRE_VERSION:
@@ -130,7 +128,7 @@ class FrameReader:
 
     @property
     def incomplete(self) -> bytearray:
-        """What has arrived of that frame."""
+        """The bytes that have arrived of an incomplete frame."""
         return self._buffer
 
     def feed(self, content: bytes) -> Iterator[tuple[Channel, Any]]:
