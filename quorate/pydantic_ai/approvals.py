@@ -57,7 +57,7 @@ async def ask(
 
     async def asking() -> Saved:
         signal = _signal_for(APPROVE + call.tool_name)
-        arguments = own.run.arguments.get(own.name) if own else None
+        arguments = own.run.calls.arguments.get(own.name) if own else None
         values = arguments.saved_form() if arguments else {}
         approval = Approval(signal, call.tool_name, with_defaults(call.args_as_dict(), values))
         if on_approval is not None:
@@ -70,19 +70,19 @@ async def ask(
 
     saved = await run_step("ask", asking, encrypt=encrypt, options={})
     if own is not None:
-        own.run.asked[own.name] = saved.get("facts", {})
+        own.run.calls.approval_arguments[own.name] = saved.get("facts", {})
     return str(saved["value"])
 
 
 def saved_question(call: Call | None) -> str | None:
-    """The step in which an earlier run has asked about *call*, unless this run has come to it."""
+    """The saved approval request for *call*, if this replay has not reached it yet."""
     if call is None:
         return None
     return next((each for each in call.ahead if call.kind_of(each) == "question"), None)
 
 
 async def decision(signal: str, patience: SleepTime | None) -> bool | ToolDenied:
-    """Wait for True or False. Other data leave the question open."""
+    """Wait for the signal with True or False. A signal with any other data is ignored."""
     if patience is None and steps_of(running_context()).has_timeout(signal):
         patience = SECONDS_MAX  # The saved sleep has its own duration.
     while True:

@@ -25,7 +25,7 @@ _FRESH = (date, time, UUID)  # A validator may make these anew too, as for "tomo
 
 
 class Arguments:
-    """A tool call's arguments, as *given* by the model and as *validated* by the current code."""
+    """A tool call's arguments: *raw* from the model, and *validated* by the current code."""
 
     def __init__(
         self, given: dict[str, Any], validated: dict[str, Any], tool: ToolDefinition
@@ -38,7 +38,11 @@ class Arguments:
         if len(validated) == 1 and self._offered != validated.keys():
             ((name, value),) = validated.items()
             is_nested = isinstance(value, dict) and name in given
-            if not (is_nested or isinstance(value, list | tuple) or _members(value) is None):
+            if (
+                not is_nested
+                and not isinstance(value, list | tuple)
+                and _members(value) is not None
+            ):
                 self._only = name
         self._root = validated[self._only] if self._only else validated
 
@@ -50,14 +54,15 @@ class Arguments:
         return {name: each for name, each in values.items() if name in visible}
 
     def restored(self, saved: dict[str, Any]) -> dict[str, Any]:
-        """The validated arguments with the *saved* values. A field that was added keeps its own."""
+        """The validated arguments with the *saved* values. A new field keeps its value."""
         root = self._restored(self._root, saved, self._given, "")
         return {self._only: root} if self._only else dict(root)
 
     def _restored(self, value: Any, saved: Any, given: Any, path: str) -> Any:
         """Return *value* with the *saved* values put back, and note the paths that differ."""
         # Equal texts count as equal, so a parameter may change its type, as from "7" to 7.
-        if (today := _plain(value)) == saved or str(today) == str(saved):
+        today = _plain(value)
+        if today == saved or str(today) == str(saved):
             return value
         members, former = _members(value), _members(saved)
         if members is not None and former is not None and type(today) is type(saved):
@@ -66,15 +71,18 @@ class Arguments:
             keys = {str(key): key for key in members}
             lost = [key for key in former if str(key) not in keys]
             if not (lost or (needs_same_length and len(former) != len(members))):
-                written, kept = _members(given), {}
+                written = _members(given) or {}
+                kept = {}
                 for name, each in former.items():
-                    key, own = keys[str(name)], written.get(name, _ABSENT) if written else _ABSENT
+                    key = keys[str(name)]
+                    own = written.get(name, _ABSENT)
                     kept[key] = self._restored(members[key], each, own, f"{path}{name}.")
                 return _replaced(value, kept)
             path += str(lost[0]) if lost else ""
         elif not isinstance(today, list | dict):
             with suppress(ValueError, PydanticUserError):
-                if _plain(approved := TypeAdapter(type(value)).validate_python(saved)) == saved:
+                approved = TypeAdapter(type(value)).validate_python(saved)
+                if _plain(approved) == saved:
                     if not (given is _ABSENT or isinstance(value, _FRESH)):
                         self.overruled.append(path.removesuffix("."))
                     return approved
@@ -83,7 +91,7 @@ class Arguments:
 
 
 def with_defaults(given: Any, saved: Any) -> Any:
-    """What the model has *given*, and the *saved* values of the fields that it has left out."""
+    """The model's *raw* arguments, with the *saved* values of the fields that it has left out."""
     if isinstance(given, dict) and isinstance(saved, dict):
         return saved | {name: with_defaults(each, saved.get(name)) for name, each in given.items()}
     if isinstance(given, list) and isinstance(saved, list) and len(given) == len(saved):
@@ -92,7 +100,7 @@ def with_defaults(given: Any, saved: Any) -> Any:
 
 
 def added_fields(today: Any, saved: Any, path: str = "") -> Iterator[str]:
-    """The paths that only the first of these two saved forms has."""
+    """The paths of the fields that *current* has and *saved* lacks. Both are saved forms."""
     if (former := _members(saved)) is not None:
         for name, each in (_members(today) or {}).items():
             if name in former:

@@ -1,6 +1,6 @@
 """Turns each operation that Pydantic AI wants to be durable into a step, and names it.
 
-A name has the number of the agent's request to the model, so it does not depend on timing.
+A step's name includes the number of the agent's turn, so it does not depend on timing.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class Backend(durable.DurableOperationBackend[StepOptions]):
         return _Bound(operation, self)
 
     def options_of(self, operation: Operation) -> StepOptions:
-        """The options of a step that calls no tool. Only what generates tokens takes units."""
+        """The options of a step that calls no tool. Limits apply only if it generates tokens."""
         options = self.model_options.copy() if operation.config_role == "model" else StepOptions()
         if not isinstance(operation.operation_id, _GENERATING):
             options.pop("limits", None)
@@ -82,6 +82,8 @@ class Backend(durable.DurableOperationBackend[StepOptions]):
 
 @dataclass(frozen=True)
 class _Bound:
+    """An operation that runs as a step when it is called."""
+
     operation: Operation
     backend: Backend
 
@@ -133,7 +135,8 @@ class _Bound:
                 raise
             model = cast("durable.ModelRequestId", self.operation.operation_id).model_name
             raise ModelRequestTimeout(model, run.request_seconds or 0) from None
-        facts, response = run.news.copy(), _response_in(result)
+        facts = run.news.copy()
+        response = _response_in(result)
         if called := run.offered.intersection(each.tool_name for each in response.tool_calls):
             facts["tools"] = sorted(called)
         if tasks := called & run.tasks:
@@ -141,7 +144,7 @@ class _Bound:
         if readings := readings_of(response, params.model_request_parameters):
             facts["readings"] = readings
         if text.is_held.get() and (words := text.text_of(response)):
-            if called:  # The text is no answer, so nothing rejects it.
+            if called:  # A text beside tool calls is not the output, so nothing rejects it.
                 running_context().emit(words)
             else:
                 facts["held"] = True
@@ -178,7 +181,7 @@ def _name_of(operation: durable.DurableOperationId, params: Any) -> str:
 
 
 def _inputs_of(params: durable.ModelRequestParams, run: Run) -> tuple[object, ...]:
-    """By the prompt and `deps` of its first request, a replay notices if two runs have swapped."""
+    """A request's step inputs. Those of the first let a replay notice swapped agent runs."""
     ctx, steps = params.run_context, run.steps
     if ctx.run_step != 1:
         return (None,)

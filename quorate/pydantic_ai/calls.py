@@ -1,6 +1,6 @@
-"""One call of a tool, and its saved steps. A call that was made keeps its question and its outcome.
+"""Matches one tool call with its saved steps: its approval request ("question") and its outcome.
 
-Today's code decides only about what comes after the call's last saved step.
+A replay keeps what is saved. The current code decides only what follows the call's last saved step.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ executing: ContextVar[Call | None] = ContextVar("quorate.tool", default=None)
 
 
 def call_of(ctx: RunContext[Any], part: ToolCallPart) -> Call | None:
-    """None outside a workflow, or if not the model but another tool has made the call."""
+    """The `Call` for *part*. None outside a workflow, or if another tool has made the call."""
     responses = (each for each in reversed(ctx.messages) if isinstance(each, ModelResponse))
     ids = [each.tool_call_id for each in next(responses, ModelResponse([])).tool_calls]
     if (run := run_of(ctx)) is None or part.tool_call_id not in ids:
@@ -36,7 +36,7 @@ def call_of(ctx: RunContext[Any], part: ToolCallPart) -> Call | None:
 
 
 class Call:
-    """It is named by its *place* in the model's answer, because its id may be any text."""
+    """A tool call. Its name has its *place* in the response, because its id may be any text."""
 
     def __init__(self, run: Run, turn: int, place: int, part: ToolCallPart) -> None:
         self.run, self.part = run, part
@@ -45,12 +45,12 @@ class Call:
 
     @property
     def ahead(self) -> list[str]:
-        """Its saved steps to which this run has yet to come."""
+        """The call's saved steps that this replay has not reached yet."""
         return self.run.steps.unmade(self.scope)
 
     @property
     def next_kind(self) -> Kind | None:
-        """What the first of them is."""
+        """The kind of the first unreached step."""
         return next(map(self.kind_of, self.ahead), None)
 
     @property
@@ -60,15 +60,15 @@ class Call:
 
     @property
     def is_unfit(self) -> bool:
-        """Whether today's tool does not take its arguments, or is gone."""
-        return self.part.tool_call_id in self.run.unfit
+        """Whether the call has saved steps, but its tool now rejects its arguments, or is gone."""
+        return self.part.tool_call_id in self.run.calls.outdated
 
     def own_name(self, step: str) -> str:
         """The name of *step* inside this call's scope."""
         return base_of(step).removeprefix(self.scope + "/")
 
     def kind_of(self, step: str) -> Kind:
-        """What one of its saved steps is."""
+        """Classify one of the call's saved steps."""
         saved, name = self.run.steps.saved[step], self.own_name(step)
         if "/" in name or saved.kind == "sleep":
             return "other"
@@ -88,16 +88,17 @@ class Call:
     async def validate(
         self, tool: ToolDefinition, args: RawToolArgs, handler: WrapToolValidateHandler
     ) -> ValidatedToolArgs:
-        """Validate the arguments, unless the saved steps show how that has ended."""
+        """Validate the arguments. If saved steps show an earlier verdict, that verdict holds."""
         run, key = self.run, self.part.tool_call_id
-        run.unfit.discard(key)
+        run.calls.outdated.discard(key)
         try:
             validated = await handler(args)
         except (ValidationError, ModelRetry, ToolFailed) as error:
             if not self._has_passed():
-                run.refused.update([] if isinstance(error, ToolFailed) else [key])
+                if not isinstance(error, ToolFailed):
+                    run.calls.invalid.add(key)
                 raise
-            run.unfit.add(key)
+            run.calls.outdated.add(key)
             return self.part.args_as_dict()
         except Exception as error:
             # If a validator asks for approval, Pydantic AI raises a private class with the values.
@@ -105,7 +106,7 @@ class Call:
                 self._as_asked(deferred, tool)
             raise
         if key in run.verdicts.get("refused", ()) and not self.ahead:
-            raise ModelRetry("")  # `Run.conclude_turn` has the words.
+            raise ModelRetry("")  # `conclude_turn` puts the saved message back.
         return self._as_asked(validated, tool)
 
     def objection(self, name: str, *, is_task: bool) -> Objection | None:
@@ -122,12 +123,12 @@ class Call:
         return None
 
     def note_task(self) -> None:
-        """Save that its tool has become a task before the call. A discarded step has no kind."""
+        """Note that the tool became a task before this call, as a discarded step has no kind."""
         if self._was_function() and not (self.ahead or self.run.steps.uncertain(self.scope)):
             self.run.steps.note(f"{self.scope}/task", True)
 
     def warn_of_retry(self) -> None:
-        """Say so if the workflow has ended with this call's failure, and its tool has changed."""
+        """Warn if the workflow has ended with this call's failure, and its tool has changed."""
         run = self.run
         has_gone_on = any(f"{run.scope}/" not in each for each in run.steps.later())
         if not (run.is_past(run.turn) or has_gone_on):
@@ -138,10 +139,9 @@ class Call:
             )
 
     def warn_unless_saved(self, tool: ToolDefinition) -> None:
-        """Say so if the call has returned without a step. Pydantic AI's own tools have a kind."""
-        if tool.durable is not False and not (
-            tool.tool_kind or self.run.count_steps_in(self.scope)
-        ):
+        """Warn if the call has returned without a step. Built-in tools have a `tool_kind`."""
+        needs_step = tool.durable is not False and not tool.tool_kind
+        if needs_step and not self.run.count_steps_in(self.scope):
             self.run.steps.warn(
                 f"a call of the tool {tool.name!r} is no step, so it runs again in each replay:"
                 " pass its toolset to Agent(toolsets=…), without a wrapper that makes the call"
@@ -149,17 +149,19 @@ class Call:
             )
 
     def _as_asked(self, validated: ValidatedToolArgs, tool: ToolDefinition) -> ValidatedToolArgs:
-        """Put the values of its question back. Stops if an unfinished call would have others."""
+        """Restore the arguments of the approval request. Stop if an unfinished call differs."""
         run, given = self.run, self.part.args_as_dict()
         names = run.steps.under(self.scope)
         questions = [
-            e for e in names if self.own_name(e) == "ask" and self.kind_of(e) == "question"
+            step
+            for step in names
+            if self.own_name(step) == "ask" and self.kind_of(step) == "question"
         ]
         saved = run.steps.read(questions[0]).get("facts") if questions else None
         arguments = Arguments(given, validated, tool)
-        if values := run.asked.get(self.name, saved):
+        if values := run.calls.approval_arguments.get(self.name, saved):
             validated = arguments.restored(values)
-        run.arguments[self.name] = Arguments(given, validated, tool)
+        run.calls.arguments[self.name] = Arguments(given, validated, tool)
         if run.is_past(run.turn) or (names and self.kind_of(names[-1]) in ("result", "child")):
             return validated
         run.check_reading(self.part.tool_call_id, with_defaults=bool(questions))
@@ -185,7 +187,7 @@ class Call:
         return not (was_task or self.run.steps.noted(f"{self.scope}/task"))
 
     def _has_passed(self) -> bool:
-        """Whether the call was valid for earlier code. Stops if only that code could go on."""
+        """Whether earlier code has accepted the call. Stop if only that code could finish it."""
         steps, ahead = self.run.steps, self.ahead
         blocking = [each for each in ahead if self.kind_of(each) in ("attempt", "other")]
         blocking += [each for each in steps.uncertain(self.scope) if each not in steps.saved]
@@ -197,5 +199,5 @@ class Call:
         return bool(ahead)
 
     def _is_of_tool(self, name: str) -> bool:
-        """A step lacks the prefix that a toolset may have given to its tool."""
+        """Whether the step *name* calls this tool. It lacks any prefix that a toolset has added."""
         return f"_{legal(self.part.tool_name)}".endswith("_" + name.removesuffix(" call"))

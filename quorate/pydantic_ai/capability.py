@@ -170,7 +170,7 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
         return toolsets.wrapped(found or toolset, self._durable_relay)
 
     def _durable_relay(self) -> AbstractToolset[Any]:
-        """Pydantic AI makes only those toolsets durable with which an agent was created."""
+        """Create a `Relay` in a helper agent, as only an agent's initial toolsets are durable."""
         if self._relay is None:
             relay, backend = toolsets.Relay(), self._backend
             alike = QuorateDurability[Any](
@@ -203,7 +203,8 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
             if not steps.orders_branches:
                 stack.enter_context(ToolManager.parallel_execution_mode("sequential"))
             await steps.load()
-            stack.enter_context((run := Run(steps, ctx.run_id)).entered())
+            run = Run(steps, ctx.run_id)
+            stack.enter_context(run.entered())
             if (clock := clocks.starting.get()) is not None:
                 stack.enter_context(clock.limiting(run, ctx.deadline))
             return await super().wrap_run(ctx, handler=handler)
@@ -323,11 +324,13 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
     ) -> DeferredToolResults | None:
         if (context := workflow_context()) is None:
             return None
-        steps, signals = steps_of(context), {}
+        steps = steps_of(context)
+        signals = {}
         answers: dict[str, Any] = {}
         found = [(each, call_of(ctx, each)) for each in requests.approvals]
         asked = [(part, own, approvals.saved_question(own)) for part, own in found]
-        asked.sort(key=lambda each: steps.saved[each[2]].added if each[2] else math.inf)
+        # Saved questions come first, in the order in which they were asked.
+        asked.sort(key=lambda entry: steps.saved[entry[-1]].added if entry[-1] else math.inf)
         for part, own, question in asked:
             while own and question and own.next_kind == "result":
                 await steps.again(own.ahead[0])  # The former tool has asked for the approval.

@@ -1,7 +1,7 @@
-"""Makes the `timeout` of an agent's run a sleep, so that it lasts, and replays as it has ended.
+"""Turns the `timeout` of an agent run into a saved sleep, so it lasts across replays.
 
-Pydantic AI sets a timer of its own in each replay. That one is put back, and so ends only code
-that hangs outside steps.
+Pydantic AI also sets a timer of its own in each replay. That timer is delayed by `SPARE_SECONDS`,
+so it only ends code that hangs outside steps.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _running: ContextVar[Clock | None] = ContextVar("quorate.running_clock", default
 
 
 class Clock:
-    """It stands still between steps, so that each replay sees the same `remaining_time()`."""
+    """An agent run's clock. It stands still between steps, so all replays see the same time."""
 
     has_timeout = False  # Otherwise the run has at most the deadline of an outer one.
     _has_begun = False
@@ -46,7 +46,9 @@ class Clock:
     @contextmanager
     def limiting(self, run: Run, deadline: datetime | None) -> Iterator[None]:
         """Limit the waits of the block. A retry after a timeout gives the run its time again."""
-        self._has_begun, self._deadline, run.has_timeout = True, deadline, deadline is not None
+        self._has_begun = True
+        self._deadline = deadline
+        run.has_timeout = deadline is not None
         seconds = (deadline - self.start).total_seconds() if deadline and self.has_timeout else None
         retries = run.steps.retries_of(run.end_name)
         _running.set(self)

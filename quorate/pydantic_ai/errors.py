@@ -1,4 +1,4 @@
-"""Decides which errors of a call are tried again, and raises Pydantic AI's own again in a replay.
+"""Decides which errors of a call are retried, and restores Pydantic AI's errors in a replay.
 
 A final error is saved as a failed step, so that a retry of the task repeats the call. Nothing is
 unpickled or imported for it: see `_class_of`, and `own_errors.py`.
@@ -27,7 +27,7 @@ from quorate.worker.steps.errors import SavedError, StepFailed, related
 _RESTORED = (exceptions.AgentRunError, exceptions.UserError)
 _ABOUT_THE_PROGRAM = (exceptions.UserError, exceptions.UsageLimitExceeded)  # They are not masked.
 _REPEATED = (*_ABOUT_THE_PROGRAM, exceptions.UnexpectedModelBehavior, exceptions.RunTimedOut)
-_PASSING_STATUSES = (408, 409, 429)  # Any other one below 500 would be answered again.
+_PASSING_STATUSES = (408, 409, 429)  # A retry would only repeat any other 4xx status.
 _KEPT_HEADERS = ("retry-after", "request-id", "x-should-retry")  # Others may be long, or cookies.
 _SEALED_BYTES_MAX = 800  # Of one attribute, so that a message and a body fit into a step's error.
 
@@ -38,7 +38,7 @@ class CallFailed(GiveUp):
 
 @contextmanager
 def translated(context: Context, *, encrypt: bool) -> Iterator[None]:
-    """Give the errors in a step's function the form that tells the worker what to do."""
+    """Convert the errors of a step's function into `Retry`, `GiveUp` or `CallFailed` as needed."""
     try:
         yield
     except Exception as error:
@@ -69,7 +69,7 @@ def is_last(error: Exception, context: Context) -> bool:
 
 
 def saved_own(error: Exception, *, encrypt: bool) -> CallFailed | None:
-    """The form from which `restored` makes the program's own *error*, if it has one."""
+    """The saved form of a user-defined *error*, or None if `restored` could not rebuild it."""
     if (form := own_errors.saved_form(error)) is None:
         return None
     saved = CallFailed(f"{type(error).__name__}: {error}")
@@ -94,7 +94,7 @@ def restored(failed: StepFailed) -> Exception:
 
 
 class _Final(SavedError):
-    """It follows from the code and the saved steps, so another attempt would raise it again."""
+    """An error that follows from the code and the saved steps, so each attempt would raise it."""
 
 
 def as_final(error: BaseException, last_answer: str = "") -> BaseException:
@@ -116,7 +116,7 @@ def is_final(error: BaseException) -> bool:
 
 
 def _blank(kind: Any, *args: object) -> Any:
-    """Skips `__init__`. `RunTimedOut` is an `OSError`, but inherits another `__new__`."""
+    """Create an error without `__init__`. `RunTimedOut` needs the `__new__` of `OSError`."""
     error = (OSError if issubclass(kind, OSError) else kind).__new__(kind)
     error.args = args
     return error
@@ -128,8 +128,10 @@ def _final_class(kind: type) -> type[_Final]:
 
 
 def mask(error: BaseException) -> None:
-    """Keep all that *error* and its causes say out of the run's stored errors and logs."""
-    for each in (each for each in related(error) if not _is_about_program(each)):
+    """Keep the texts and attributes of *error* and its causes out of stored errors and logs."""
+    for each in related(error):
+        if _is_about_program(each):
+            continue
         texts = [str(each), *getattr(each, "__notes__", ())]
         remember([texts, [line for text in texts for line in text.splitlines()]])
         remember([each.args, _attributes_of(each)])

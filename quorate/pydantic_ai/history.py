@@ -60,7 +60,10 @@ def shortened(history: Sequence[ModelMessage], *, bytes_max: int = BYTES_MAX) ->
 
 
 def _newest(history: list[ModelMessage], excess: int) -> list[ModelMessage]:
-    """An empty history makes the agent add its system prompts again."""
+    """Drop the oldest exchanges, at least *excess* bytes, and keep the system prompts.
+
+    The result may be empty. The agent then adds its system prompts again.
+    """
     prompts = [each for each in history[0].parts if isinstance(each, SystemPromptPart)]
     excess += _size(_with_parts(history[0], prompts))
     for place, message in enumerate(history):

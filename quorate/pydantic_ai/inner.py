@@ -34,7 +34,7 @@ _called: ContextVar[list[str] | None] = ContextVar("quorate.inner_calls", defaul
 
 @contextmanager
 def running(agent: str) -> Iterator[None]:
-    """If the run fails after it has called a tool, a retry keeps the step's key."""
+    """Wrap an agent run. If it fails after a tool call, warn, and let a retry keep the key."""
     if (context := Context.current()) is None or not adapters.is_in_step(context):
         yield
         return
@@ -67,9 +67,9 @@ def running(agent: str) -> Iterator[None]:
 
 
 def warn_of_limits(agent: str, called: str, options: StepOptions) -> None:
-    """Name the limits in the *options* of a call that is no step.
+    """Warn that the limits in *options* are ignored, because the call is not a step.
 
-    They cannot hold: only a step takes units, and a running function cannot be suspended to wait.
+    Only a step takes units of a limit, and a running function cannot be suspended to wait for them.
     """
     if (context := Context.current()) is None:
         return

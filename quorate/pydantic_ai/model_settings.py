@@ -16,7 +16,7 @@ from quorate.worker.steps.adapters import has_own_loop
 
 
 def move_timeout(request: ModelRequestContext, run: Run) -> None:
-    """Let the step apply `request_timeout`. Around the step, no replay would know that it fired."""
+    """Apply `request_timeout` inside the step. Outside it, no replay would know that it fired."""
     if any(isinstance(each, FallbackModel) for each in _models_in(request.model)):
         run.request_seconds = None  # It has a clock for each of its models, inside the step.
         return
@@ -31,7 +31,7 @@ def move_timeout(request: ModelRequestContext, run: Run) -> None:
 def for_connection(model: Model) -> ModelSettings | None:
     """Keep a connection out of its client's pool, if its event loop ends with the run.
 
-    A later run would send its request over that connection, and never get the answer.
+    A later run would send its request over that connection, and never get the response.
     """
     if (context := Context.current()) is None or not has_own_loop(context):
         return None

@@ -1,4 +1,4 @@
-"""Makes an output function a step, and keeps the verdict that an answer has got."""
+"""Runs an agent's output function as a step, and replays the saved verdict on each output."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _REJECTIONS = (ModelRetry, ToolRetryError, ValidationError)
 
 
 class Answer:
-    """An answer of the model, on its way through the output function and the validators."""
+    """Passes one output of the model through the output function and the validators."""
 
     def __init__(
         self, run: Run, backend: Backend, ctx: RunContext[Any], about: OutputContext, output: Any
@@ -35,7 +35,7 @@ class Answer:
         self._key = TEXT if about.tool_call is None else about.tool_call.tool_call_id
 
     async def process(self, handler: WrapOutputProcessHandler) -> Any:
-        """Return the run's output, or raise what asks the model for another answer."""
+        """Return the run's output, or raise a rejection, which makes the model try again."""
         run = self._run
         was_rejected = self._key in run.verdicts.get("retried", ())
         if not (was_rejected or (self._about.has_function and run.is_past(run.turn))):
@@ -45,7 +45,7 @@ class Answer:
         else:
             result = await self._validate(handler)
         if was_rejected:
-            raise ModelRetry("")  # `Run.conclude_turn` has the words.
+            raise ModelRetry("")  # `conclude_turn` puts the saved message back.
         text, run.held_text = run.held_text, ""
         if text:
             await self._emit(text)
@@ -61,9 +61,10 @@ class Answer:
             with suppress(*_REJECTIONS):
                 await handler(output)  # A validator may have steps, or change `deps`.
             return output
-        # Among several answers in one turn, a replay could not tell which one was accepted.
+        # Among several outputs in one turn, a replay could not tell which one was accepted.
         is_only = run.steps.count_use(f"answer {run.turn}") == 1
-        before, run.is_verbatim = repr(output), False
+        before = repr(output)
+        run.is_verbatim = False
         result = await handler(output)
         run.is_verbatim = is_only and result is output and repr(result) == before
         return result
@@ -71,7 +72,8 @@ class Answer:
     async def _call_function(self, handler: WrapOutputProcessHandler, *, was_rejected: bool) -> Any:
         run, function = self._run, self._about.function_name or "function"
         place = run.steps.count_use(f"output {run.turn}")
-        name, results = f"output {run.turn}.{place}", []
+        name = f"output {run.turn}.{place}"
+        results = []
         if run.lacks_facts(run.turn):
             self._warn(
                 f"Quorate 0.5.0 has not saved the result of the output function {function!r}"
@@ -103,7 +105,8 @@ class Answer:
             case {"type": kind, "result": result, **others}:
                 known: Any = others.get("dropped", ())
                 with suppress(KeyError, ValidationError):
-                    read = JSON_CODEC.load(hint := dict(self._types())[kind], result)
+                    hint = dict(self._types())[kind]
+                    read = JSON_CODEC.load(hint, result)
                     for field in set(_dropped(hint, result)) - set(known):
                         how = f"has the field {field}, which this code would drop"
                         run.stop(run.steps.scoped(name), how)
@@ -128,7 +131,8 @@ class Answer:
     def _saved_form(self, result: Any) -> dict[str, Any]:
         for kind, hint in self._types():
             with suppress(Exception):  # The user's class may raise any error.
-                read = JSON_CODEC.load(hint, written := JSON_CODEC.dump(Any, result))
+                written = JSON_CODEC.dump(Any, result)
+                read = JSON_CODEC.load(hint, written)
                 if type(read) is type(result) and read == result:
                     return {"type": kind, "result": written, "dropped": _dropped(hint, written)}
         return {}

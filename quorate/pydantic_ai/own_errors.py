@@ -25,7 +25,8 @@ def saved_form(error: Exception) -> dict[str, Any] | None:
             "args": list(_builtin_of(kind).__reduce__(error)[1]),
             "members": vars(error),
         }
-        read: dict[str, Any] = json.loads(text := json.dumps(form, allow_nan=False))
+        text = json.dumps(form, allow_nan=False)
+        read: dict[str, Any] = json.loads(text)
         copy = restored(read, StepFailed(""))
         is_equal = repr(read) == repr(form) and isinstance(copy, kind) and str(copy) == str(error)
         if is_equal and len(text) <= BYTES_MAX and not getattr(kind, "__slots__", ()):

@@ -1,6 +1,7 @@
-"""Notices if new code reads a saved answer otherwise: it drops a field, or has another default.
+"""Detects that new code reads a saved response differently: it drops a field, or changes a default.
 
-It compares by the JSON schemas that the model gets. Validated values may have fresh ids and times.
+A *reading* lists the fields that validation would ignore or fill in. It is computed from the JSON
+schemas that the model gets, because validated values may have fresh ids and times.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from pydantic_ai.models import ModelRequestParameters
 
 from quorate.pydantic_ai.text import text_of
 
-TEXT = ""  # Stands for the id of a call, if the answer is a text.
+TEXT = ""  # Stands for the id of a call, if the output is a text.
 
 Schema = dict[str, Any]
 # By the path of a field: None if it is given and ignored, or the default that it gets, as JSON.
@@ -23,24 +24,27 @@ Reading = dict[str, str | None]
 
 
 class Change(NamedTuple):
-    """The paths of the fields that today's code reads otherwise."""
+    """The paths of the fields that the current code reads differently."""
 
     dropped: list[str]
     defaults: list[str]
 
 
 def readings_of(response: ModelResponse, wanted: ModelRequestParameters) -> dict[str, Reading]:
-    """By the ids of calls. Those that are read just as they are written are left out."""
+    """The reading of each call in *response*, by its id. Empty readings are left out."""
     tools = (*wanted.function_tools, *wanted.output_tools)
     schemas = {each.name: each.parameters_json_schema for each in tools}
-    given = [(e.tool_call_id, e.args or {}, schemas.get(e.tool_name)) for e in response.tool_calls]
+    given = [
+        (call.tool_call_id, call.args or {}, schemas.get(call.tool_name))
+        for call in response.tool_calls
+    ]
     if wanted.output_object is not None:
         text = text_of(response)
         data = text[text.find("{") : text.rfind("}") + 1]  # It may stand in Markdown's fences.
         given.append((TEXT, data, wanted.output_object.json_schema))
     found = {}
     for key, written, schema in given:
-        with suppress(ValueError, RecursionError):  # Validation rejects such an answer.
+        with suppress(ValueError, RecursionError):  # Validation rejects such a response.
             value = json.loads(written) if isinstance(written, str) else written
             if schema and (reading := dict(_read(value, schema, schema.get("$defs", {}), ""))):
                 found[key] = reading
@@ -59,7 +63,9 @@ def _read(value: Any, schema: Any, named: Schema, path: str) -> Iterator[tuple[s
     if not isinstance(value, dict | list):
         return
     options = (dict(_members(value, each, named, path)) for each in _options(value, schema, named))
-    yield from min(options, key=lambda each: [*each.values()].count(None), default={}).items()
+    # Among the members of a union, take the one that ignores the fewest fields.
+    best = min(options, key=lambda reading: [*reading.values()].count(None), default={})
+    yield from best.items()
 
 
 def _options(value: Any, schema: Any, named: Schema) -> Iterator[Schema]:

@@ -1,7 +1,14 @@
-"""One run of an agent beside what earlier replays have saved of it. It keeps the past as it was.
+"""Tracks one run of an agent, and stops a replay whose changed code contradicts the saved steps.
 
-A *turn* is one answer of the model with the calls in it. A turn is *past* once the next request or
-the run's end is saved. Today's code may neither add a call to a past turn, nor pass a saved one by.
+A workflow replays its handler from the start, so one agent run may execute many times. A *turn* is
+one request to the model, its response, and the tool calls in that response. A turn is:
+
+- *new*, if no response is saved for it;
+- *open*, if its response is saved, and the current code decides what follows;
+- *past*, if the next request or the end of the agent run is saved. The current code may neither
+  add a call to it, nor skip one of its saved calls.
+
+A *legacy* turn was saved by Quorate 0.5.0, which saved no `Facts`, no ends and no timeouts.
 """
 
 from __future__ import annotations
@@ -10,6 +17,8 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from dataclasses import dataclass, field
+from enum import Enum, auto
 from typing import Any, NoReturn
 
 from pydantic import TypeAdapter
@@ -30,7 +39,9 @@ _ADVICE = (
     "Keep the former agent for workflows that have begun: choose it with context.patched at the"
     " start of the handler"
 )
-_CALLS = ("model ", "tool ", "output ")  # Other steps, such as a list of tools, have no effect.
+# Only steps with these prefixes are checked. Others, such as listing the tools, have no effect.
+_CALLS = ("model ", "tool ", "output ")
+_CACHED_TURNS = 3  # The previous turn, the current one and the next.
 _OF_MODEL = re.compile(r" \d+/model \d+#")
 _PART: TypeAdapter[ModelRequestPart] = TypeAdapter(ModelRequestPart)
 
@@ -38,41 +49,75 @@ _current: ContextVar[Run | None] = ContextVar("quorate.agent", default=None)
 
 
 def run_of(ctx: RunContext[Any]) -> Run | None:
-    """The run to which *ctx* belongs, if the caller can make its steps."""
+    """The agent run of *ctx*, or None if the caller is not where it can make steps."""
     run = _current.get()
     return run if run and run.id == ctx.run_id and workflow_context() else None
 
 
-class Run:
-    """Create it inside the scope of its steps, once these are loaded."""
+class _Ending(Enum):
+    """How the agent run has ended in an earlier replay, according to its saved end note."""
 
-    turn = 0
-    has_timeout = _has_failed = False
-    request_seconds: float | None = None  # The `request_timeout` of the next request.
-    held_text = ""  # Of the newest answer. It is emitted if that is accepted.
-    is_verbatim = False  # Whether the validators have accepted the answer without a change.
+    NONE = auto()
+    SUCCESS = auto()
+    FAILURE = auto()
+
+
+@dataclass
+class TurnCalls:
+    """What is known of the tool calls in the current turn. Each turn begins with an empty one."""
+
+    # By `tool_call_id`.
+    invalid: set[str] = field(default_factory=set)  # They have failed validation.
+    outdated: set[str] = field(default_factory=set)  # They fail it now, but have saved steps.
+    # By `Call.name`.
+    arguments: dict[str, Arguments] = field(default_factory=dict)
+    approval_arguments: dict[str, dict[str, Any]] = field(default_factory=dict)  # As saved.
+    # The full names of the unsaved steps that were awaited.
+    new_steps: set[str] = field(default_factory=set)
+
+
+class Run:
+    """One call of `Agent.run` in a workflow, during one replay.
+
+    Create it inside the scope of its steps, once they are loaded, and run the agent in `entered`.
+    Each turn goes from `begin_turn` to `conclude_turn`, unless the agent run ends in it.
+    """
 
     def __init__(self, steps: Steps, run_id: str | None) -> None:
-        self.steps, self.id = steps, run_id
-        self.scope = steps.scoped("/").removesuffix("//")
-        self.end_name = f"{self.scope}/end"
-        self.offered: set[str] = set()  # The names of the tools in this turn.
-        self.tasks: set[str] = set()  # Those of them that `task_tool` has made.
-        self.refused: set[str] = set()  # The calls of this turn that have not passed validation.
-        self.unfit: set[str] = set()  # The saved ones that today's code would not let pass.
-        self.readings: dict[str, Reading] = {}  # Of this turn's answer, by today's code.
-        self.arguments: dict[str, Arguments] = {}  # Of this turn's calls, by their names.
-        self.asked: dict[str, dict[str, Any]] = {}  # Likewise, as their questions have saved them.
-        self.cut_off: set[str] = set()  # The tools with steps or a child that were interrupted.
-        self.news = Facts()  # About the previous turn, for the step of the next request.
+        self.steps = steps
+        self.id = run_id
+        self.scope = steps.scoped("/").removesuffix("//")  # The prefix of its steps' names.
+        self.end_name = f"{self.scope}/end"  # The note that saves how it has ended.
+
+        # The whole agent run, in this replay.
+        self.has_timeout = False  # Whether it has a deadline, perhaps that of an outer agent.
+        self.cut_off: set[str] = set()  # The interrupted tools that have steps or a child task.
+        self._has_failed = False  # Whether it has raised an error. A hook may still recover.
+
+        # The next request to the model.
+        self.offered: set[str] = set()  # The tools that the agent has.
+        self.tasks: set[str] = set()  # The subset that `task_tool` has made.
+        self.request_seconds: float | None = None  # Its `request_timeout`.
+        self.news = Facts()  # What its step will save besides the response.
+
+        # The current turn.
+        self.turn = 0  # Counted from 1. It is 0 before the first request.
+        self.calls = TurnCalls()
+        self.readings: dict[str, Reading] = {}  # How the current code reads the response.
+        self.held_text = ""  # The response's text, if it is emitted only once it is accepted.
+        self.is_verbatim = False  # Whether the validators have accepted the output unchanged.
+
+        # What earlier replays have saved. The first three never change.
         self._end = end = steps.noted(self.end_name)
         self._success = end.result() if end and end.status == "completed" else {}
-        self._answers: dict[int, dict[str, Any]] = {}
-        self._awaited: set[str] = set()
+        self._ending = _Ending.NONE
+        if end is not None:
+            self._ending = _Ending.SUCCESS if self._success else _Ending.FAILURE
+        self._answers: dict[int, dict[str, Any]] = {}  # The cache of `saved_turn`.
 
     @contextmanager
     def entered(self) -> Iterator[None]:
-        """Guard the steps of the block, and save how it ends."""
+        """Check each new step of the block, and save how the agent run ends."""
         outer = _current.get()
         _current.set(self)
         try:
@@ -80,16 +125,17 @@ class Run:
                 yield
         except Exception as error:
             self.check_error(error)  # A hook may have raised it after `on_run_error`.
-            for tool in sorted(self.cut_off) if isinstance(error, RunTimedOut) else ():
-                self.warn_of_timeout(tool)
+            if isinstance(error, RunTimedOut):
+                for tool in sorted(self.cut_off):
+                    self.warn_of_timeout(tool)
             self._save_error(error)
             raise
         else:
             self._check_made(self.steps.unmade(self.scope))
-            if self._end and not self._success:
+            if self._ending is _Ending.FAILURE:
                 self.stop(self.last_answer, "has ended its agent with an error, but would not now")
-            ended = {"turns": self.turn, "verbatim": self.is_verbatim}
-            self.steps.note(self.end_name, {**ended, "recovered": self._has_failed})
+            end = {"turns": self.turn, "verbatim": self.is_verbatim, "recovered": self._has_failed}
+            self.steps.note(self.end_name, end)
         finally:
             _current.set(outer)
 
@@ -97,68 +143,77 @@ class Run:
 
     @property
     def last_answer(self) -> str:
-        """The step of this turn's request."""
+        """The name of the step for the current turn's request."""
         return next(iter(self._requests(self.turn)), f"{self.scope}/model {self.turn}#1")
 
     def is_past(self, turn: int) -> bool:
-        """Whether an earlier run has gone on after this *turn*."""
-        return self._end is not None or bool(self._requests(turn + 1))
+        """Whether an earlier replay has continued after *turn*."""
+        return self._ending is not _Ending.NONE or bool(self._requests(turn + 1))
 
     def answer(self, turn: int) -> dict[str, Any]:
-        """What an earlier run has saved for the request of this *turn*, if anything."""
+        """The saved result of the request of *turn*. It is empty if the turn is new."""
         if turn not in self._answers:
-            done = [e for e in self._requests(turn) if self.steps.saved[e].status == "completed"]
-            self._answers[turn] = self.steps.read(done[-1]) if done else {}
-            self._answers.pop(turn - 3, None)
+            saved = self.steps.saved
+            completed = [name for name in self._requests(turn) if saved[name].status == "completed"]
+            self._answers[turn] = self.steps.read(completed[-1]) if completed else {}
+            self._answers.pop(turn - _CACHED_TURNS, None)
         return self._answers[turn]
 
     def lacks_facts(self, turn: int) -> bool:
-        """Whether Quorate 0.5.0 has saved this *turn*. It saved no ends and timeouts either."""
-        return bool(answer := self.answer(turn)) and "facts" not in answer
+        """Whether Quorate 0.5.0 has saved *turn*."""
+        saved = self.answer(turn)
+        return bool(saved) and "facts" not in saved
 
     @property
     def verdicts(self) -> Facts:
-        """What the model was told about this turn, if it has answered again since."""
+        """The next turn's saved facts, which say what was rejected in the current turn."""
         facts: Facts = self.answer(self.turn + 1).get("facts", {})
         return facts
 
     @property
     def has_ended_verbatim(self) -> bool:
-        """Whether an earlier run has returned this turn's answer as the model gave it."""
+        """Whether an earlier replay has returned this turn's output as the model gave it."""
         return bool(self._success.get("verbatim") and self._success["turns"] == self.turn)
 
     def count_steps_in(self, scope: str) -> int:
-        """How many steps the call of this *scope* has made so far."""
-        new = {each for each in self._awaited if each.startswith(f"{scope}/")}
+        """How many steps, saved or new, the tool call with this *scope* has reached so far."""
+        new = {name for name in self.calls.new_steps if name.startswith(f"{scope}/")}
         return len(new.union(filter(self.steps.is_made, self.steps.under(scope))))
 
     # The way from one turn to the next.
 
     def conclude_turn(self, request: ModelRequest) -> None:
-        """Give *request* the former words for what was rejected, and note them for a new step."""
-        verdicts, parts, retried = self.verdicts, list(request.parts), {}
-        told = verdicts.get("retried", {})
-        if "facts" in self.answer(self.turn + 1) and self.refused - told.keys():
+        """Prepare the next *request*, whose parts may tell the model what was rejected.
+
+        A saved rejection replaces the current wording. A new one is saved with the next request.
+        """
+        saved_rejections = self.verdicts.get("retried", {})
+        newly_invalid = self.calls.invalid - saved_rejections.keys()
+        if "facts" in self.answer(self.turn + 1) and newly_invalid:
             self.stop(self.last_answer, "has a call that was valid, and that this code rejects")
-        for place, part in enumerate(parts):
-            if (key := _key_if_retried(part)) in told:
-                parts[place] = _PART.validate_python(told[key])
+        parts = list(request.parts)
+        rejections = {}
+        for index, part in enumerate(parts):
+            key = _key_if_retried(part)
+            if key in saved_rejections:
+                parts[index] = _PART.validate_python(saved_rejections[key])
             elif key is not None:
-                retried[key] = _PART.dump_python(part, mode="json", fallback=str)
+                rejections[key] = _PART.dump_python(part, mode="json", fallback=str)
         request.parts = parts
-        self.news = Facts(retried=retried, refused=sorted(self.refused)) if retried else Facts()
-        self.refused, self.unfit = set(), set()
-        self.arguments, self.asked = {}, {}
-        self._awaited.clear()
+        self.news = Facts()
+        if rejections:
+            self.news = Facts(retried=rejections, refused=sorted(self.calls.invalid))
+        self.calls = TurnCalls()
 
     def begin_turn(self, turn: int) -> None:
-        """Stop if the request of this *turn* would leave a saved call behind."""
-        steps, requests = self.steps, self._requests(turn)
-        if turn != self.turn and (earlier := self._requests(self.turn)):
-            first = steps.saved[earlier[0]].added
-            last = steps.saved[requests[0]].added if requests else float("inf")
-            names = (e for e in steps.under(self.scope) if first <= steps.saved[e].added < last)
-            self._check_made([each for each in names if not steps.is_made(each)])
+        """Move on to *turn*. Stop the workflow if that would skip a saved call."""
+        saved = self.steps.saved
+        requests = self._requests(turn)
+        if turn != self.turn and (previous := self._requests(self.turn)):
+            start = saved[previous[0]].added
+            end = saved[requests[0]].added if requests else float("inf")
+            unreached = self.steps.unmade(self.scope)
+            self._check_made([name for name in unreached if start <= saved[name].added < end])
         if not requests and self._end is not None and self._end.status == "failed":
             failed = self._end.failure(self.end_name)
             if failed.exception_type == UsageLimitExceeded.__name__:  # The limit is higher now.
@@ -166,24 +221,32 @@ class Run:
         self.turn = turn
 
     def check_reading(self, key: str, *, with_defaults: bool = False) -> None:
-        """Stop if today's code gives the call *key* of a saved answer another meaning."""
-        if not (answer := self.answer(self.turn)):
+        """Stop the workflow if the current code reads the saved call *key* differently.
+
+        A dropped field always counts, and a changed default only *with_defaults*.
+        """
+        saved_turn = self.answer(self.turn)
+        if not saved_turn:
             return
-        saved = answer.get("facts", {}).get("readings", {}).get(key, {})
-        change = change_between(saved, self.readings.get(key, {}))
+        saved = saved_turn.get("facts", {}).get("readings", {}).get(key, {})
+        current = self.readings.get(key, {})
+        change = change_between(saved, current)
         for path in change.dropped:
             how = f"has the field {path!r}, which this code would drop"
             if not self.lacks_facts(self.turn):
                 self.stop(self.last_answer, how)
-            self.steps.warn(f"the step {self.last_answer!r} {how}")  # Perhaps it always has.
-        for path in change.defaults if with_defaults else ():
+            # A legacy turn has no readings, so the earlier code may have dropped the field too.
+            self.steps.warn(f"the step {self.last_answer!r} {how}")
+        if not with_defaults:
+            return
+        for path in change.defaults:
             what = f"another default of {path!r}"
-            if path not in self.readings.get(key, {}):
+            if path not in current:
                 what = f"{path!r}, which is now dropped or renamed, or has no fixed default"
             self.stop(self.last_answer, f"has a call whose approval was asked for with {what}")
 
     def warn_of_timeout(self, tool: str) -> None:
-        """Say what a timeout of this turn means for a *tool* that has steps or a child."""
+        """Warn that a timed-out *tool* may still have its effect, unless the turn is past."""
         if not self.is_past(self.turn):
             self.steps.warn(
                 f"a call of the tool {tool!r} has timed out, but may still have its effect: a"
@@ -192,41 +255,45 @@ class Run:
             )
 
     def objection_to(self, name: str, how: str) -> Objection:
-        """Like `stop`, for a guard."""
+        """What a guard returns to keep a step from starting, with the message of `stop`."""
         return lambda: (name, f"{how}. {_ADVICE}")
 
     def stop(self, name: str, how: str) -> NoReturn:
-        """End the workflow's run with `steps_changed`."""
+        """End this replay with `steps_changed`. *how* says what is wrong with the step *name*."""
         self.steps.stop(name, f"{how}. {_ADVICE}")
 
     def _requests(self, turn: int) -> list[str]:
         return self.steps.under(f"{self.scope}/model {turn}")
 
     def _is_call(self, name: str) -> bool:
-        return name.startswith(self.scope + "/") and name[len(self.scope) + 1 :].startswith(_CALLS)
+        prefix = f"{self.scope}/"
+        return name.startswith(prefix) and name.removeprefix(prefix).startswith(_CALLS)
 
     def _check_made(self, unmade: list[str], how: str = "would go on without it") -> None:
         for name in filter(self._is_call, unmade):
             self.stop(name, f"is saved, but the agent {how}")
 
     def check_error(self, error: BaseException) -> None:
-        """Stop if earlier runs have come further than this one, which fails with *error*."""
+        """Stop the workflow if an earlier replay got past the point where *error* is raised."""
         if isinstance(error, GiveUp | Retry) or not isinstance(error, Exception):
             return
         self._has_failed = True
-        unmade, kind = self.steps.unmade(self.scope), type(error).__name__
+        unmade = self.steps.unmade(self.scope)
+        kind = type(error).__name__
         if isinstance(error, RunTimedOut) or (is_saved(error) and not errors.is_final(error)):
-            # It has cut the other calls of this turn off, wherever they were.
-            unmade = [e for e in unmade if not e.startswith(f"{self.scope}/tool {self.turn}.")]
+            # The error has interrupted this turn's other calls, so their steps may be unreached.
+            prefix = f"{self.scope}/tool {self.turn}."
+            unmade = [name for name in unmade if not name.startswith(prefix)]
         self._check_made(unmade, f"now fails before it, with {kind}")
-        if self._success and not self._success["recovered"]:
+        if self._ending is _Ending.SUCCESS and not self._success["recovered"]:
             self.stop(self.last_answer, f"was the agent's answer, but it now fails with {kind}")
 
     def _save_error(self, error: Exception) -> None:
         if isinstance(error, UserError):  # Corrected code may go on.
             return
-        is_old = self.lacks_facts(self.turn) and self.steps.later()
-        if (errors.is_final(error) or isinstance(error, RunTimedOut)) and not is_old:
+        is_past_legacy = self.lacks_facts(self.turn) and self.steps.later()
+        ends_run = errors.is_final(error) or isinstance(error, RunTimedOut)
+        if ends_run and not is_past_legacy:
             # Other messages may quote the conversation.
             text = str(error) if isinstance(error, UsageLimitExceeded) else type(error).__name__
             self.steps.note_failure(self.end_name, error, text)
@@ -235,18 +302,21 @@ class Run:
         """Why the unsaved step *name* must not start."""
         if not self._is_call(name):
             return None
-        self._awaited.add(name)
+        self.calls.new_steps.add(name)
         steps = self.steps
-        # Without a saved end, only what has followed shows that the run was over.
-        is_unsure = self.lacks_facts(self.turn) or self.lacks_facts(self.turn - 1)
-        is_unsure &= self.has_timeout or (bool(self.news) and not self._requests(self.turn))
-        is_unsure &= not steps.was_retried
+        # A legacy run has no saved end. It may have ended here with a timeout, or at a rejection
+        # that no request has followed. Only the workflow's later steps show whether it has.
+        is_legacy = self.lacks_facts(self.turn) or self.lacks_facts(self.turn - 1)
+        has_unsent_facts = bool(self.news) and not self._requests(self.turn)
+        is_unsure = is_legacy and (self.has_timeout or has_unsent_facts) and not steps.was_retried
         if self.is_past(self.turn) or (is_unsure and steps.has_waited_for_signal()):
             return self.objection_to(name, "is new, but that turn of the agent is over")
-        call = name[len(self.scope) + 1 :].partition("/")[0]
+        # The new step may start only when the replay has reached these saved steps.
+        call = name.removeprefix(f"{self.scope}/").partition("/")[0]
         owed = steps.unmade(f"{self.scope}/{call}")
-        if not (steps.was_retried and (steps.under(self.scope) or steps.was_discarded(name))):
-            owed += [each for each in steps.later() if is_unsure or _OF_MODEL.search(each)]
+        is_retry = steps.was_retried and (steps.under(self.scope) or steps.was_discarded(name))
+        if not is_retry:
+            owed += [later for later in steps.later() if is_unsure or _OF_MODEL.search(later)]
 
         def objection() -> tuple[str, str] | None:
             while owed and steps.is_made(owed[-1]):
@@ -258,6 +328,7 @@ class Run:
 
 
 def _key_if_retried(part: ModelRequestPart) -> str | None:
+    """The id of the call that *part* rejects, `TEXT` if it rejects a text, or else None."""
     if isinstance(part, ToolReturnPart) and part.outcome == "retried":
         return part.tool_call_id
     return TEXT if isinstance(part, RetryFeedbackPart) else None

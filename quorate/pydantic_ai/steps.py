@@ -1,6 +1,7 @@
 """Runs a call of an agent as a step, and saves its value in clear or encrypted.
 
-The names and the results of steps are stored in workflows, so they must not change.
+The names and the results of steps are stored in workflows, so they must not change. Neither may the
+names `clear` and `encrypted`, because the saved digest of a step includes the name of its function.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _REMEDY = (
 
 
 class _Usage(TypedDict):
-    """The dashboard shows these members of a result. They are never encrypted."""
+    """The dashboard shows these fields of a result. They are never encrypted."""
 
     model: NotRequired[str]
     input_tokens: NotRequired[int]
@@ -38,13 +39,13 @@ class _Usage(TypedDict):
 
 
 class Facts(TypedDict, total=False):
-    """What the step of a request saves besides the answer, because other code may decide anew."""
+    """What a request's step saves besides the response, to check a replay with changed code."""
 
-    retried: dict[str, Any]  # Why the previous turn's answer or calls were rejected, by their ids.
+    retried: dict[str, Any]  # Why the previous turn's output or calls were rejected, by their ids.
     refused: list[str]  # Those of the calls that have not passed validation.
-    tools: list[str]  # The agent's tools that this answer calls.
+    tools: list[str]  # The agent's tools that this response calls.
     tasks: list[str]  # Those of them that `task_tool` has made.
-    held: bool  # Present if this answer's text has not been emitted.
+    held: bool  # Present if this response's text has not been emitted.
     readings: dict[str, Any]  # See `readings_of`.
     deps: str  # Their digest, if they cannot be inputs of the step.
 
@@ -68,7 +69,7 @@ class HasOwnSteps(BaseException):
 
 
 class HasOwnError(HasOwnSteps):
-    """Only the function itself can raise its exception again."""
+    """The function's exception cannot be saved. Call it directly, so that it raises again."""
 
 
 def legal(name: str) -> str:
@@ -104,7 +105,8 @@ async def run_step(
     A replay compares *inputs* with those of the saved step, and adds to *usage* what the function
     has added. If it *may_have_steps*, its first one raises `HasOwnSteps` here, in each replay.
     """
-    context, call = running_context(), _Call(function, encrypt=encrypt, is_trial=may_have_steps)
+    context = running_context()
+    call = _Call(function, encrypt=encrypt, is_trial=may_have_steps)
     step = context.step(name, call.encrypted if encrypt else call.clear, *inputs)
     call.name = step.name
     # New code must know of a tool that a crash has cut off. Otherwise it could use another key.
@@ -186,7 +188,7 @@ class _Call:
                 raise
             if saved := errors.saved_own(error, encrypt=self._encrypt):
                 raise saved from error
-            if keys:  # It needs its step.
+            if keys:  # It has read its `step_key`, so it must stay a step.
                 raise
             return {"value": True, "has_steps": True}
 

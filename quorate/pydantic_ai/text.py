@@ -32,7 +32,7 @@ is_held: ContextVar[bool] = ContextVar("quorate.holds_text", default=False)  # I
 
 
 def may_be_rejected(request: ModelRequestParams) -> bool:
-    """Whether the agent checks a text before it accepts it as the answer."""
+    """Whether the agent checks a text before it accepts it as the output."""
     wanted, ctx = request.model_request_parameters, request.run_context
     # No public name says this. If the private one is gone, the text is emitted as it arrives.
     has_validators = bool(getattr(ctx.agent, "_output_validators", None))
@@ -64,16 +64,14 @@ def _outputs(ctx: RunContext[Any]) -> list[Any]:
 
 
 def emitting(own: EventStreamHandler[Deps] | None) -> EventStreamHandler[Deps]:
-    """A handler that emits the model's text, and passes all events on to the program's *own*."""
+    """A handler that emits the model's text, and passes all events on to *user_handler*."""
 
     async def handle(ctx: RunContext[Deps], events: AsyncIterable[AgentStreamEvent]) -> None:
         async def passing() -> AsyncGenerator[AgentStreamEvent]:
             async for event in events:
-                if (
-                    (text := _text_in(event))
-                    and (context := Context.current())
-                    and not is_held.get()
-                ):
+                text = _text_in(event)
+                context = Context.current()
+                if text and context and not is_held.get():
                     context.emit(text)
                 yield event
 

@@ -1,7 +1,7 @@
 """Wraps an agent's toolsets, for what Pydantic AI leaves outside its durable operations.
 
-These are the calls of a toolset of one's own, the saved calls of a tool that has changed, and the
-timeout of a tool that is no step.
+These are the calls of a user-defined toolset, the saved calls of a tool that has changed, and the
+timeout of a tool that is not a step.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from quorate.pydantic_ai.steps import HasOwnError, HasOwnSteps
 Arguments = dict[str, Any]
 
 _ANYTHING = SchemaValidator(core_schema.any_schema())
-_RETRIES_MAX = 1_000_000  # The tool that is gone has allowed all that is saved.
+_RETRIES_MAX = 1_000_000  # A stand-in must allow all retries that the removed tool has had.
 
 
 class Relay(FunctionToolset[Any]):
@@ -54,7 +54,10 @@ class Relay(FunctionToolset[Any]):
 def wrapped(
     toolset: AbstractToolset[Any], relay: Callable[[], AbstractToolset[Any]]
 ) -> AbstractToolset[Any]:
-    """*relay* gives a durable `Relay`. Durable toolsets do not show their leaves to a visitor."""
+    """Wrap *toolset* and its user-defined leaves. *relay* returns a durable `Relay`.
+
+    The visitor does not see the leaves of toolsets that are durable already.
+    """
 
     def visit(leaf: AbstractToolset[Any]) -> AbstractToolset[Any]:
         return leaf if isinstance(leaf, FunctionToolset | ExternalToolset) else _Own(leaf, relay)
@@ -73,19 +76,21 @@ class _Relaying(WrapperToolset[Any]):
         ctx: RunContext[Any],
         tool: ToolsetTool[Any],
     ) -> Any:
-        """A step that has ended needs no *function*."""
+        """Run *function* as the step *name*. A step that has ended needs no *function*."""
         durable = replace(tool, tool_def=replace(tool.tool_def, durable=True))
         return await self.relay().call_tool(name, {"function": function}, ctx, durable)
 
 
 class _Own(_Relaying):
-    """A toolset of a class that Pydantic AI does not know."""
+    """Makes steps of the calls of a user-defined toolset, which Pydantic AI does not know."""
 
     async def call_tool(
         self, name: str, tool_args: Arguments, ctx: RunContext[Any], tool: ToolsetTool[Any]
     ) -> Any:
         direct = partial(self.wrapped.call_tool, name, tool_args, ctx, tool)
-        run, call, step = run_of(ctx), executing.get(), f"{name} call"
+        run = run_of(ctx)
+        call = executing.get()
+        step = f"{name} call"
         if run is None or tool.tool_def.durable is False or _was_direct(run, call, step):
             return await direct()
         if call is not None and call.next_kind == "result":
@@ -113,7 +118,7 @@ class _TimedOut(Exception):
 
 
 class _Whole(_Relaying):
-    """All tools of the agent."""
+    """Wraps all tools of the agent: applies timeouts, and replays the calls of changed tools."""
 
     async def get_tools(self, ctx: RunContext[Any]) -> dict[str, ToolsetTool[Any]]:
         found = await self.wrapped.get_tools(ctx)
@@ -121,7 +126,7 @@ class _Whole(_Relaying):
             return found
         run.offered = set(found)
         run.tasks = {name for name, each in found.items() if tools.is_task(each.tool_def)}
-        # The answer to this request is saved, so the model is not offered the stand-ins.
+        # The response to this request is saved, so the model is not offered the stand-ins.
         return found | {name: self._stand_in(name) for name in _gone(run, ctx.run_step)}
 
     def _stand_in(self, name: str) -> ToolsetTool[Any]:
@@ -144,7 +149,8 @@ class _Whole(_Relaying):
         if (seconds := _timeout_outside_steps(tool)) is not None:
             tool = replace(tool, tool_def=replace(tool.tool_def, timeout=seconds + SPARE_SECONDS))
         # A call that runs again, as after its approval, has its whole time again.
-        made = run.count_steps_in(call.scope) if (call := executing.get()) else 0
+        call = executing.get()
+        made = run.count_steps_in(call.scope) if call else 0
         with suppress(_TimedOut), run.steps.deadline(seconds, _TimedOut, retries=made):
             if call is None:
                 return await self.wrapped.call_tool(name, tool_args, ctx, tool)
@@ -163,7 +169,7 @@ class _Whole(_Relaying):
                     run.cut_off.add(name)
                 raise
         run.warn_of_timeout(name)
-        # If the model has been told already, `Run.conclude_turn` puts those words back.
+        # If the model has got a message for this already, `conclude_turn` puts that one back.
         words = f"Timed out after {seconds} seconds." if seconds else "Timed out."
         raise ModelRetry(words if run.lacks_facts(run.turn + 1) else words + MAY_HAVE_EFFECT)
 
@@ -176,19 +182,21 @@ class _Whole(_Relaying):
 
 
 def _gone(run: Run, turn: int) -> list[str]:
-    """The tools that the saved answer of this *turn* calls, and that the agent has had."""
+    """The tools that the saved response of *turn* calls, and that the agent no longer has."""
     answer = run.answer(turn)
     if "facts" in answer or not answer:
-        return [e for e in answer.get("facts", {}).get("tools", ()) if e not in run.offered]
+        called = answer.get("facts", {}).get("tools", ())
+        return [name for name in called if name not in run.offered]
+    # A legacy turn has no list of tools. A tool has existed if its call has a saved step.
     parts = answer["value"].get("response", answer["value"])["parts"]
     names = [each["tool_name"] for each in parts if each["part_kind"] == "tool-call"]
     calls = (Call(run, turn, at, ToolCallPart(name)) for at, name in enumerate(names, start=1))
-    made = (e.part.tool_name for e in calls if e.part.tool_name in map(e.own_name, e.ahead))
-    return [name for name in made if name not in run.offered]
+    made = (call for call in calls if call.part.tool_name in map(call.own_name, call.ahead))
+    return [call.part.tool_name for call in made if call.part.tool_name not in run.offered]
 
 
 def _needs_stand_in(call: Call, tool: ToolsetTool[Any]) -> bool:
-    """Whether today's *tool* would not come to the saved step of *call*."""
+    """Whether the current *tool* would not reach the saved step of *call*."""
     is_step = tool.tool_def.durable is not False and not isinstance(tool.toolset, _Whole)
     kind = call.next_kind
     if kind == "child":

@@ -53,7 +53,7 @@ class Spending:
 
 
 class _Watched(RunUsage):
-    """Tells whose share each change is.
+    """A usage that also adds each change to the share of the step that makes it.
 
     Tools that run at the same time must keep the very same object, because Pydantic AI reserves
     their requests by its id. So the object has this class while they run.
@@ -77,8 +77,8 @@ class _Watched(RunUsage):
             share.requests, share.tool_calls = counts
 
     def _share(self) -> RunUsage | None:
-        found = _share.get()
-        return found[1] if found is not None and found[0] is self else None
+        usage, share = _share.get() or (None, None)
+        return share if usage is self else None
 
 
 @contextmanager
