@@ -74,11 +74,11 @@ class Watchdog:
         def probe() -> None:
             self._shared_probe(timeouts.connect_seconds).add_done_callback(on_probed)
 
-        def on_probed(found: asyncio.Task[bool]) -> None:
+        def on_probed(probed: asyncio.Task[bool]) -> None:
             nonlocal timer, is_down
-            if has_ended or limit.expired() or found.cancelled():
+            if has_ended or limit.expired() or probed.cancelled():
                 return
-            is_down = not found.result()
+            is_down = not probed.result()
             if is_down:
                 limit.reschedule(loop.time())
             else:

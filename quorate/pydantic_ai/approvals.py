@@ -20,7 +20,7 @@ from pydantic_ai.durable_exec import ExternalEventError, ExternalEventWaiter
 
 from quorate.pydantic_ai.arguments import with_defaults
 from quorate.pydantic_ai.calls import APPROVE, Call
-from quorate.pydantic_ai.steps import Saved, legal, run_step, running_context
+from quorate.pydantic_ai.steps import Saved, run_step, running_context, valid_step_name
 from quorate.worker.context import SleepTime
 from quorate.worker.retry import SECONDS_MAX
 from quorate.worker.steps.adapters import encrypted, steps_of
@@ -51,26 +51,26 @@ OnApproval: TypeAlias = Callable[[Approval], object]
 
 
 async def ask(
-    call: ToolCallPart, own: Call | None, on_approval: OnApproval | None, *, encrypt: bool
+    part: ToolCallPart, call: Call | None, on_approval: OnApproval | None, *, encrypt: bool
 ) -> str:
-    """Emit an `Approval` for *call* in a step, and return the name of its signal."""
+    """Emit an `Approval` for *part* in a step, and return the name of its signal."""
 
-    async def asking() -> Saved:
-        signal = _signal_for(APPROVE + call.tool_name)
-        arguments = own.run.calls.arguments.get(own.name) if own else None
+    async def emit_approval() -> Saved:
+        signal = _signal_for(APPROVE + part.tool_name)
+        arguments = call.run.calls.arguments.get(call.name) if call else None
         values = arguments.saved_form() if arguments else {}
-        approval = Approval(signal, call.tool_name, with_defaults(call.args_as_dict(), values))
+        approval = Approval(signal, part.tool_name, with_defaults(part.args_as_dict(), values))
         if on_approval is not None:
             # A plain function may block. An async one only makes its coroutine on the thread.
-            told = await asyncio.to_thread(on_approval, approval)
-            if inspect.isawaitable(told):
-                await told
+            result = await asyncio.to_thread(on_approval, approval)
+            if inspect.isawaitable(result):
+                await result
         running_context().emit(approval)
         return {"value": signal, "facts": values}
 
-    saved = await run_step("ask", asking, encrypt=encrypt, options={})
-    if own is not None:
-        own.run.calls.approval_arguments[own.name] = saved.get("facts", {})
+    saved = await run_step("ask", emit_approval, encrypt=encrypt, options={})
+    if call is not None:
+        call.run.calls.approval_arguments[call.name] = saved.get("facts", {})
     return str(saved["value"])
 
 
@@ -78,17 +78,17 @@ def saved_question(call: Call | None) -> str | None:
     """The saved approval request for *call*, if this replay has not reached it yet."""
     if call is None:
         return None
-    return next((each for each in call.ahead if call.kind_of(each) == "question"), None)
+    return next((step for step in call.unreached if call.kind_of(step) == "question"), None)
 
 
-async def decision(signal: str, patience: SleepTime | None) -> bool | ToolDenied:
+async def decision(signal: str, time_limit: SleepTime | None) -> bool | ToolDenied:
     """Wait for the signal with True or False. A signal with any other data is ignored."""
-    if patience is None and steps_of(running_context()).has_timeout(signal):
-        patience = SECONDS_MAX  # The saved sleep has its own duration.
+    if time_limit is None and steps_of(running_context()).has_timeout(signal):
+        time_limit = SECONDS_MAX  # The saved sleep has its own duration.
     while True:
         try:
             with suppress(InvalidSignal):
-                return await running_context().signal(signal, StrictBool, timeout=patience)
+                return await running_context().signal(signal, StrictBool, timeout=time_limit)
         except SignalTimeout:
             return ToolDenied("Nobody has approved this call in time.")
 
@@ -106,20 +106,22 @@ class SignalWaiter(ExternalEventWaiter):
         ask: Callable[[str], Awaitable[JsonValue]],
         timeout: timedelta | None,  # noqa: ASYNC109 - Pydantic AI's name.
     ) -> JsonValue:
-        async def asking() -> Saved:
+        async def send_question() -> Saved:
             signal = _signal_for(name)
             return {"value": [signal, await ask(signal)]}
 
-        saved = await run_step(legal(name), asking, encrypt=self.encrypt, options={})
-        signal, answer = saved["value"]
-        if answer is None:
+        saved = await run_step(
+            valid_step_name(name), send_question, encrypt=self.encrypt, options={}
+        )
+        signal, reply = saved["value"]
+        if reply is None:
             hint = encrypted(Any) if self.encrypt else Any
             try:
-                answer = await running_context().signal(signal, hint, timeout=timeout)
+                reply = await running_context().signal(signal, hint, timeout=timeout)
             except SignalTimeout:
                 raise ExternalEventError(f"No answer has arrived within {timeout}.") from None
-        return cast("JsonValue", answer)
+        return cast("JsonValue", reply)
 
 
 def _signal_for(purpose: str) -> str:
-    return f"{legal(purpose)}-{running_context().step_key[:_KEY_CHARACTERS]}"
+    return f"{valid_step_name(purpose)}-{running_context().step_key[:_KEY_CHARACTERS]}"

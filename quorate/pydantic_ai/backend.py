@@ -17,8 +17,8 @@ from pydantic_ai.exceptions import ModelRequestTimeout
 
 from quorate.pydantic_ai import text
 from quorate.pydantic_ai.readings import readings_of
-from quorate.pydantic_ai.runs import Run, run_of
-from quorate.pydantic_ai.steps import Saved, legal, run_step, running_context
+from quorate.pydantic_ai.runs import DurableAgentRun, run_of
+from quorate.pydantic_ai.steps import Saved, run_step, running_context, valid_step_name
 from quorate.pydantic_ai.tools import refuse_bare_handler
 from quorate.worker.steps.adapters import steps_of
 from quorate.worker.steps.step import StepOptions
@@ -53,8 +53,8 @@ class Backend(durable.DurableOperationBackend[StepOptions]):
     model_options: StepOptions
     tool_options: StepOptions
 
-    def bind(self, operation: Operation) -> _Bound:
-        return _Bound(operation, self)
+    def bind(self, operation: Operation) -> _BoundOperation:
+        return _BoundOperation(operation, self)
 
     def options_of(self, operation: Operation) -> StepOptions:
         """The options of a step that calls no tool. Limits apply only if it generates tokens."""
@@ -70,8 +70,8 @@ class Backend(durable.DurableOperationBackend[StepOptions]):
         if not isinstance(tool, ToolsetTool):
             return self.tool_options
         refuse_bare_handler(tool.toolset, tool_name)
-        own: StepOptions = (tool.tool_def.metadata or {}).get(METADATA_KEY, {})
-        return {**self.tool_options, **own}
+        overrides: StepOptions = (tool.tool_def.metadata or {}).get(METADATA_KEY, {})
+        return {**self.tool_options, **overrides}
 
     def registrations(self) -> tuple[()]:
         return ()
@@ -81,7 +81,7 @@ class Backend(durable.DurableOperationBackend[StepOptions]):
 
 
 @dataclass(frozen=True)
-class _Bound:
+class _BoundOperation:
     """An operation that runs as a step when it is called."""
 
     operation: Operation
@@ -125,7 +125,7 @@ class _Bound:
             saved["value"]["message"] += MAY_HAVE_EFFECT
         return saved
 
-    async def _request(self, params: durable.ModelRequestParams, run: Run) -> Saved:
+    async def _request(self, params: durable.ModelRequestParams, run: DurableAgentRun) -> Saved:
         text.is_held.set(self.backend.stream and text.may_be_rejected(params))
         try:
             async with asyncio.timeout(run.request_seconds) as limit:
@@ -135,17 +135,17 @@ class _Bound:
                 raise
             model = cast("durable.ModelRequestId", self.operation.operation_id).model_name
             raise ModelRequestTimeout(model, run.request_seconds or 0) from None
-        facts = run.news.copy()
+        facts = run.next_facts.copy()
         response = _response_in(result)
-        if called := run.offered.intersection(each.tool_name for each in response.tool_calls):
+        if called := run.tool_names.intersection(call.tool_name for call in response.tool_calls):
             facts["tools"] = sorted(called)
-        if tasks := called & run.tasks:
+        if tasks := called & run.task_tool_names:
             facts["tasks"] = sorted(tasks)
         if readings := readings_of(response, params.model_request_parameters):
             facts["readings"] = readings
-        if text.is_held.get() and (words := text.text_of(response)):
+        if text.is_held.get() and (content := text.text_of(response)):
             if called:  # A text beside tool calls is not the output, so nothing rejects it.
-                running_context().emit(words)
+                running_context().emit(content)
             else:
                 facts["held"] = True
         return {**self._saved_form(result), "facts": facts}
@@ -174,24 +174,24 @@ def _response_in(result: Any) -> Any:
 
 def _name_of(operation: durable.DurableOperationId, params: Any) -> str:
     if isinstance(operation, durable.ToolsetCallToolId):
-        return legal(params.name)  # Its scope has the number.
+        return valid_step_name(params.name)  # Its scope has the number.
     name = _NAMES.get(type(operation), type(operation).__name__).format_map(vars(operation))
     run = getattr(params, "run_context", None) or getattr(params, "ctx", None)
-    return legal(name if run is None else f"{name} {run.run_step}")
+    return valid_step_name(name if run is None else f"{name} {run.run_step}")
 
 
-def _inputs_of(params: durable.ModelRequestParams, run: Run) -> tuple[object, ...]:
+def _inputs_of(params: durable.ModelRequestParams, run: DurableAgentRun) -> tuple[object, ...]:
     """A request's step inputs. Those of the first let a replay notice swapped agent runs."""
     ctx, steps = params.run_context, run.steps
     if ctx.run_step != 1:
         return (None,)
-    if ctx.deps is None or run.lacks_facts(1):
+    if ctx.deps is None or run.is_legacy(1):
         return (ctx.prompt,)
     if not steps.is_named_by_inputs(f"{run.scope}/model 1"):
         return ctx.prompt, ctx.deps
     # A fresh id in `deps` would give the step another name in each replay.
-    digest = run.news["deps"] = steps.digest(ctx.deps)
-    if run.answer(1).get("facts", {}).get("deps", digest) != digest:
+    digest = run.next_facts["deps"] = steps.digest(ctx.deps)
+    if run.saved_turn(1).get("facts", {}).get("deps", digest) != digest:
         steps.warn(
             f"a replay gave the agent's run {run.scope!r} other deps than it was saved with. Runs"
             " are matched by number: in a loop, make sure that the order is the same each time"

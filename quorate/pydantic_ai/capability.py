@@ -44,9 +44,9 @@ from pydantic_ai.tool_manager import ToolManager
 from quorate.pydantic_ai import approvals, clocks, errors, inner, model_settings, toolsets
 from quorate.pydantic_ai.backend import METADATA_KEY, Backend
 from quorate.pydantic_ai.calls import Call, call_of, executing
-from quorate.pydantic_ai.outputs import Answer
-from quorate.pydantic_ai.runs import Run, run_of
-from quorate.pydantic_ai.steps import legal, running_context, workflow_context
+from quorate.pydantic_ai.outputs import OutputProcessor
+from quorate.pydantic_ai.runs import DurableAgentRun, run_of
+from quorate.pydantic_ai.steps import running_context, valid_step_name, workflow_context
 from quorate.pydantic_ai.text import emitting
 from quorate.pydantic_ai.tools import refuse_clear_task
 from quorate.worker.context import Context, GiveUp, NotStarted, SleepTime
@@ -119,7 +119,7 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
         handler = emitting(event_stream_handler) if stream else event_stream_handler
         super().__init__(models=models, event_stream_handler=handler, name=name)
         self._relay: AbstractToolset[Any] | None = None
-        self._has_own_handler = event_stream_handler is not None
+        self._has_user_handler = event_stream_handler is not None
         self._backend = Backend(stream, encrypt, model_options or {}, tool_options or {})
         self._approvals = approvals
         self._approval_timeout = approval_timeout
@@ -162,22 +162,22 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
 
     def get_wrapper_toolset(self, toolset: AbstractToolset[Deps]) -> AbstractToolset[Deps] | None:
         try:
-            found = super().get_wrapper_toolset(toolset)
+            wrapper = super().get_wrapper_toolset(toolset)
         except UserError as error:  # The run has not begun, so `on_run_error` is not called.
             raise (errors.as_final(error) if self.in_durable_context else error) from None
         if not self.in_durable_context or isinstance(toolset, toolsets.Relay):
-            return found
-        return toolsets.wrapped(found or toolset, self._durable_relay)
+            return wrapper
+        return toolsets.wrapped(wrapper or toolset, self._durable_relay)
 
     def _durable_relay(self) -> AbstractToolset[Any]:
         """Create a `Relay` in a helper agent, as only an agent's initial toolsets are durable."""
         if self._relay is None:
             relay, backend = toolsets.Relay(), self._backend
-            alike = QuorateDurability[Any](
+            capability = QuorateDurability[Any](
                 encrypt=backend.encrypt, tool_options=backend.tool_options
             )
-            owner = Agent("test", name=self.name, toolsets=[relay], capabilities=[alike])
-            bound = alike.from_agent(owner)
+            owner = Agent("test", name=self.name, toolsets=[relay], capabilities=[capability])
+            bound = capability.from_agent(owner)
             self._relay = bound.get_wrapper_toolset(relay) if bound else None
         assert self._relay is not None, "the relay's agent has this capability"
         return self._relay
@@ -189,7 +189,7 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
             with inner.running(self.name):
                 return await handler()
         with ExitStack() as stack:
-            steps, name = steps_of(context), legal(self.name)
+            steps, name = steps_of(context), valid_step_name(self.name)
             stack.enter_context(context.scope(f"{name} {steps.count_use(name)}"))
             stack.enter_context(durable.replay_scope())
             if self._backend.encrypt:
@@ -203,7 +203,7 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
             if not steps.orders_branches:
                 stack.enter_context(ToolManager.parallel_execution_mode("sequential"))
             await steps.load()
-            run = Run(steps, ctx.run_id)
+            run = DurableAgentRun(steps, ctx.run_id)
             stack.enter_context(run.entered())
             if (clock := clocks.starting.get()) is not None:
                 stack.enter_context(clock.limiting(run, ctx.deadline))
@@ -213,7 +213,7 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
         self, ctx: RunContext[Deps], *, error: BaseException
     ) -> AgentRunResult[Any]:
         if (run := run_of(ctx)) is not None:
-            error = errors.as_final(error, run.last_answer)
+            error = errors.as_final(error, run.model_step)
             try:
                 run.check_error(error)
             except asyncio.CancelledError:  # Pydantic AI would show the handler *error* instead.
@@ -250,7 +250,9 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
     ) -> Any:
         if (run := run_of(ctx)) is None or ctx.partial_output:
             return await handler(output)
-        return await Answer(run, self._backend, ctx, output_context, output).process(handler)
+        return await OutputProcessor(run, self._backend, ctx, output_context, output).process(
+            handler
+        )
 
     async def wrap_tool_validate(
         self,
@@ -261,8 +263,10 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
         args: hooks.RawToolArgs,
         handler: hooks.WrapToolValidateHandler,
     ) -> ValidatedToolArgs:
-        own = call_of(ctx, call)
-        return await (handler(args) if own is None else own.validate(tool_def, args, handler))
+        tracked = call_of(ctx, call)
+        return await (
+            handler(args) if tracked is None else tracked.validate(tool_def, args, handler)
+        )
 
     async def wrap_tool_execute(
         self,
@@ -273,24 +277,24 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
         args: ValidatedToolArgs,
         handler: hooks.WrapToolExecuteHandler,
     ) -> Any:
-        own = call_of(ctx, call)
-        if own is not None and not ctx.tool_call_approved and own.next_kind == "question":
+        tracked = call_of(ctx, call)
+        if tracked is not None and not ctx.tool_call_approved and tracked.next_kind == "question":
             raise ApprovalRequired
         self._warn_of_limits(tool_def)
         with ExitStack() as stack:
             if self._backend.encrypt:
                 refuse_clear_task(tool_def)
             if (context := workflow_context()) is not None:
-                stack.enter_context(context.scope(_scope_of(own)))
+                stack.enter_context(context.scope(_scope_of(tracked)))
                 stack.callback(executing.set, executing.get())
-                executing.set(own)
+                executing.set(tracked)
             else:
                 stack.enter_context(inner.calling(call.tool_name))
             result = await super().wrap_tool_execute(
                 ctx, call=call, tool_def=tool_def, args=args, handler=handler
             )
-        if own is not None:
-            own.warn_unless_saved(tool_def)
+        if tracked is not None:
+            tracked.warn_unless_saved(tool_def)
         return result
 
     def _warn_of_limits(self, tool: ToolDefinition) -> None:
@@ -304,13 +308,13 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
 
     @property
     def has_wrap_run_event_stream(self) -> bool:
-        return self._has_own_handler or (self._backend.stream and self.in_durable_context)
+        return self._has_user_handler or (self._backend.stream and self.in_durable_context)
 
     async def wrap_run_event_stream(
         self, ctx: RunContext[Deps], *, stream: AsyncIterable[AgentStreamEvent]
     ) -> AsyncIterable[AgentStreamEvent]:
         # The model's step emits the text. A step for each other event needs a handler to be of use.
-        if self._has_own_handler:
+        if self._has_user_handler:
             stream = super().wrap_run_event_stream(ctx, stream=stream)
         try:
             async for event in stream:
@@ -326,24 +330,26 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
             return None
         steps = steps_of(context)
         signals = {}
-        answers: dict[str, Any] = {}
-        found = [(each, call_of(ctx, each)) for each in requests.approvals]
-        asked = [(part, own, approvals.saved_question(own)) for part, own in found]
+        decisions: dict[str, Any] = {}
+        calls = [(part, call_of(ctx, part)) for part in requests.approvals]
+        questions = [(part, call, approvals.saved_question(call)) for part, call in calls]
         # Saved questions come first, in the order in which they were asked.
-        asked.sort(key=lambda entry: steps.saved[entry[-1]].added if entry[-1] else math.inf)
-        for part, own, question in asked:
-            while own and question and own.next_kind == "result":
-                await steps.again(own.ahead[0])  # The former tool has asked for the approval.
-            if own and not question and own.has_begun:
-                answers[part.tool_call_id] = True
+        questions.sort(key=lambda entry: steps.saved[entry[-1]].added if entry[-1] else math.inf)
+        for part, call, question in questions:
+            while call and question and call.next_kind == "result":
+                await steps.replay_saved(
+                    call.unreached[0]
+                )  # The former tool has asked for the approval.
+            if call and not question and call.has_begun:
+                decisions[part.tool_call_id] = True
             elif question or self._approvals:
-                with context.scope(_scope_of(own)):
+                with context.scope(_scope_of(call)):
                     signals[part.tool_call_id] = await approvals.ask(
-                        part, own, self._on_approval, encrypt=self._backend.encrypt
+                        part, call, self._on_approval, encrypt=self._backend.encrypt
                     )
         for call_id, signal in signals.items():
-            answers[call_id] = await approvals.decision(signal, self._approval_timeout)
-        return requests.build_results(approvals=answers) if answers or self._approvals else None
+            decisions[call_id] = await approvals.decision(signal, self._approval_timeout)
+        return requests.build_results(approvals=decisions) if decisions or self._approvals else None
 
     def external_event_waiter(self) -> approvals.SignalWaiter:
         return approvals.SignalWaiter(self._backend.encrypt)

@@ -13,7 +13,7 @@ from datetime import UTC, datetime, timedelta
 
 from pydantic_ai.exceptions import RunTimedOut
 
-from quorate.pydantic_ai.runs import Run
+from quorate.pydantic_ai.runs import DurableAgentRun
 from quorate.pydantic_ai.steps import workflow_context
 
 SPARE_SECONDS = 30
@@ -41,10 +41,10 @@ class Clock:
             return self.start - timedelta(seconds=SPARE_SECONDS)
         if workflow_context() is not None or self._deadline is None:
             return self.start
-        return self._deadline - self._left()
+        return self._deadline - self._time_left()
 
     @contextmanager
-    def limiting(self, run: Run, deadline: datetime | None) -> Iterator[None]:
+    def limiting(self, run: DurableAgentRun, deadline: datetime | None) -> Iterator[None]:
         """Limit the waits of the block. A retry after a timeout gives the run its time again."""
         self._has_begun = True
         self._deadline = deadline
@@ -58,13 +58,15 @@ class Clock:
         finally:
             _running.set(self._outer)
 
-    def _left(self) -> timedelta:
+    def _time_left(self) -> timedelta:
         if self._deadline is None:
             return timedelta.max
         end = self._created + (self._deadline - self.start)
         if (saved := self._end()) is not None:
             end = min(end, datetime.fromtimestamp(saved, UTC))
-        return min(end - datetime.now(UTC), self._outer._left() if self._outer else timedelta.max)
+        return min(
+            end - datetime.now(UTC), self._outer._time_left() if self._outer else timedelta.max
+        )
 
 
 def _timed_out() -> RunTimedOut:

@@ -27,7 +27,7 @@ from quorate.worker.steps.errors import SavedError, StepFailed, related
 _RESTORED = (exceptions.AgentRunError, exceptions.UserError)
 _ABOUT_THE_PROGRAM = (exceptions.UserError, exceptions.UsageLimitExceeded)  # They are not masked.
 _REPEATED = (*_ABOUT_THE_PROGRAM, exceptions.UnexpectedModelBehavior, exceptions.RunTimedOut)
-_PASSING_STATUSES = (408, 409, 429)  # A retry would only repeat any other 4xx status.
+_TRANSIENT_STATUSES = (408, 409, 429)  # A retry would only repeat any other 4xx status.
 _KEPT_HEADERS = ("retry-after", "request-id", "x-should-retry")  # Others may be long, or cookies.
 _SEALED_BYTES_MAX = 800  # Of one attribute, so that a message and a body fit into a step's error.
 
@@ -46,10 +46,10 @@ def translated(context: Context, *, encrypt: bool) -> Iterator[None]:
             mask((error.__cause__ or error) if isinstance(error, CallFailed) else error)
         if isinstance(error, GiveUp | Retry):
             raise
-        is_hopeless = _is_hopeless(error)
-        if isinstance(error, _RESTORED) and (is_hopeless or context.is_last_attempt):
+        is_permanent = _is_permanent(error)
+        if isinstance(error, _RESTORED) and (is_permanent or context.is_last_attempt):
             raise _saved_form(error, encrypt=encrypt) from error
-        if is_hopeless:
+        if is_permanent:
             raise GiveUp(f"{type(error).__name__}: {error}") from error
         seconds = model_error_retry_after(error, maximum=SECONDS_MAX)
         if seconds is None or context.is_last_attempt:
@@ -57,7 +57,7 @@ def translated(context: Context, *, encrypt: bool) -> Iterator[None]:
         raise Retry(after=seconds) from error
 
 
-def is_own(error: Exception) -> bool:
+def is_user_error(error: Exception) -> bool:
     """Whether *error* is neither a `Retry`, nor of a class of Quorate or Pydantic AI."""
     package = type(error).__module__.partition(".")[0]
     return package not in ("quorate", "pydantic_ai") and not isinstance(error, Retry)
@@ -65,10 +65,10 @@ def is_own(error: Exception) -> bool:
 
 def is_last(error: Exception, context: Context) -> bool:
     """Whether no further attempt follows *error*."""
-    return context.is_last_attempt or isinstance(error, GiveUp) or _is_hopeless(error)
+    return context.is_last_attempt or isinstance(error, GiveUp) or _is_permanent(error)
 
 
-def saved_own(error: Exception, *, encrypt: bool) -> CallFailed | None:
+def saved_user_error(error: Exception, *, encrypt: bool) -> CallFailed | None:
     """The saved form of a user-defined *error*, or None if `restored` could not rebuild it."""
     if (form := own_errors.saved_form(error)) is None:
         return None
@@ -97,7 +97,7 @@ class _Final(SavedError):
     """An error that follows from the code and the saved steps, so each attempt would raise it."""
 
 
-def as_final(error: BaseException, last_answer: str = "") -> BaseException:
+def as_final(error: BaseException, model_step: str = "") -> BaseException:
     """*error*, or a copy that fails the task at once, if each attempt would raise it."""
     if isinstance(error, SavedError) or not isinstance(error, _REPEATED):
         return error
@@ -106,7 +106,7 @@ def as_final(error: BaseException, last_answer: str = "") -> BaseException:
     vars(final).update(vars(error))
     final.__cause__, final.__suppress_context__ = error.__cause__, True
     if isinstance(error, exceptions.UnexpectedModelBehavior):
-        final.advise(f"{last_answer!r}, which asks the model again")
+        final.advise(f"{model_step!r}, which asks the model again")
     return final.with_traceback(error.__traceback__)
 
 
@@ -129,42 +129,42 @@ def _final_class(kind: type) -> type[_Final]:
 
 def mask(error: BaseException) -> None:
     """Keep the texts and attributes of *error* and its causes out of stored errors and logs."""
-    for each in related(error):
-        if _is_about_program(each):
+    for cause in related(error):
+        if _is_about_program(cause):
             continue
-        texts = [str(each), *getattr(each, "__notes__", ())]
+        texts = [str(cause), *getattr(cause, "__notes__", ())]
         remember([texts, [line for text in texts for line in text.splitlines()]])
-        remember([each.args, _attributes_of(each)])
+        remember([cause.args, _attributes_of(cause)])
 
 
 def _is_about_program(error: BaseException) -> bool:
     return (type(error).__base__ if is_final(error) else type(error)) in _ABOUT_THE_PROGRAM
 
 
-def _is_hopeless(error: Exception) -> bool:
+def _is_permanent(error: Exception) -> bool:
     if isinstance(error, exceptions.ModelHTTPError):
         if error.provider_retry_hint is not None:
             return not error.provider_retry_hint
-        if 400 <= error.status_code < 500 and error.status_code not in _PASSING_STATUSES:
+        if 400 <= error.status_code < 500 and error.status_code not in _TRANSIENT_STATUSES:
             return True
     is_refused = isinstance(error, exceptions.ModelRequestRejectedError | NotImplementedError)
     return is_refused or is_non_retryable(error)
 
 
 def _attributes_of(error: BaseException) -> dict[str, Any]:
-    return {name: each for name, each in vars(error).items() if not name.startswith("_")}
+    return {name: value for name, value in vars(error).items() if not name.startswith("_")}
 
 
 def _saved_form(error: Exception, *, encrypt: bool) -> CallFailed:
     attributes = to_jsonable_python(_attributes_of(error), fallback=str, bytes_mode="base64")
     if headers := attributes.get("headers"):
         attributes["headers"] = {
-            name: each for name, each in headers.items() if name.endswith(_KEPT_HEADERS)
+            name: value for name, value in headers.items() if name.endswith(_KEPT_HEADERS)
         }
     classes = [
-        each.__name__
-        for each in type(error).__mro__
-        if each.__name__ in exceptions.__all__ and getattr(exceptions, each.__name__) is each
+        cls.__name__
+        for cls in type(error).__mro__
+        if cls.__name__ in exceptions.__all__ and getattr(exceptions, cls.__name__) is cls
     ]
     attributes = {"classes": classes, **attributes}
     saved = CallFailed(f"{type(error).__name__}: {error}")
@@ -174,7 +174,7 @@ def _saved_form(error: Exception, *, encrypt: bool) -> CallFailed:
 
 def _sealed(attributes: dict[str, Any]) -> dict[str, str]:
     """Encrypt the attributes. In hex digits, the scrubber finds none of the run's secrets."""
-    short = {name: _shortened(each) for name, each in attributes.items()}
+    short = {name: _shortened(value) for name, value in attributes.items()}
     text = json.dumps(envelopes.encrypt(short)).encode().hex()
     size = ATTRIBUTE_CHARACTERS_MAX
     return {f"sealed_{at // size}": text[at : at + size] for at in range(0, len(text), size)}
@@ -197,9 +197,9 @@ def _unsealed(attributes: dict[str, Any]) -> dict[str, Any]:
 def _class_of(names: tuple[str, ...]) -> type[Exception]:
     """A class that each `except` for the original error catches, and `except StepFailed` too."""
     bases = [getattr(exceptions, name) for name in names if name in exceptions.__all__]
-    declared = (name for each in bases for name in getattr(each, "__annotations__", ()))
+    declared = (name for base in bases for name in getattr(base, "__annotations__", ()))
     # A saved error lacks the attributes that were None.
-    members: dict[str, Any] = dict.fromkeys(name for name in declared if name[0] != "_")
-    members["_advice"] = property(lambda error: error._failed._advice)
-    members["__module__"] = exceptions.__name__
-    return type(names[0], (*bases, StepFailed), members)
+    namespace: dict[str, Any] = dict.fromkeys(name for name in declared if name[0] != "_")
+    namespace["_advice"] = property(lambda error: error._failed._advice)
+    namespace["__module__"] = exceptions.__name__
+    return type(names[0], (*bases, StepFailed), namespace)

@@ -45,10 +45,10 @@ def shortened(history: Sequence[ModelMessage], *, bytes_max: int = BYTES_MAX) ->
     before = size = sum(map(_size, kept))
     if size <= bytes_max:
         return kept
-    for place, message in enumerate(kept):
+    for index, message in enumerate(kept):
         if size > bytes_max:
-            kept[place] = _with_parts(message, [_without_files(each) for each in message.parts])
-            size += _size(kept[place]) - _size(message)
+            kept[index] = _with_parts(message, [_without_files(part) for part in message.parts])
+            size += _size(kept[index]) - _size(message)
     if size > bytes_max:
         kept = _newest(kept, size - bytes_max)
     context = Context.current()
@@ -64,18 +64,18 @@ def _newest(history: list[ModelMessage], excess: int) -> list[ModelMessage]:
 
     The result may be empty. The agent then adds its system prompts again.
     """
-    prompts = [each for each in history[0].parts if isinstance(each, SystemPromptPart)]
+    prompts = [part for part in history[0].parts if isinstance(part, SystemPromptPart)]
     excess += _size(_with_parts(history[0], prompts))
-    for place, message in enumerate(history):
+    for index, message in enumerate(history):
         if excess <= 0 and _begins_exchange(message):
-            return [_with_parts(message, [*prompts, *message.parts]), *history[place + 1 :]]
+            return [_with_parts(message, [*prompts, *message.parts]), *history[index + 1 :]]
         excess -= _size(message)
     return []
 
 
 def _begins_exchange(message: ModelMessage) -> bool:
-    has_prompt = any(isinstance(each, UserPromptPart) for each in message.parts)
-    return has_prompt and not any(isinstance(each, ToolReturnPart) for each in message.parts)
+    has_prompt = any(isinstance(part, UserPromptPart) for part in message.parts)
+    return has_prompt and not any(isinstance(part, ToolReturnPart) for part in message.parts)
 
 
 def _size(message: ModelMessage) -> int:
@@ -95,7 +95,7 @@ def _without_files(value: Any) -> Any:
         case UserPromptPart() | ToolReturnPart():
             return replace(value, content=_without_files(value.content))
         case list() | tuple():
-            return [_without_files(each) for each in value]
+            return [_without_files(item) for item in value]
         case dict():
-            return {key: _without_files(each) for key, each in value.items()}
+            return {key: _without_files(item) for key, item in value.items()}
     return value

@@ -10,20 +10,20 @@ from pydantic_ai.models import Model, ModelRequestContext
 from pydantic_ai.models.fallback import FallbackModel
 from pydantic_ai.models.wrapper import WrapperModel
 
-from quorate.pydantic_ai.runs import Run
+from quorate.pydantic_ai.runs import DurableAgentRun
 from quorate.worker.context import Context
 from quorate.worker.steps.adapters import has_own_loop
 
 
-def move_timeout(request: ModelRequestContext, run: Run) -> None:
+def move_timeout(request: ModelRequestContext, run: DurableAgentRun) -> None:
     """Apply `request_timeout` inside the step. Outside it, no replay would know that it fired."""
-    if any(isinstance(each, FallbackModel) for each in _models_in(request.model)):
+    if any(isinstance(model, FallbackModel) for model in _models_in(request.model)):
         run.request_seconds = None  # It has a clock for each of its models, inside the step.
         return
-    own: Any = {**(request.model_settings or {})}
-    seconds = own.get("request_timeout", (request.model.settings or {}).get("request_timeout"))
+    settings: Any = {**(request.model_settings or {})}
+    seconds = settings.get("request_timeout", (request.model.settings or {}).get("request_timeout"))
     if seconds is not None:
-        request.model_settings = own | {"request_timeout": None}
+        request.model_settings = settings | {"request_timeout": None}
     if seconds is not None or request.attempt == 1:
         run.request_seconds = seconds
 
@@ -36,14 +36,14 @@ def for_connection(model: Model) -> ModelSettings | None:
     if (context := Context.current()) is None or not has_own_loop(context):
         return None
     # The clients of OpenAI, Anthropic and Groq have this. Others may reject the header.
-    clients = (getattr(each, "client", None) for each in _models_in(model))
-    is_known = any(hasattr(each, "max_retries") for each in clients)
-    return ModelSettings(extra_headers={"Connection": "close"}) if is_known else None
+    clients = (getattr(inner, "client", None) for inner in _models_in(model))
+    is_supported = any(hasattr(client, "max_retries") for client in clients)
+    return ModelSettings(extra_headers={"Connection": "close"}) if is_supported else None
 
 
 def _models_in(model: Model) -> Iterator[Model]:
     yield model
     if isinstance(model, WrapperModel):
         yield from _models_in(model.wrapped)
-    for each in model.models if isinstance(model, FallbackModel) else ():
-        yield from _models_in(each)
+    for fallback in model.models if isinstance(model, FallbackModel) else ():
+        yield from _models_in(fallback)

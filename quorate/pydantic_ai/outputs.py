@@ -17,30 +17,37 @@ from quorate.conversion.annotations import Annotation
 from quorate.conversion.dropped_fields import dropped_fields
 from quorate.pydantic_ai.backend import Backend
 from quorate.pydantic_ai.readings import TEXT
-from quorate.pydantic_ai.runs import Run
+from quorate.pydantic_ai.runs import DurableAgentRun
 from quorate.pydantic_ai.steps import HasOwnSteps, Saved, run_step, running_context
 from quorate.pydantic_ai.text import functions_in
 
 _REJECTIONS = (ModelRetry, ToolRetryError, ValidationError)
 
 
-class Answer:
+class OutputProcessor:
     """Passes one output of the model through the output function and the validators."""
 
     def __init__(
-        self, run: Run, backend: Backend, ctx: RunContext[Any], about: OutputContext, output: Any
+        self,
+        run: DurableAgentRun,
+        backend: Backend,
+        ctx: RunContext[Any],
+        output_context: OutputContext,
+        output: Any,
     ) -> None:
         self._run, self._backend, self._ctx = run, backend, ctx
-        self._about, self._output = about, output
-        self._key = TEXT if about.tool_call is None else about.tool_call.tool_call_id
+        self._output_context, self._output = output_context, output
+        self._key = (
+            TEXT if output_context.tool_call is None else output_context.tool_call.tool_call_id
+        )
 
     async def process(self, handler: WrapOutputProcessHandler) -> Any:
         """Return the run's output, or raise a rejection, which makes the model try again."""
         run = self._run
-        was_rejected = self._key in run.verdicts.get("retried", ())
-        if not (was_rejected or (self._about.has_function and run.is_past(run.turn))):
+        was_rejected = self._key in run.saved_verdicts.get("retried", ())
+        if not (was_rejected or (self._output_context.has_function and run.is_past(run.turn))):
             run.check_reading(self._key)
-        if self._about.has_function and not run.has_ended_verbatim:
+        if self._output_context.has_function and not run.has_ended_verbatim:
             result = await self._call_function(handler, was_rejected=was_rejected)
         else:
             result = await self._validate(handler)
@@ -54,10 +61,8 @@ class Answer:
     async def _validate(self, handler: WrapOutputProcessHandler) -> Any:
         run, output = self._run, self._output
         if run.has_ended_verbatim:
-            if self._about.has_function:
-                run.stop(
-                    run.last_answer, "was the agent's answer, before it had an output function"
-                )
+            if self._output_context.has_function:
+                run.stop(run.model_step, "was the agent's answer, before it had an output function")
             with suppress(*_REJECTIONS):
                 await handler(output)  # A validator may have steps, or change `deps`.
             return output
@@ -70,23 +75,23 @@ class Answer:
         return result
 
     async def _call_function(self, handler: WrapOutputProcessHandler, *, was_rejected: bool) -> Any:
-        run, function = self._run, self._about.function_name or "function"
+        run, function = self._run, self._output_context.function_name or "function"
         place = run.steps.count_use(f"output {run.turn}")
         name = f"output {run.turn}.{place}"
         results = []
-        if run.lacks_facts(run.turn):
+        if run.is_legacy(run.turn):
             self._warn(
                 f"Quorate 0.5.0 has not saved the result of the output function {function!r}"
             )
             return await handler(self._output)
-        if was_rejected and not run.steps.under(run.steps.scoped(name)):
+        if was_rejected and not run.steps.in_scope(run.steps.scoped(name)):
             return None
 
         async def call() -> Saved:
             try:
                 results.append(await handler(self._output))
             except _REJECTIONS as error:
-                return {"value": {"retry": _words_of(error)}}
+                return {"value": {"retry": _message_of(error)}}
             return {"value": self._saved_form(results[0])}
 
         saved = None
@@ -100,14 +105,14 @@ class Answer:
                 may_have_steps=True,
             )
         match saved and saved["value"]:
-            case {"retry": words}:
-                raise ModelRetry(words)
+            case {"retry": message}:
+                raise ModelRetry(message)
             case {"type": kind, "result": result, **others}:
-                known: Any = others.get("dropped", ())
+                dropped_before: Any = others.get("dropped", ())
                 with suppress(KeyError, ValidationError):
                     hint = dict(self._types())[kind]
                     read = JSON_CODEC.load(hint, result)
-                    for field in set(_dropped(hint, result)) - set(known):
+                    for field in set(_dropped(hint, result)) - set(dropped_before):
                         how = f"has the field {field}, which this code would drop"
                         run.stop(run.steps.scoped(name), how)
                     return read
@@ -121,20 +126,24 @@ class Answer:
 
     def _types(self) -> Iterator[tuple[str, Any]]:
         """The types by which a replay may be able to read the function's result."""
-        for each in functions_in(self._ctx):
-            if each.__name__ == self._about.function_name:
+        for function in functions_in(self._ctx):
+            if function.__name__ == self._output_context.function_name:
                 with suppress(NameError, KeyError):
-                    yield "declared", get_type_hints(each)["return"]
+                    yield "declared", get_type_hints(function)["return"]
         yield "json", Any
         yield "argument", type(self._output)
 
     def _saved_form(self, result: Any) -> dict[str, Any]:
         for kind, hint in self._types():
             with suppress(Exception):  # The user's class may raise any error.
-                written = JSON_CODEC.dump(Any, result)
-                read = JSON_CODEC.load(hint, written)
+                serialized = JSON_CODEC.dump(Any, result)
+                read = JSON_CODEC.load(hint, serialized)
                 if type(read) is type(result) and read == result:
-                    return {"type": kind, "result": written, "dropped": _dropped(hint, written)}
+                    return {
+                        "type": kind,
+                        "result": serialized,
+                        "dropped": _dropped(hint, serialized),
+                    }
         return {}
 
     def _warn(self, reason: str) -> None:
@@ -154,7 +163,7 @@ def _dropped(hint: Any, result: Any) -> list[str]:
     return []
 
 
-def _words_of(error: ModelRetry | ToolRetryError | ValidationError) -> str:
+def _message_of(error: ModelRetry | ToolRetryError | ValidationError) -> str:
     if isinstance(error, ToolRetryError):
         return str(error.tool_retry.content)
     return error.message if isinstance(error, ModelRetry) else str(error)

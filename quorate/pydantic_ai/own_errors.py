@@ -43,9 +43,9 @@ def restored(form: dict[str, Any], failed: StepFailed) -> Exception:
         error: Exception = builtin.__new__(_class_of(original), *form["args"])
         builtin.__init__(error, *form["args"])
         name = ".".join(form["class"]).removeprefix("builtins.")
-        known = {"exception_type": name, "attributes": form["members"], "_failed": failed}
+        details = {"exception_type": name, "attributes": form["members"], "_failed": failed}
         # The class's own `status` or `error` comes first.
-        added = {k: v for k, v in (vars(failed) | known).items() if not hasattr(original, k)}
+        added = {k: v for k, v in (vars(failed) | details).items() if not hasattr(original, k)}
         vars(error).update(added | form["members"])
         return error
     return failed
@@ -54,8 +54,8 @@ def restored(form: dict[str, Any], failed: StepFailed) -> Exception:
 def _builtin_of(kind: type) -> Any:
     if not issubclass(kind, Exception):
         raise TypeError(f"{kind} is no exception")
-    bases = (each for each in kind.__mro__ if issubclass(each, Exception))
-    return next(each for each in bases if each.__module__ == "builtins")
+    bases = (base for base in kind.__mro__ if issubclass(base, Exception))
+    return next(base for base in bases if base.__module__ == "builtins")
 
 
 @cache

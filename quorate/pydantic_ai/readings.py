@@ -30,80 +30,93 @@ class Change(NamedTuple):
     defaults: list[str]
 
 
-def readings_of(response: ModelResponse, wanted: ModelRequestParameters) -> dict[str, Reading]:
+def readings_of(response: ModelResponse, parameters: ModelRequestParameters) -> dict[str, Reading]:
     """The reading of each call in *response*, by its id. Empty readings are left out."""
-    tools = (*wanted.function_tools, *wanted.output_tools)
-    schemas = {each.name: each.parameters_json_schema for each in tools}
-    given = [
+    tools = (*parameters.function_tools, *parameters.output_tools)
+    schemas = {tool.name: tool.parameters_json_schema for tool in tools}
+    payloads = [
         (call.tool_call_id, call.args or {}, schemas.get(call.tool_name))
         for call in response.tool_calls
     ]
-    if wanted.output_object is not None:
+    if parameters.output_object is not None:
         text = text_of(response)
         data = text[text.find("{") : text.rfind("}") + 1]  # It may stand in Markdown's fences.
-        given.append((TEXT, data, wanted.output_object.json_schema))
-    found = {}
-    for key, written, schema in given:
+        payloads.append((TEXT, data, parameters.output_object.json_schema))
+    readings = {}
+    for key, raw, schema in payloads:
         with suppress(ValueError, RecursionError):  # Validation rejects such a response.
-            value = json.loads(written) if isinstance(written, str) else written
+            value = json.loads(raw) if isinstance(raw, str) else raw
             if schema and (reading := dict(_read(value, schema, schema.get("$defs", {}), ""))):
-                found[key] = reading
-    return found
+                readings[key] = reading
+    return readings
 
 
-def change_between(saved: Reading, today: Reading) -> Change:
+def change_between(saved: Reading, current: Reading) -> Change:
     """A field that was added with a default is no change."""
     return Change(
-        dropped=[path for path, each in today.items() if each is None and path not in saved],
-        defaults=[path for path, each in saved.items() if each not in (None, today.get(path))],
+        dropped=[
+            path for path, default in current.items() if default is None and path not in saved
+        ],
+        defaults=[
+            path for path, default in saved.items() if default not in (None, current.get(path))
+        ],
     )
 
 
-def _read(value: Any, schema: Any, named: Schema, path: str) -> Iterator[tuple[str, str | None]]:
+def _read(
+    value: Any, schema: Any, definitions: Schema, path: str
+) -> Iterator[tuple[str, str | None]]:
     if not isinstance(value, dict | list):
         return
-    options = (dict(_members(value, each, named, path)) for each in _options(value, schema, named))
+    options = (
+        dict(_read_children(value, option, definitions, path))
+        for option in _options(value, schema, definitions)
+    )
     # Among the members of a union, take the one that ignores the fewest fields.
     best = min(options, key=lambda reading: [*reading.values()].count(None), default={})
     yield from best.items()
 
 
-def _options(value: Any, schema: Any, named: Schema) -> Iterator[Schema]:
+def _options(value: Any, schema: Any, definitions: Schema) -> Iterator[Schema]:
     """The members of a union that may take *value*."""
     if not isinstance(schema, dict):
         return
     if "$ref" in schema:
-        yield from _options(value, named.get(schema["$ref"].rpartition("/")[2]), named)
-    elif members := schema.get("anyOf") or schema.get("oneOf"):
-        for each in members:
-            yield from _options(value, each, named)
+        yield from _options(value, definitions.get(schema["$ref"].rpartition("/")[2]), definitions)
+    elif variants := schema.get("anyOf") or schema.get("oneOf"):
+        for variant in variants:
+            yield from _options(value, variant, definitions)
     elif schema.get("type") == ("array" if isinstance(value, list) else "object"):
         fields = schema.get("properties", {}).items() if isinstance(value, dict) else ()
-        tags = {name: e["const"] for name, e in fields if isinstance(e, dict) and "const" in e}
+        tags = {
+            name: field["const"]
+            for name, field in fields
+            if isinstance(field, dict) and "const" in field
+        }
         if all(value.get(name, tag) == tag for name, tag in tags.items()):
             yield schema
 
 
-def _members(
-    value: Any, schema: Schema, named: Schema, path: str
+def _read_children(
+    value: Any, schema: Schema, definitions: Schema, path: str
 ) -> Iterator[tuple[str, str | None]]:
     if isinstance(value, list):
         first = iter(schema.get("prefixItems", ()))
-        for each in value:
-            yield from _read(each, next(first, schema.get("items")), named, path)
+        for item in value:
+            yield from _read(item, next(first, schema.get("items")), definitions, path)
         return
     fields = schema.get("properties", {})
     others = schema.get("additionalProperties", "properties" not in schema)
-    for name, each in value.items():
+    for name, item in value.items():
         if name not in fields and others is False:
             yield path + name, None
-        yield from _read(each, fields.get(name, others), named, f"{path}{name}.")
+        yield from _read(item, fields.get(name, others), definitions, f"{path}{name}.")
     for name, field in fields.items():
         if name not in value and isinstance(field, dict) and "default" in field:
-            yield path + name, _written(field)
+            yield path + name, _serialize_default(field)
 
 
-def _written(field: Schema) -> str:
+def _serialize_default(field: Schema) -> str:
     default = field["default"]
     if isinstance(default, list) and "uniqueItems" in str(field):  # A set has no fixed order.
         default = sorted(default, key=str)

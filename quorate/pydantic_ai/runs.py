@@ -40,15 +40,15 @@ _ADVICE = (
     " start of the handler"
 )
 # Only steps with these prefixes are checked. Others, such as listing the tools, have no effect.
-_CALLS = ("model ", "tool ", "output ")
+_CALL_PREFIXES = ("model ", "tool ", "output ")
 _CACHED_TURNS = 3  # The previous turn, the current one and the next.
-_OF_MODEL = re.compile(r" \d+/model \d+#")
+_MODEL_STEP = re.compile(r" \d+/model \d+#")
 _PART: TypeAdapter[ModelRequestPart] = TypeAdapter(ModelRequestPart)
 
-_current: ContextVar[Run | None] = ContextVar("quorate.agent", default=None)
+_current: ContextVar[DurableAgentRun | None] = ContextVar("quorate.agent", default=None)
 
 
-def run_of(ctx: RunContext[Any]) -> Run | None:
+def run_of(ctx: RunContext[Any]) -> DurableAgentRun | None:
     """The agent run of *ctx*, or None if the caller is not where it can make steps."""
     run = _current.get()
     return run if run and run.id == ctx.run_id and workflow_context() else None
@@ -76,7 +76,7 @@ class TurnCalls:
     new_steps: set[str] = field(default_factory=set)
 
 
-class Run:
+class DurableAgentRun:
     """One call of `Agent.run` in a workflow, during one replay.
 
     Create it inside the scope of its steps, once they are loaded, and run the agent in `entered`.
@@ -91,14 +91,16 @@ class Run:
 
         # The whole agent run, in this replay.
         self.has_timeout = False  # Whether it has a deadline, perhaps that of an outer agent.
-        self.cut_off: set[str] = set()  # The interrupted tools that have steps or a child task.
+        self.interrupted_tools: set[str] = (
+            set()
+        )  # The interrupted tools that have steps or a child task.
         self._has_failed = False  # Whether it has raised an error. A hook may still recover.
 
         # The next request to the model.
-        self.offered: set[str] = set()  # The tools that the agent has.
-        self.tasks: set[str] = set()  # The subset that `task_tool` has made.
+        self.tool_names: set[str] = set()  # The tools that the agent has.
+        self.task_tool_names: set[str] = set()  # The subset that `task_tool` has made.
         self.request_seconds: float | None = None  # Its `request_timeout`.
-        self.news = Facts()  # What its step will save besides the response.
+        self.next_facts = Facts()  # What its step will save besides the response.
 
         # The current turn.
         self.turn = 0  # Counted from 1. It is 0 before the first request.
@@ -108,12 +110,12 @@ class Run:
         self.is_verbatim = False  # Whether the validators have accepted the output unchanged.
 
         # What earlier replays have saved. The first three never change.
-        self._end = end = steps.noted(self.end_name)
+        self._end_note = end = steps.saved_note(self.end_name)
         self._success = end.result() if end and end.status == "completed" else {}
         self._ending = _Ending.NONE
         if end is not None:
             self._ending = _Ending.SUCCESS if self._success else _Ending.FAILURE
-        self._answers: dict[int, dict[str, Any]] = {}  # The cache of `saved_turn`.
+        self._saved_turns: dict[int, dict[str, Any]] = {}  # The cache of `saved_turn`.
 
     @contextmanager
     def entered(self) -> Iterator[None]:
@@ -126,14 +128,14 @@ class Run:
         except Exception as error:
             self.check_error(error)  # A hook may have raised it after `on_run_error`.
             if isinstance(error, RunTimedOut):
-                for tool in sorted(self.cut_off):
+                for tool in sorted(self.interrupted_tools):
                     self.warn_of_timeout(tool)
             self._save_error(error)
             raise
         else:
-            self._check_made(self.steps.unmade(self.scope))
+            self._stop_if_skipped(self.steps.unreached(self.scope))
             if self._ending is _Ending.FAILURE:
-                self.stop(self.last_answer, "has ended its agent with an error, but would not now")
+                self.stop(self.model_step, "has ended its agent with an error, but would not now")
             end = {"turns": self.turn, "verbatim": self.is_verbatim, "recovered": self._has_failed}
             self.steps.note(self.end_name, end)
         finally:
@@ -142,32 +144,34 @@ class Run:
     # What is saved.
 
     @property
-    def last_answer(self) -> str:
+    def model_step(self) -> str:
         """The name of the step for the current turn's request."""
-        return next(iter(self._requests(self.turn)), f"{self.scope}/model {self.turn}#1")
+        return next(iter(self._request_steps(self.turn)), f"{self.scope}/model {self.turn}#1")
 
     def is_past(self, turn: int) -> bool:
         """Whether an earlier replay has continued after *turn*."""
-        return self._ending is not _Ending.NONE or bool(self._requests(turn + 1))
+        return self._ending is not _Ending.NONE or bool(self._request_steps(turn + 1))
 
-    def answer(self, turn: int) -> dict[str, Any]:
+    def saved_turn(self, turn: int) -> dict[str, Any]:
         """The saved result of the request of *turn*. It is empty if the turn is new."""
-        if turn not in self._answers:
+        if turn not in self._saved_turns:
             saved = self.steps.saved
-            completed = [name for name in self._requests(turn) if saved[name].status == "completed"]
-            self._answers[turn] = self.steps.read(completed[-1]) if completed else {}
-            self._answers.pop(turn - _CACHED_TURNS, None)
-        return self._answers[turn]
+            completed = [
+                name for name in self._request_steps(turn) if saved[name].status == "completed"
+            ]
+            self._saved_turns[turn] = self.steps.read(completed[-1]) if completed else {}
+            self._saved_turns.pop(turn - _CACHED_TURNS, None)
+        return self._saved_turns[turn]
 
-    def lacks_facts(self, turn: int) -> bool:
+    def is_legacy(self, turn: int) -> bool:
         """Whether Quorate 0.5.0 has saved *turn*."""
-        saved = self.answer(turn)
+        saved = self.saved_turn(turn)
         return bool(saved) and "facts" not in saved
 
     @property
-    def verdicts(self) -> Facts:
+    def saved_verdicts(self) -> Facts:
         """The next turn's saved facts, which say what was rejected in the current turn."""
-        facts: Facts = self.answer(self.turn + 1).get("facts", {})
+        facts: Facts = self.saved_turn(self.turn + 1).get("facts", {})
         return facts
 
     @property
@@ -178,7 +182,7 @@ class Run:
     def count_steps_in(self, scope: str) -> int:
         """How many steps, saved or new, the tool call with this *scope* has reached so far."""
         new = {name for name in self.calls.new_steps if name.startswith(f"{scope}/")}
-        return len(new.union(filter(self.steps.is_made, self.steps.under(scope))))
+        return len(new.union(filter(self.steps.is_reached, self.steps.in_scope(scope))))
 
     # The way from one turn to the next.
 
@@ -187,35 +191,35 @@ class Run:
 
         A saved rejection replaces the current wording. A new one is saved with the next request.
         """
-        saved_rejections = self.verdicts.get("retried", {})
+        saved_rejections = self.saved_verdicts.get("retried", {})
         newly_invalid = self.calls.invalid - saved_rejections.keys()
-        if "facts" in self.answer(self.turn + 1) and newly_invalid:
-            self.stop(self.last_answer, "has a call that was valid, and that this code rejects")
+        if "facts" in self.saved_turn(self.turn + 1) and newly_invalid:
+            self.stop(self.model_step, "has a call that was valid, and that this code rejects")
         parts = list(request.parts)
         rejections = {}
         for index, part in enumerate(parts):
-            key = _key_if_retried(part)
+            key = _rejected_key(part)
             if key in saved_rejections:
                 parts[index] = _PART.validate_python(saved_rejections[key])
             elif key is not None:
                 rejections[key] = _PART.dump_python(part, mode="json", fallback=str)
         request.parts = parts
-        self.news = Facts()
+        self.next_facts = Facts()
         if rejections:
-            self.news = Facts(retried=rejections, refused=sorted(self.calls.invalid))
+            self.next_facts = Facts(retried=rejections, refused=sorted(self.calls.invalid))
         self.calls = TurnCalls()
 
     def begin_turn(self, turn: int) -> None:
         """Move on to *turn*. Stop the workflow if that would skip a saved call."""
         saved = self.steps.saved
-        requests = self._requests(turn)
-        if turn != self.turn and (previous := self._requests(self.turn)):
+        requests = self._request_steps(turn)
+        if turn != self.turn and (previous := self._request_steps(self.turn)):
             start = saved[previous[0]].added
             end = saved[requests[0]].added if requests else float("inf")
-            unreached = self.steps.unmade(self.scope)
-            self._check_made([name for name in unreached if start <= saved[name].added < end])
-        if not requests and self._end is not None and self._end.status == "failed":
-            failed = self._end.failure(self.end_name)
+            unreached = self.steps.unreached(self.scope)
+            self._stop_if_skipped([name for name in unreached if start <= saved[name].added < end])
+        if not requests and self._end_note is not None and self._end_note.status == "failed":
+            failed = self._end_note.failure(self.end_name)
             if failed.exception_type == UsageLimitExceeded.__name__:  # The limit is higher now.
                 raise UsageLimitExceeded(failed.error or "")
         self.turn = turn
@@ -225,7 +229,7 @@ class Run:
 
         A dropped field always counts, and a changed default only *with_defaults*.
         """
-        saved_turn = self.answer(self.turn)
+        saved_turn = self.saved_turn(self.turn)
         if not saved_turn:
             return
         saved = saved_turn.get("facts", {}).get("readings", {}).get(key, {})
@@ -233,17 +237,17 @@ class Run:
         change = change_between(saved, current)
         for path in change.dropped:
             how = f"has the field {path!r}, which this code would drop"
-            if not self.lacks_facts(self.turn):
-                self.stop(self.last_answer, how)
+            if not self.is_legacy(self.turn):
+                self.stop(self.model_step, how)
             # A legacy turn has no readings, so the earlier code may have dropped the field too.
-            self.steps.warn(f"the step {self.last_answer!r} {how}")
+            self.steps.warn(f"the step {self.model_step!r} {how}")
         if not with_defaults:
             return
         for path in change.defaults:
             what = f"another default of {path!r}"
             if path not in current:
                 what = f"{path!r}, which is now dropped or renamed, or has no fixed default"
-            self.stop(self.last_answer, f"has a call whose approval was asked for with {what}")
+            self.stop(self.model_step, f"has a call whose approval was asked for with {what}")
 
     def warn_of_timeout(self, tool: str) -> None:
         """Warn that a timed-out *tool* may still have its effect, unless the turn is past."""
@@ -262,15 +266,15 @@ class Run:
         """End this replay with `steps_changed`. *how* says what is wrong with the step *name*."""
         self.steps.stop(name, f"{how}. {_ADVICE}")
 
-    def _requests(self, turn: int) -> list[str]:
-        return self.steps.under(f"{self.scope}/model {turn}")
+    def _request_steps(self, turn: int) -> list[str]:
+        return self.steps.in_scope(f"{self.scope}/model {turn}")
 
     def _is_call(self, name: str) -> bool:
         prefix = f"{self.scope}/"
-        return name.startswith(prefix) and name.removeprefix(prefix).startswith(_CALLS)
+        return name.startswith(prefix) and name.removeprefix(prefix).startswith(_CALL_PREFIXES)
 
-    def _check_made(self, unmade: list[str], how: str = "would go on without it") -> None:
-        for name in filter(self._is_call, unmade):
+    def _stop_if_skipped(self, unreached: list[str], how: str = "would go on without it") -> None:
+        for name in filter(self._is_call, unreached):
             self.stop(name, f"is saved, but the agent {how}")
 
     def check_error(self, error: BaseException) -> None:
@@ -278,20 +282,20 @@ class Run:
         if isinstance(error, GiveUp | Retry) or not isinstance(error, Exception):
             return
         self._has_failed = True
-        unmade = self.steps.unmade(self.scope)
+        unreached = self.steps.unreached(self.scope)
         kind = type(error).__name__
         if isinstance(error, RunTimedOut) or (is_saved(error) and not errors.is_final(error)):
             # The error has interrupted this turn's other calls, so their steps may be unreached.
             prefix = f"{self.scope}/tool {self.turn}."
-            unmade = [name for name in unmade if not name.startswith(prefix)]
-        self._check_made(unmade, f"now fails before it, with {kind}")
+            unreached = [name for name in unreached if not name.startswith(prefix)]
+        self._stop_if_skipped(unreached, f"now fails before it, with {kind}")
         if self._ending is _Ending.SUCCESS and not self._success["recovered"]:
-            self.stop(self.last_answer, f"was the agent's answer, but it now fails with {kind}")
+            self.stop(self.model_step, f"was the agent's answer, but it now fails with {kind}")
 
     def _save_error(self, error: Exception) -> None:
         if isinstance(error, UserError):  # Corrected code may go on.
             return
-        is_past_legacy = self.lacks_facts(self.turn) and self.steps.later()
+        is_past_legacy = self.is_legacy(self.turn) and self.steps.later_steps()
         ends_run = errors.is_final(error) or isinstance(error, RunTimedOut)
         if ends_run and not is_past_legacy:
             # Other messages may quote the conversation.
@@ -306,28 +310,34 @@ class Run:
         steps = self.steps
         # A legacy run has no saved end. It may have ended here with a timeout, or at a rejection
         # that no request has followed. Only the workflow's later steps show whether it has.
-        is_legacy = self.lacks_facts(self.turn) or self.lacks_facts(self.turn - 1)
-        has_unsent_facts = bool(self.news) and not self._requests(self.turn)
-        is_unsure = is_legacy and (self.has_timeout or has_unsent_facts) and not steps.was_retried
-        if self.is_past(self.turn) or (is_unsure and steps.has_waited_for_signal()):
+        is_legacy = self.is_legacy(self.turn) or self.is_legacy(self.turn - 1)
+        has_unsent_facts = bool(self.next_facts) and not self._request_steps(self.turn)
+        may_have_ended = (
+            is_legacy and (self.has_timeout or has_unsent_facts) and not steps.was_retried
+        )
+        if self.is_past(self.turn) or (may_have_ended and steps.has_waited_for_signal()):
             return self.objection_to(name, "is new, but that turn of the agent is over")
         # The new step may start only when the replay has reached these saved steps.
         call = name.removeprefix(f"{self.scope}/").partition("/")[0]
-        owed = steps.unmade(f"{self.scope}/{call}")
-        is_retry = steps.was_retried and (steps.under(self.scope) or steps.was_discarded(name))
+        required = steps.unreached(f"{self.scope}/{call}")
+        is_retry = steps.was_retried and (steps.in_scope(self.scope) or steps.was_discarded(name))
         if not is_retry:
-            owed += [later for later in steps.later() if is_unsure or _OF_MODEL.search(later)]
+            required += [
+                later
+                for later in steps.later_steps()
+                if may_have_ended or _MODEL_STEP.search(later)
+            ]
 
         def objection() -> tuple[str, str] | None:
-            while owed and steps.is_made(owed[-1]):
-                owed.pop()
+            while required and steps.is_reached(required[-1]):
+                required.pop()
             how = f"is saved, but the agent comes to {name!r} instead. {_ADVICE}"
-            return (owed[-1], how) if owed else None
+            return (required[-1], how) if required else None
 
-        return objection if owed else None
+        return objection if required else None
 
 
-def _key_if_retried(part: ModelRequestPart) -> str | None:
+def _rejected_key(part: ModelRequestPart) -> str | None:
     """The id of the call that *part* rejects, `TEXT` if it rejects a text, or else None."""
     if isinstance(part, ToolReturnPart) and part.outcome == "retried":
         return part.tool_call_id

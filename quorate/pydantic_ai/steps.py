@@ -72,7 +72,7 @@ class HasOwnError(HasOwnSteps):
     """The function's exception cannot be saved. Call it directly, so that it raises again."""
 
 
-def legal(name: str) -> str:
+def valid_step_name(name: str) -> str:
     """*name* without the characters that a step's name must not have."""
     return name.replace("#", "_").replace(":", "_")
 
@@ -184,9 +184,9 @@ class _Call:
             if self.spending and keys and isinstance(error, AgentRunError):
                 adapters.mark_uncertain(error)  # An inner agent has failed after a tool's effect.
             is_last = errors.is_last(error, running_context())
-            if not (self._is_trial and is_last and errors.is_own(error)):
+            if not (self._is_trial and is_last and errors.is_user_error(error)):
                 raise
-            if saved := errors.saved_own(error, encrypt=self._encrypt):
+            if saved := errors.saved_user_error(error, encrypt=self._encrypt):
                 raise saved from error
             if keys:  # It has read its `step_key`, so it must stay a step.
                 raise

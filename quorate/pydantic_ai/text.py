@@ -33,37 +33,37 @@ is_held: ContextVar[bool] = ContextVar("quorate.holds_text", default=False)  # I
 
 def may_be_rejected(request: ModelRequestParams) -> bool:
     """Whether the agent checks a text before it accepts it as the output."""
-    wanted, ctx = request.model_request_parameters, request.run_context
+    parameters, ctx = request.model_request_parameters, request.run_context
     # No public name says this. If the private one is gone, the text is emitted as it arrives.
     has_validators = bool(getattr(ctx.agent, "_output_validators", None))
-    is_data = wanted.output_object is not None or not wanted.allow_text_output
-    return has_validators or is_data or any(isinstance(e, TextOutput) for e in _outputs(ctx))
+    is_data = parameters.output_object is not None or not parameters.allow_text_output
+    return has_validators or is_data or any(isinstance(spec, TextOutput) for spec in _outputs(ctx))
 
 
 def text_of(response: ModelResponse) -> str:
     """What would have been emitted for *response*."""
-    return "".join(each.content for each in response.parts if isinstance(each, TextPart))
+    return "".join(part.content for part in response.parts if isinstance(part, TextPart))
 
 
 def functions_in(ctx: RunContext[Any]) -> Iterator[Callable[..., Any]]:
     """The output functions of the agent. Pydantic AI does not show those of a single run."""
-    return (each for each in _outputs(ctx) if inspect.isroutine(each))
+    return (spec for spec in _outputs(ctx) if inspect.isroutine(spec))
 
 
 def _outputs(ctx: RunContext[Any]) -> list[Any]:
-    found: list[Any] = [ctx.agent and ctx.agent.output_type]
-    for each in found:
-        match each:
+    specs: list[Any] = [ctx.agent and ctx.agent.output_type]
+    for spec in specs:
+        match spec:
             case list() | tuple():
-                found += each
+                specs += spec
             case ToolOutput(output=inner) | TextOutput(output_function=inner):
-                found.append(inner)
+                specs.append(inner)
             case NativeOutput(outputs=inner) | PromptedOutput(outputs=inner):
-                found.append(inner)
-    return found
+                specs.append(inner)
+    return specs
 
 
-def emitting(own: EventStreamHandler[Deps] | None) -> EventStreamHandler[Deps]:
+def emitting(user_handler: EventStreamHandler[Deps] | None) -> EventStreamHandler[Deps]:
     """A handler that emits the model's text, and passes all events on to *user_handler*."""
 
     async def handle(ctx: RunContext[Deps], events: AsyncIterable[AgentStreamEvent]) -> None:
@@ -76,8 +76,8 @@ def emitting(own: EventStreamHandler[Deps] | None) -> EventStreamHandler[Deps]:
                 yield event
 
         async with aclosing(passing()) as passed:
-            if own is not None:
-                await own(ctx, passed)
+            if user_handler is not None:
+                await user_handler(ctx, passed)
             async for _event in passed:
                 pass
 

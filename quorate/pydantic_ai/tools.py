@@ -46,11 +46,13 @@ def task_tool(handler: Handler[..., Any], /, **options: Any) -> Tool[Any]:
             return await (await handler.asubmit(*args, **kwargs)).result()
         return await outcome_of(context.step(name, handler, *args, **kwargs))
 
-    hints = {each: annotation.declared for each, annotation in handler.annotations.items()}
+    hints = {
+        parameter: annotation.declared for parameter, annotation in handler.annotations.items()
+    }
     call.__annotations__ = {
-        each: hint
-        for each, hint in hints.items()
-        if hint is not inspect.Parameter.empty and each != handler.open_parameter
+        parameter: hint
+        for parameter, hint in hints.items()
+        if hint is not inspect.Parameter.empty and parameter != handler.open_parameter
     }
     call.__name__, call.__doc__ = name, handler.function.__doc__
     call.__signature__ = inspect.Signature(handler.parameters)  # type: ignore[attr-defined]

@@ -31,7 +31,7 @@ from quorate.pydantic_ai import tools
 from quorate.pydantic_ai.backend import MAY_HAVE_EFFECT, RELAY_ID
 from quorate.pydantic_ai.calls import Call, executing
 from quorate.pydantic_ai.clocks import SPARE_SECONDS
-from quorate.pydantic_ai.runs import Run, run_of
+from quorate.pydantic_ai.runs import DurableAgentRun, run_of
 from quorate.pydantic_ai.steps import HasOwnError, HasOwnSteps
 
 Arguments = dict[str, Any]
@@ -94,7 +94,7 @@ class _Own(_Relaying):
         if run is None or tool.tool_def.durable is False or _was_direct(run, call, step):
             return await direct()
         if call is not None and call.next_kind == "result":
-            step = call.own_name(call.ahead[0])
+            step = call.local_name(call.unreached[0])
         try:
             with suppress(HasOwnError):
                 return await self._step(step, direct, ctx, tool)
@@ -106,11 +106,11 @@ class _Own(_Relaying):
         return await direct()
 
 
-def _was_direct(run: Run, call: Call | None, step: str) -> bool:
+def _was_direct(run: DurableAgentRun, call: Call | None, step: str) -> bool:
     """Whether Quorate 0.5.0 has made this call, which was no step then."""
-    if not run.lacks_facts(run.turn) or run.steps.under(run.steps.scoped(step)):
+    if not run.is_legacy(run.turn) or run.steps.in_scope(run.steps.scoped(step)):
         return False
-    return run.is_past(run.turn) or call is None or bool(call.ahead)
+    return run.is_past(run.turn) or call is None or bool(call.unreached)
 
 
 class _TimedOut(Exception):
@@ -121,13 +121,15 @@ class _Whole(_Relaying):
     """Wraps all tools of the agent: applies timeouts, and replays the calls of changed tools."""
 
     async def get_tools(self, ctx: RunContext[Any]) -> dict[str, ToolsetTool[Any]]:
-        found = await self.wrapped.get_tools(ctx)
+        by_name = await self.wrapped.get_tools(ctx)
         if (run := run_of(ctx)) is None:
-            return found
-        run.offered = set(found)
-        run.tasks = {name for name, each in found.items() if tools.is_task(each.tool_def)}
+            return by_name
+        run.tool_names = set(by_name)
+        run.task_tool_names = {
+            name for name, tool in by_name.items() if tools.is_task(tool.tool_def)
+        }
         # The response to this request is saved, so the model is not offered the stand-ins.
-        return found | {name: self._stand_in(name) for name in _gone(run, ctx.run_step)}
+        return by_name | {name: self._stand_in(name) for name in _removed_tools(run, ctx.run_step)}
 
     def _stand_in(self, name: str) -> ToolsetTool[Any]:
         def refuse(_ctx: RunContext[Any], /, **_arguments: Any) -> NoReturn:
@@ -150,12 +152,12 @@ class _Whole(_Relaying):
             tool = replace(tool, tool_def=replace(tool.tool_def, timeout=seconds + SPARE_SECONDS))
         # A call that runs again, as after its approval, has its whole time again.
         call = executing.get()
-        made = run.count_steps_in(call.scope) if call else 0
-        with suppress(_TimedOut), run.steps.deadline(seconds, _TimedOut, retries=made):
+        step_count = run.count_steps_in(call.scope) if call else 0
+        with suppress(_TimedOut), run.steps.deadline(seconds, _TimedOut, retries=step_count):
             if call is None:
                 return await self.wrapped.call_tool(name, tool_args, ctx, tool)
             is_task = tools.is_task(tool.tool_def)
-            if call.next_kind == "failure" and (call.is_unfit or is_task):
+            if call.next_kind == "failure" and (call.is_outdated or is_task):
                 call.warn_of_retry()
             if _needs_stand_in(call, tool):
                 return await self._saved_outcome(call, ctx, tool)
@@ -166,33 +168,35 @@ class _Whole(_Relaying):
                     return await self.wrapped.call_tool(name, tool_args, ctx, tool)
             except (RunTimedOut, asyncio.CancelledError):  # Another call may see the timeout first.
                 if tool.tool_def.durable is False:
-                    run.cut_off.add(name)
+                    run.interrupted_tools.add(name)
                 raise
         run.warn_of_timeout(name)
         # If the model has got a message for this already, `conclude_turn` puts that one back.
-        words = f"Timed out after {seconds} seconds." if seconds else "Timed out."
-        raise ModelRetry(words if run.lacks_facts(run.turn + 1) else words + MAY_HAVE_EFFECT)
+        message = f"Timed out after {seconds} seconds." if seconds else "Timed out."
+        raise ModelRetry(message if run.is_legacy(run.turn + 1) else message + MAY_HAVE_EFFECT)
 
     async def _saved_outcome(self, call: Call, ctx: RunContext[Any], tool: ToolsetTool[Any]) -> Any:
-        step = call.ahead[0]
+        step = call.unreached[0]
         if call.kind_of(step) == "child":
-            await tools.outcome_of(call.run.steps.again(step))
+            await tools.outcome_of(call.run.steps.replay_saved(step))
             return call.run.steps.read(step)
-        return await self._step(call.own_name(step), None, ctx, tool)
+        return await self._step(call.local_name(step), None, ctx, tool)
 
 
-def _gone(run: Run, turn: int) -> list[str]:
+def _removed_tools(run: DurableAgentRun, turn: int) -> list[str]:
     """The tools that the saved response of *turn* calls, and that the agent no longer has."""
-    answer = run.answer(turn)
-    if "facts" in answer or not answer:
-        called = answer.get("facts", {}).get("tools", ())
-        return [name for name in called if name not in run.offered]
+    saved = run.saved_turn(turn)
+    if "facts" in saved or not saved:
+        called = saved.get("facts", {}).get("tools", ())
+        return [name for name in called if name not in run.tool_names]
     # A legacy turn has no list of tools. A tool has existed if its call has a saved step.
-    parts = answer["value"].get("response", answer["value"])["parts"]
-    names = [each["tool_name"] for each in parts if each["part_kind"] == "tool-call"]
-    calls = (Call(run, turn, at, ToolCallPart(name)) for at, name in enumerate(names, start=1))
-    made = (call for call in calls if call.part.tool_name in map(call.own_name, call.ahead))
-    return [call.part.tool_name for call in made if call.part.tool_name not in run.offered]
+    parts = saved["value"].get("response", saved["value"])["parts"]
+    names = [part["tool_name"] for part in parts if part["part_kind"] == "tool-call"]
+    calls = (
+        Call(run, turn, place, ToolCallPart(name)) for place, name in enumerate(names, start=1)
+    )
+    made = (call for call in calls if call.part.tool_name in map(call.local_name, call.unreached))
+    return [call.part.tool_name for call in made if call.part.tool_name not in run.tool_names]
 
 
 def _needs_stand_in(call: Call, tool: ToolsetTool[Any]) -> bool:
@@ -200,9 +204,9 @@ def _needs_stand_in(call: Call, tool: ToolsetTool[Any]) -> bool:
     is_step = tool.tool_def.durable is not False and not isinstance(tool.toolset, _Whole)
     kind = call.next_kind
     if kind == "child":
-        return call.is_unfit or (is_step and isinstance(tool.toolset, FunctionToolset))
+        return call.is_outdated or (is_step and isinstance(tool.toolset, FunctionToolset))
     if kind == "failure":
-        return not is_step and (call.is_unfit or tools.is_task(tool.tool_def))
+        return not is_step and (call.is_outdated or tools.is_task(tool.tool_def))
     return kind == "result" and not is_step
 
 

@@ -33,7 +33,7 @@ class Spending:
 
     def recall(self) -> None:
         """Add what is saved, and has not been counted in this run."""
-        while note := self._steps.noted(f"{self._name} {self._count + 1}"):
+        while note := self._steps.saved_note(f"{self._name} {self._count + 1}"):
             self._count += 1
             self._usage.incr(_USAGE.validate_python(note.result()))
 

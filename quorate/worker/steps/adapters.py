@@ -140,32 +140,32 @@ class Steps:
         if self._replay.phases.steps == "loading":
             await Loading(self._workflow, "")
 
-    def under(self, scope: str) -> list[str]:
+    def in_scope(self, scope: str) -> list[str]:
         """The steps in *scope*, or with that name before their `#`, in the order of adding."""
         return self._by_scope.get(scope, [])
 
-    def unmade(self, scope: str) -> list[str]:
-        """Those of `under` to which this run has not come."""
-        return [name for name in self.under(scope) if not self.is_made(name)]
+    def unreached(self, scope: str) -> list[str]:
+        """Those of `in_scope` to which this run has not come."""
+        return [name for name in self.in_scope(scope) if not self.is_reached(name)]
 
-    def is_made(self, name: str) -> bool:
+    def is_reached(self, name: str) -> bool:
         """Whether this run has come to the step."""
         return name in self._replay.matching.asked
 
     def uncertain(self, scope: str) -> list[str]:
         """The steps in *scope* that a retry has discarded, and that may have had an effect."""
-        return [name.removeprefix(BEGUN_PREFIX) for name in self.under(BEGUN_PREFIX + scope)]
+        return [name.removeprefix(BEGUN_PREFIX) for name in self.in_scope(BEGUN_PREFIX + scope)]
 
     def is_named_by_inputs(self, base: str) -> bool:
         """Whether other inputs would make the step with this name before its `#` another one."""
-        is_numbered = any(each.rpartition("#")[2].isdecimal() for each in self.under(base))
+        is_numbered = any(each.rpartition("#")[2].isdecimal() for each in self.in_scope(base))
         return self._replay.matching.mode == "inputs" and not is_numbered
 
     def digest(self, value: object) -> str:
         """What a replay would compare if *value* were the input of a step."""
         return inputs.digest(self._workflow.context.task_id, (None, (value,), {}))
 
-    def later(self) -> list[str]:
+    def later_steps(self) -> list[str]:
         """The ordinary steps to which an earlier run went on from here. A new run has none."""
         with self._workflow.lock:
             if self._replay.phases.steps != "replaying":
@@ -183,7 +183,7 @@ class Steps:
 
     def has_timeout(self, signal: str) -> bool:
         """Whether an earlier run has waited for *signal* with a timeout."""
-        return bool(self.under(conditions.TIMEOUT_PREFIX + signal))
+        return bool(self.in_scope(conditions.TIMEOUT_PREFIX + signal))
 
     @property
     def was_retried(self) -> bool:
@@ -201,7 +201,7 @@ class Steps:
         except EncryptionError as error:
             self._workflow.reject(NotStarted(f"step {name!r}: {error}"))
 
-    def again(self, name: str) -> Step[Any]:
+    def replay_saved(self, name: str) -> Step[Any]:
         """Come to a saved child, or to a function that has ended, without having its code."""
         self._workflow._number(base_of(name))
         step = Single(self._workflow, name, self.saved[name].kind)
@@ -226,7 +226,7 @@ class Steps:
 
     # Notes. No run has to come to one, so code that does not know it is not disturbed.
 
-    def noted(self, name: str) -> Saved | None:
+    def saved_note(self, name: str) -> Saved | None:
         """The note of this *name*, if it is saved."""
         return self.saved.get(NOTE_PREFIX + name)
 
@@ -247,7 +247,7 @@ class Steps:
     def _save(self, name: str, fields: dict[str, Any]) -> None:
         replay = self._replay
         with self._workflow.lock:
-            if self._engine is None or self.noted(name) or replay.phases.lease == "ended":
+            if self._engine is None or self.saved_note(name) or replay.phases.lease == "ended":
                 return
             if replay.failure is None and not replay.matching.conflict():
                 replay.backlog.add(Note(NOTE_PREFIX + name), fields)
@@ -277,7 +277,7 @@ class Steps:
         """
         scope = conditions.TIMEOUT_PREFIX + self.scoped("limit")
         own = conditions.Deadline(
-            self._workflow, f"{scope}/{retries + 1}", self.under(scope), error
+            self._workflow, f"{scope}/{retries + 1}", self.in_scope(scope), error
         )
         if self._engine is None or (seconds is None and own.sleep.name not in self.saved):
             yield lambda: None

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from quorate.pydantic_ai.calls import Call
-from quorate.pydantic_ai.runs import Run
+from quorate.pydantic_ai.runs import DurableAgentRun
 from quorate.pydantic_ai.usage import Spending
 from quorate.worker.steps.conditions import Deadline
 from tests.pydantic_ai.deployments import programs, trial
@@ -24,10 +24,10 @@ def test_no_deployment_changes_the_past(seeds):
 @pytest.mark.parametrize(
     "rules",
     [
-        [(Run, "_objection")],
-        [(Run, "check_error")],
-        [(Run, "conclude_turn")],
-        [(Run, "stop"), (Call, "_has_passed")],
+        [(DurableAgentRun, "_objection")],
+        [(DurableAgentRun, "check_error")],
+        [(DurableAgentRun, "conclude_turn")],
+        [(DurableAgentRun, "stop"), (Call, "_has_passed")],
         [(Spending, "recall")],
     ],
     ids=lambda rules: rules[-1][1],
