@@ -179,10 +179,7 @@ class StateMachine:
         state, self.running = self.state, None
         before = state.now
         state.now = EntryStamp(
-            index,
-            term,
-            max(before.cluster_ms, cluster_time_ms),
-            max(before.wall_ms, wall_time_ms),
+            index, term, max(before.cluster_ms, cluster_time_ms), max(before.wall_ms, wall_time_ms)
         )
         if term != before.term and state.machine_version >= TERMS_FROM:
             # The entry before a term's first command is of that term too: see Raft, §8.

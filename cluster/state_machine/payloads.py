@@ -31,7 +31,8 @@ _ESCAPES = (
 )  # fmt: skip
 
 
-# These two are neither tuples nor dataclasses, which msgspec would pack without telling the codec.
+# `Stored` and `Joined` are plain classes. msgspec would pack a tuple or a dataclass by itself,
+# without calling the hook by which `Packer` finds references.
 @mypyc_attr(acyclic=True)
 class Stored:
     """A reference to a body outside the state. It is the same on all nodes, and never changes."""
@@ -141,7 +142,7 @@ def _digest(payload: Payload) -> bytes:
 
 
 def ticket(upload_id: str, digest: bytes) -> bytes:
-    """What a command has in place of a large body. It identifies the body after its upload too."""
+    """The value that stands for an uploaded body in a command. It stays valid after the upload."""
     return b"".join([digest, upload_id.encode()])
 
 
@@ -196,20 +197,21 @@ def is_same(kept: Payload | None, given: bytes) -> bool:
 
 
 def of_members(members: dict[str, Any]) -> tuple[bytes, str]:
-    """The payload of an object, and its content type."""
+    """The payload of an object with these *fields*, and its content type."""
     return json.dumps(members, ensure_ascii=False, separators=(",", ":")).encode(), JSON
 
 
 def around(
     members: dict[str, Any], name: str, payload: Payload | None, content_type: str | None
 ) -> tuple[bytes, bytes, str]:
-    """Like `of_members`, with a last member whose value is *payload*. That is not read.
+    """Like `of_fields`, with a last field *name* whose value is *payload*, which is not read.
 
     Returns the bytes before *payload*, those after it, and the content type.
     """
     if payload is None or content_type == JSON:
         outer, _ = of_members({**members, name: None})
-        return outer.removesuffix(b"null}"), b"}" if size_of(payload) else b"null}", JSON
+        after = b"}" if size_of(payload) else b"null}"
+        return outer.removesuffix(b"null}"), after, JSON
     before = msgpack.packb({**members, name: None})[:-1]
     if content_type != MSGPACK:
         size = size_of(payload).to_bytes(4, "big")
@@ -252,7 +254,7 @@ def contains(payload: bytes, content_type: str | None, text: str) -> bool:
 
 
 def literals(text: str) -> list[bytes]:
-    """A payload for which `contains` holds has one of these, unless it is in a packed number."""
+    """Byte strings of which every payload with *text* has one, unless a packed number matches."""
     needle = _needle(text)
     return list(dict.fromkeys([needle.plain, needle.in_json]))
 

@@ -1,9 +1,9 @@
 """What all queries have in common.
 
-Each query is a frozen dataclass, whose type parameter is the type of its answer. A feature has its
-own in its folder, and declares them on their handlers (`registry.py`).
+Each query is a frozen dataclass, whose type parameter is the type of its result. A feature keeps
+its queries in its folder, and registers them with a decorator on their handlers (`registry.py`).
 
-Queries never change the state. Answers are frozen copies. A query for a list examines a limited
+Queries never change the state. Results are frozen copies. A query for a list examines a limited
 number of records and returns a cursor for the next page.
 """
 
@@ -24,7 +24,7 @@ READ_BYTES_MAX = 7 << 20
 
 @dataclass(frozen=True, slots=True)
 class Query(Generic[A_co]):
-    """A question about the state; A_co is the type of its answer."""
+    """A question about the state; A_co is the type of its result."""
 
     # Whether a body that no node has is passed as empty, so that it does not hide all other tasks.
     skips_lost_bodies: ClassVar[bool] = False

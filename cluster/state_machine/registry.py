@@ -1,6 +1,6 @@
 """All commands and queries, each with its handler and with what other layers must know about it.
 
-It names none of them. A feature declares each of its own on the function that handles it:
+This module lists none of them. A feature declares each one on the function that handles it:
 
     @handles(Cancel, code=10, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields)
     def cancel(state: State, command: Cancel) -> Accepted | Refused: ...

@@ -196,7 +196,7 @@ TYPE_QUEUES_FROM: Final = 4
 
 # Blocks of the archive are bounded by their encoded size, and sealing slows down or waits on a full
 # disk (`archiving/sealing.py`). Larger blocks give up rows to be rewritten (`removals.py`), and
-# lost pages of the index are rebuilt (`repairs.py`). A submission needs room for the `meta` that
+# lost pages of the index are rebuilt (`repairs.py`). A submission needs space for the `meta` that
 # its tasks get from their type (`quota.claim`), and a snapshot has that only once.
 BOUNDED_BLOCKS_FROM: Final = 5
 # A unique task has no duplicates once its cancellation is requested (`duplicates.py`).
@@ -207,7 +207,7 @@ CHILDREN_KEPT_FROM: Final = 5
 HIDDEN_OPTIONS_FROM: Final = 5
 # A task's key and schedule stay busy until its descendants have stopped (`holds.py`).
 HOLDS_FROM: Final = 5
-# A task with `notify` starts only if its notification has room (`memory/notification_room.py`).
+# A task with `notify` starts only if its notification fits (`memory/notification_room.py`).
 NOTIFICATION_ROOM_FROM: Final = 5
 # The next task follows from the tasks, workers and counters alone, by one rule that does not depend
 # on the indexes (`scheduling/agenda.py`). No two tenants of a queue have the same turn.
@@ -215,8 +215,8 @@ ONE_ORDER_FROM: Final = 5
 # A worker can ask that its queues take turns (`scheduling/round_robin.py`). A snapshot keeps the
 # level of the turns while there is no queue.
 ROUND_ROBIN_FROM: Final = 5
-# All stored results of steps count with a part of their size. One without room in the cluster
-# fails only its step, and leaves room for the compensation (`step_space.py`).
+# All stored results of steps count with a part of their size. One that does not fit the cluster
+# fails only its step, and leaves space for the compensation (`step_space.py`).
 STEP_SPACE_FROM: Final = 5
 
 # A workflow that a timer, a signal or a cancel has woken goes first (`tasks/urgency.py`).
@@ -240,7 +240,7 @@ STEP_LIMITS_FROM: Final = 6
 # The result of a function can be an upload.
 LARGE_STEPS_FROM: Final = 6
 
-# Mending one child touches no other:
+# Retrying one child affects no other:
 # - A child can be retried by itself (`child_retries.py`).
 # - No retry makes an erased child anew (`erased_children.py`).
 # - A child that cannot go on keeps no sibling from resuming, and a retry resumes only the children

@@ -1,7 +1,7 @@
 """What a command or query touches, for tokens that are valid for some queues only.
 
 This module only describes; `gateway/access/scopes.py` checks, in the order of the scope's items.
-A *record* is the answer to a query for one thing, with a field `queue` or `queues`. A token sees
+A *record* is the result of a query for one thing, with a field `queue` or `queues`. A token sees
 the record if it is valid for all of them.
 """
 
@@ -93,12 +93,12 @@ Scope = tuple[ScopeItem, ...]
 
 
 class Hides(Flag):
-    """What a token that is valid for some queues only does not get of a query's answer."""
+    """What a token that is valid for some queues only does not get of a query's result."""
 
     NOTHING = 0
-    ANSWER = auto()  # The answer is a record, and becomes None if the token does not see it.
+    ANSWER = auto()  # The result is a record, and becomes None if the token does not see it.
     RECORDS = auto()  # The handler leaves records out of a list, by the query's field `sees`.
-    # The answer is a page `(records, next)`, whose cursor could name a hidden record. The gateway
+    # The result is a page `(records, next)`, whose cursor could name a hidden record. The gateway
     # reads on until the page has a record, or the list ends.
     CURSORS = auto()
     COUNTS = auto()  # The gateway computes the `Counts` from the visible queues and workers.
@@ -133,32 +133,32 @@ class _Submission(Protocol):
 
 
 def all_queues(_request: object) -> Scope:
-    """The scope of what concerns the whole cluster, or is never sent for a caller."""
+    """The scope of a request that concerns the whole cluster, or is never sent for a caller."""
     return (AllQueues(),)
 
 
 def no_queue(_request: object) -> Scope:
-    """The scope of what every token may send."""
+    """The scope of a request that every token may send."""
     return ()
 
 
 def of_queue(request: _OfQueue) -> Scope:
-    """The scope of what names a `queue`."""
+    """The scope of a request that names a `queue`."""
     return (UsesQueue(request.queue),)
 
 
 def of_bucket(request: _OfBucket) -> Scope:
-    """The scope of what names a `bucket` of the store. A token's queues are its buckets too."""
+    """The scope of a request that names a `bucket`. A token's queues are its buckets too."""
     return (UsesQueue(request.bucket),)
 
 
 def of_task(request: _OfTask) -> Scope:
-    """The scope of what names a `task_id`."""
+    """The scope of a request that names a `task_id`."""
     return (UsesTask(request.task_id),)
 
 
 def of_worker(request: _OfWorker) -> Scope:
-    """The scope of what names a `worker_id`."""
+    """The scope of a request that names a `worker_id`."""
     return (UsesWorker(request.worker_id),)
 
 

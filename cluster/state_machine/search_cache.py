@@ -14,12 +14,12 @@ from quorate.cluster.state_machine.payloads import digest_of
 
 BYTES_MIN: Final = 4 << 20
 BYTES_MAX: Final = 64 << 20
-QUOTA_PARTS: Final = 8  # Between those two, the cache takes one in this many bytes of the quota.
+QUOTA_PARTS: Final = 8  # Within those limits, the cache takes this fraction of the memory quota.
 ENTRIES_MAX: Final = 128
 
 
 class Entry(Protocol):
-    """What is known for one filter."""
+    """The cached results for one filter."""
 
     size: int  # An estimate, in bytes.
 
@@ -28,7 +28,7 @@ class Entry(Protocol):
 
 
 class SearchCache:
-    """The entries that were used last."""
+    """A cache that drops the least recently used entry first."""
 
     def __init__(self) -> None:
         self.entries: dict[bytes, Entry] = {}
@@ -62,5 +62,5 @@ def bytes_max(quota: int) -> int:
 
 
 def key_of(*values: object) -> bytes:
-    """A digest, because a filter may have private text."""
+    """The cache key for *values*. It is a digest, because a filter may have private text."""
     return digest_of(Packer().pack(values))

@@ -98,10 +98,11 @@ class Ordered(Generic[R]):
         """Insert sorted *records*. This is fastest if they sort after all existing records."""
         blocks = self._blocks
         last = blocks[-1] if blocks else None
-        if last is None or len(last) + len(records) > BLOCK_RECORDS:
-            for record in records:
-                self.add(record)
-        elif self._key(last[-1]) < self._key(records[0]):
+        if (
+            last is not None
+            and len(last) + len(records) <= BLOCK_RECORDS
+            and self._key(last[-1]) < self._key(records[0])
+        ):
             last += records
         else:
             for record in records:

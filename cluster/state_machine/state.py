@@ -107,7 +107,7 @@ class State:
         self.now = EntryStamp(0, 0, 0, 0)  # The position and times of the newest entry.
         self.events: list[Event] = []  # The events of the entry that is being applied.
         self.actor: str | None = None  # Who sent the current command, if it is `Signed`.
-        self.last_task = self.last_schedule = ""  # The suspects, if the current entry raises.
+        self.last_task = self.last_schedule = ""  # Blamed if the current entry raises.
         self.ring = Ring()  # The newest events of all entries.
         self.units_left = 0  # The rest of the current entry's work budget: see `timers.py`.
 
@@ -189,7 +189,7 @@ class State:
         return self._reader is not None and self._reader.size > size
 
     def lacks_bodies(self) -> bool:
-        """Whether the current query has missed a body, and so will be asked again."""
+        """Whether the current query needs a body that is not loaded, and so will be repeated."""
         return self._reader is not None and bool(self._reader.missing)
 
     def open_tables(self) -> Tables:

@@ -41,7 +41,7 @@ DEPENDENCY_PREFIX: Final = "dependency:"
 
 TIMER_PREFIX: Final = "timer:"  # Of a sleep that stands for a timeout in the handler's own code.
 BEGUN_PREFIX: Final = "begun:"  # Of what a retry leaves of a step that no run may pass by.
-PATCH_PREFIX: Final = "patch:"  # Of the saved answer of `context.patched`.
+PATCH_PREFIX: Final = "patch:"  # Of the saved result of `context.patched`.
 NOTE_PREFIX: Final = "note:"  # Of a step in which an adapter keeps a fact for later runs.
 REJECTION_PREFIX: Final = "invalid:"  # Of the step which saves that a signal's data do not fit.
 # The start of the error if a retry cannot resume a child. It is stored, so its text is frozen.
@@ -152,7 +152,7 @@ class StepPage(NamedTuple):
     emitted: int = 0  # How many values the handler has emitted outside its steps since then.
     warnings: tuple[str, ...] = ()  # Only on the first page.
     seen: int | None = None  # The last position that any run is known to have reacted to.
-    has_lost_worker: bool = False  # Whether that happened since the task last came further.
+    has_lost_worker: bool = False  # Whether a worker was lost since the task last made progress.
     # The name and the digest of each discarded step whose child waits. Only on the first page.
     resumable: tuple[tuple[str, str], ...] = ()
 

@@ -17,9 +17,7 @@ from quorate.cluster.state_machine.rule_versions import (
     REOPENING_FROM,
     STATISTICS_FROM,
 )
-from quorate.cluster.state_machine.scope import (
-    all_queues,
-)
+from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import sampling
 from quorate.cluster.state_machine.tasks import suspects

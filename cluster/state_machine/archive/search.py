@@ -15,13 +15,7 @@ from typing import Final
 from quorate.cluster.state_machine.archive import blocks, damage, rows
 from quorate.cluster.state_machine.archive.block_filter import BlockFilter
 from quorate.cluster.state_machine.archive.prefilter import Prefilter
-from quorate.cluster.state_machine.archive.records import (
-    NEVER,
-    Archive,
-    Block,
-    Found,
-    TaskClass,
-)
+from quorate.cluster.state_machine.archive.records import NEVER, Archive, Block, Found, TaskClass
 from quorate.cluster.state_machine.archive.scan import Scan
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Sees

@@ -237,11 +237,7 @@ def expire(
 
 
 def _evict(
-    state: State,
-    query: PlanRemovals,
-    is_dead: bool,
-    queue: str | None,
-    need: int,
+    state: State, query: PlanRemovals, is_dead: bool, queue: str | None, need: int
 ) -> list[BlockChange]:
     """Free *need* bytes of the oldest dead letters or other tasks of *queue*, or of any queue."""
     oldest = (

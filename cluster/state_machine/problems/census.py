@@ -1,4 +1,4 @@
-"""A count that takes several steps, between which the state may change.
+"""The basis of queries that count tasks in several steps, between which the state may change.
 
 A count is a generator that yields the work that it has done. Across a `yield`, it may keep only
 copies of the state's collections, and must expect that their records have changed.
@@ -27,7 +27,7 @@ CHUNK: Final = 256
 
 
 class Tally:
-    """Some tasks that have something in common."""
+    """Counts the tasks that have one problem, and remembers which has had it for longest."""
 
     __slots__ = ("count", "since_ms", "task_id", "tenants", "types")
 
@@ -55,7 +55,7 @@ class Tally:
 
 
 class Subject(NamedTuple):
-    """What a problem is about. What does not apply is empty."""
+    """What a problem is about. The fields that do not apply are empty."""
 
     kind: str
     queue: str = ""
@@ -79,7 +79,10 @@ def tally_of(found: Found, subject: Subject, kind: type[AnyTally]) -> AnyTally:
 
 
 class Viewpoint:
-    """Who counts, and when. *ahead_ms* is the time since the newest log entry."""
+    """The time of a count, and the queues that its reader may see.
+
+    *elapsed_ms* is the time since the newest log entry.
+    """
 
     def __init__(self, state: State, ahead_ms: int, sees: Sees | None) -> None:
         self.state = state
@@ -109,7 +112,7 @@ class Viewpoint:
 
 
 class Census(Generic[R]):
-    """A count in progress. It is both the answer of a step and the cursor of the next."""
+    """A count in progress. It is both the result of a step and the cursor of the next."""
 
     def __init__(self, view: Viewpoint, result: R, count: Callable[[Viewpoint, R], Work]) -> None:
         self.view, self.result = view, result

@@ -26,10 +26,10 @@ FAILING_WORKER: Final = "failing_worker"
 
 _RECENT_MS: Final = 600_000
 _BUSY_MS: Final = 60_000  # The events of a busy cluster may span less time than one good run.
-_NEWEST: Final = 10  # Half of so many of a worker's newest attempts must have failed.
-_TASKS_MIN: Final = 5
+_NEWEST: Final = 10  # How many of a worker's newest attempts are examined.
+_TASKS_MIN: Final = 5  # How many different tasks must have failed in these attempts.
 _SUCCESSES_MIN: Final = 3
-_SHARE_FACTOR: Final = 9  # It must have so many times as many failures as the healthy workers.
+_SHARE_FACTOR: Final = 9  # It must have this many times the failures of the healthy workers.
 _OUTCOMES: Final = ("completed", "retrying", "failed")
 
 _ByWorker = dict[str, list[Event]]  # Oldest first.
@@ -57,11 +57,11 @@ def count(view: Viewpoint, found: Found) -> Work:
         yield CHUNK
     is_busy = state.ring.dropped != START and view.cluster_ms - events[0].time_ms < _BUSY_MS
     for (queue, type_), by_worker in outcomes.items():
-        # A task that is not kept after its end may have been of any type.
-        for worker_id, unknown in outcomes.get((queue, ""), {}).items() if type_ else ():
-            completed = [event for event in unknown if event.kind == "completed"]
-            by_worker[worker_id] = sorted([*by_worker.get(worker_id, ()), *completed])
         if type_:
+            # A task that is not kept after its end may have been of any type.
+            for worker_id, unknown in outcomes.get((queue, ""), {}).items():
+                completed = [event for event in unknown if event.kind == "completed"]
+                by_worker[worker_id] = sorted([*by_worker.get(worker_id, ()), *completed])
             _judge(view, found, Subject(FAILING_WORKER, queue, type_), by_worker, is_busy=is_busy)
         yield sum(map(len, by_worker.values()))
 
@@ -69,6 +69,7 @@ def count(view: Viewpoint, found: Found) -> Work:
 def _judge(
     view: Viewpoint, found: Found, subject: Subject, by_worker: _ByWorker, *, is_busy: bool
 ) -> None:
+    """Add the failing workers of one queue and type, unless the others fail meanwhile too."""
     failing = {
         id_: _since_broken(events) for id_, events in by_worker.items() if _is_failing(events)
     }
@@ -111,6 +112,7 @@ def _is_failing(events: list[Event]) -> bool:
 
 
 def _running_elsewhere(view: Viewpoint, subject: Subject, failing: _ByWorker) -> int:
+    """`_SUCCESSES_MIN` if a healthy worker is running a task of this queue and type, else 0."""
     tables = view.state.tables
     healthy = [
         worker
@@ -118,4 +120,6 @@ def _running_elsewhere(view: Viewpoint, subject: Subject, failing: _ByWorker) ->
         if worker.id not in failing and worker.tasks_processed > 2 * worker.attempts_failed
     ]
     tasks = [tables.tasks[id_] for worker in healthy[:CHUNK] for id_ in worker.leases.values()]
-    return _SUCCESSES_MIN * any((task.spec.queue, task.spec.type) == subject[1:3] for task in tasks)
+    specs = (task.spec for task in tasks)
+    is_running = any(spec.queue == subject.queue and spec.type == subject.type for spec in specs)
+    return _SUCCESSES_MIN if is_running else 0

@@ -27,6 +27,7 @@ _SLOW_RUNS_MIN: Final = 3
 _USUAL_RUNS_MIN: Final = 20
 _NEW_NORMAL_MS: Final = 3_600_000  # After this time, slow runs are the usual ones.
 _ROW_WORK: Final = 12
+_BUSY_MS_INDEX: Final = 7  # Of `busy_ms` in `Figures.plain`.
 
 
 class Slowdown(NamedTuple):
@@ -81,14 +82,14 @@ class Flow:
 
     def __init__(self, waiting: int) -> None:
         self.waiting = waiting  # The pending tasks now.
-        # And at the end of each earlier period, by its age. A paused queue has no samples.
+        # The pending tasks at the end of each earlier period, by its age. A paused queue has none.
         self.samples: dict[int, int] = {}
-        self.ended = 0  # Attempts.
-        self.quiet_ms = TREND_MINUTES * MINUTE_MS  # For at least so long, none has ended.
+        self.ended = 0  # How many attempts have ended.
+        self.quiet_ms = TREND_MINUTES * MINUTE_MS  # No attempt has ended for at least this long.
         self.last_active_ms = 0  # The wall time at which it last had a running task.
 
     def waiting_before(self, minutes: int) -> int:
-        """The pending tasks so long ago."""
+        """How many tasks were pending this many minutes ago."""
         ages = [age_ms for age_ms in self.samples if 0 <= age_ms - minutes * MINUTE_MS < MINUTE_MS]
         return self.samples[min(ages)] if ages else 0
 
@@ -104,13 +105,13 @@ class Flow:
 
     @property
     def has_grown(self) -> bool:
-        """Whether they grew in each minute, and by more than random arrivals would explain."""
+        """Whether the backlog grew in each minute, and by more than random arrivals explain."""
         counts = [self.waiting_before(minutes) for minutes in range(TREND_MINUTES, 0, -1)]
         is_rising = all(0 < a < b for a, b in zip(counts, [*counts[1:], self.waiting], strict=True))
         return is_rising and self.growth * self.growth > 4 * (2 * self.ended + self.growth)
 
     def drained_in_ms(self) -> int | None:
-        """When no task will be pending, if they go on shrinking as since the end of their peak."""
+        """The time until the backlog is gone, if it keeps shrinking as it has since its peak."""
         peak = max(self.samples.values(), default=0)
         age_ms = min([age for age, count in self.samples.items() if count == peak], default=0)
         is_draining = peak > self.waiting and not self.has_stopped
@@ -128,7 +129,7 @@ def read_runs(view: Viewpoint, running: list[Key]) -> Generator[int, None, dict[
         rows, joined = unpack(period.packed), dict[Key, Figures]()
         for (queue, type_, _version), plain in rows:
             key: Key = queue, type_
-            if key in found or (is_recent and queue and plain[7] >= SLOW_MS):
+            if key in found or (is_recent and queue and plain[_BUSY_MS_INDEX] >= SLOW_MS):
                 joined.setdefault(key, Figures()).add(plain)
         for key, row in joined.items():
             if row.ran and (key in found or percentile_ms(row.ran, 50) >= SLOW_MS):
@@ -140,7 +141,7 @@ def read_runs(view: Viewpoint, running: list[Key]) -> Generator[int, None, dict[
 
 
 def read_flows(view: Viewpoint, waiting: dict[str, int]) -> Generator[int, None, dict[str, Flow]]:
-    """The flows of the queues that have so many pending tasks."""
+    """The flow of each queue in *waiting*, which has their current numbers of pending tasks."""
     flows = {name: Flow(count) for name, count in waiting.items()}
     table = view.state.of(Statistics).queues
     for period in _newest_first(table) if flows else ():
@@ -165,7 +166,7 @@ def read_flows(view: Viewpoint, waiting: dict[str, int]) -> Generator[int, None,
 
 
 def _newest_first(table: Table) -> list[Period]:
-    """All the table's time, in the shortest periods that it still has."""
+    """Periods that cover the table's whole time span: the shortest ones that it still has."""
     periods: list[Period] = []
     end_ms = 0
     for tier in range(len(table.tiers) - 1, -1, -1):

@@ -39,11 +39,11 @@ class _Progress(NamedTuple):
 
 
 class Observations:
-    """The memory of one node. Its times are cluster times."""
+    """What one node remembers from one count to the next. Its times are cluster times."""
 
     def __init__(self) -> None:
-        self._began_ms: int | None = None
-        self._by_token: dict[int, _Progress] = {}
+        self._began_ms: int | None = None  # The time of the first observation.
+        self._by_token: dict[int, _Progress] = {}  # Of each running task, by its lease token.
         self._served: dict[str, dict[Profile, int]] = {}  # When each queue had such workers.
         # The statistics lack the runs that end in a sleep or a wait. So this has the longest step
         # of each queue and type, and when it ended.
@@ -52,7 +52,8 @@ class Observations:
     def update(self, view: Viewpoint) -> Generator[int, None, list[Running]]:
         """Observe all queues, whatever the reader may see. Return the running tasks."""
         state, before = view.state, self._by_token
-        self._began_ms = view.cluster_ms if self._began_ms is None else self._began_ms
+        if self._began_ms is None:
+            self._began_ms = view.cluster_ms
         for some in chunks(list(before.values())):
             for earlier in some:
                 self._note_step(view, earlier)
@@ -118,11 +119,10 @@ class Observations:
 
 
 def _marks_of(task: Task) -> tuple[int, int, bytes]:
+    """Values that change whenever *task* changes a step, emits output or reports progress."""
     run, steps = task.run, steps_of(task)
-    return (
-        0 if steps is None else len(steps.changes),
-        0 if run is None or run.output is None else run.output.end,
-        b""
-        if run is None or run.progress is None
-        else payloads.digest_of_chunks(payloads.chunks_of(run.progress)),
-    )
+    step_changes = 0 if steps is None else len(steps.changes)
+    output_end = 0 if run is None or run.output is None else run.output.end
+    if run is None or run.progress is None:
+        return step_changes, output_end, b""
+    return step_changes, output_end, payloads.digest_of_chunks(payloads.chunks_of(run.progress))

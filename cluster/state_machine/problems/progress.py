@@ -1,6 +1,8 @@
 """Judges whether the work that is due gets done, and otherwise finds what is in its way.
 
-It measures each run against the earlier runs of its queue and type, and words no message.
+A run is *quiet* while it shows no progress, output or step. It is *late* once it has been quiet for
+longer than a *bound*, which follows from the earlier runs of its queue and type. The gateway turns
+the findings into messages.
 """
 
 from __future__ import annotations
@@ -41,8 +43,8 @@ KEY: Final = "key"
 
 BOUND_MIN_MS: Final = 120_000
 NO_HISTORY_MS: Final = 3_600_000
-BACKLOG_MS: Final = 60_000  # A shorter wait for a slot is usual,
-_GROWING_MS: Final = 5_000  # and even in a growing queue this one is.
+BACKLOG_MS: Final = 60_000  # A shorter wait for a slot is not reported.
+_GROWING_MS: Final = 5_000  # The same for a queue that is growing.
 _BOUND_FACTOR: Final = 3
 # Many runs must be late to stall a queue. So a few earlier outliers do not excuse them.
 _STALL_PERCENTILE: Final = 99
@@ -56,7 +58,7 @@ class Obstacle(NamedTuple):
 
     kind: str  # `SLOTS`, `KEY`, or the scope of a limiter.
     name: str  # Of the named limit, or the ordering key.
-    holders: tuple[Task, ...]  # The tasks that hold it, as far as the reader may see them.
+    holders: tuple[Task, ...]  # Those of the tasks that hold it that the reader may see.
     quiet_ms: int
     bound_ms: int
     usual_ms: int | None = None  # The median run of the holders, if they have a history.
@@ -115,14 +117,14 @@ class SlowRuns(Tally):
 
 
 class Judge:
-    """The judgement of one count. Call `prepare` first, and `conclude` last."""
+    """Finds stalls, backlogs and slow runs in one count. Call `prepare` first, `conclude` last."""
 
     def __init__(
         self, view: Viewpoint, found: Found, observations: Observations, running: list[Running]
     ) -> None:
         self.observations = observations
         self.has_assumed = False  # Whether a run might be late, if the node had seen all of it.
-        self.work = 0
+        self.work = 0  # Callers reset this, and then report it as their own work.
         self._view, self._found = view, found
         self.running = running
         self._runs: dict[Key, Runs] = {}
@@ -130,7 +132,7 @@ class Judge:
         self._flows: dict[str, Flow] = {}
         self._by_worker: dict[int, list[Running]] = {}
         self._by_limiter: dict[LimiterKey, list[Running]] = {}
-        self._longest: dict[tuple[Key, int], int | None] = {}
+        self._longest: dict[tuple[Key, int], int | None] = {}  # The cache of `_earlier_ms`.
         self._obstacles: dict[Hashable, Obstacle | None] = {}
 
     def prepare(self) -> Work:
@@ -157,7 +159,8 @@ class Judge:
         """What stalls a pending task that has workers. A pause or a rate does not."""
         state, spec = self._view.state, task.spec
         limiters = state.flow.limiters_of(spec) if spec.has_limiters else ()
-        closed = [pair for pair in limiters if not pair[0].admits(pair[1], self._view.cluster_ms)]
+        now_ms = self._view.cluster_ms
+        closed = [(each, units) for each, units in limiters if not each.admits(units, now_ms)]
         if not closed:
             return self._of_slots(spec, self._view.due_since_ms(task))
         if any(each.paused_until_ms is not None or each.concurrency == 0 for each, _ in closed):
@@ -216,7 +219,7 @@ class Judge:
         return max(BOUND_MIN_MS, _BOUND_FACTOR * earlier_ms)
 
     def _if_late(self, kind: str, name: str, runs: Iterable[Running]) -> Obstacle | None:
-        """If one of *runs* had ended, a waiting task would have taken its place."""
+        """An obstacle if all *runs* are late. The end of any one would let a waiting task start."""
         late = []
         for run in runs:
             self.work += 1
@@ -255,13 +258,13 @@ class Judge:
             flow = self._flows.get(spec.queue, Flow(0))
             joined_ms = min([each.started_at_ms for each in workers], default=self._view.wall_ms)
             quiet_ms = self._view.wall_ms - max(due_ms, joined_ms, flow.last_active_ms)
-            is_late = quiet_ms >= BOUND_MIN_MS
-            obstacle = (
-                Obstacle(SLOTS, "", (), quiet_ms, BOUND_MIN_MS, has_runs=False) if is_late else None
-            )
+            obstacle = None
+            if quiet_ms >= BOUND_MIN_MS:
+                obstacle = Obstacle(SLOTS, "", (), quiet_ms, BOUND_MIN_MS, has_runs=False)
         return self._obstacles.setdefault(known, obstacle)
 
     def _add_line(self, holder: Task, obstacle: Obstacle) -> None:
+        """Count the tasks that wait for the key of *holder* as stalled, unless they are already."""
         queue = holder.spec.queue_record
         line = queue.keys[obstacle.name].waiting
         is_new = self._obstacles.setdefault(holder.id, obstacle) is obstacle
@@ -300,7 +303,7 @@ class Judge:
         tally.schedules.update(dict.fromkeys(schedules))
 
     def _judge_backlog(self, queue: str, backlog: Backlog) -> bool:
-        """Return whether it is worth mentioning."""
+        """Complete *backlog* from the statistics. Return whether it is worth reporting."""
         flow = backlog.flow = self._flows.get(queue, backlog.flow)
         waited_ms = self._view.wall_ms - (backlog.since_ms or 0)
         # The samples also count the tasks that wait for limits and keys.
@@ -318,7 +321,8 @@ def _held_up_by(view: Viewpoint, task: Task) -> tuple[list[str], list[str]]:
     state, family = view.state, [task]
     for _ in range(_ANCESTORS_MAX):
         parent = state.tables.tasks.get((family[-1].extras or NO_EXTRAS).parent or "")
-        family += [] if parent is None else [parent]
+        if parent is not None:
+            family.append(parent)
     first = state.of(Workflows).dependants.get(task.id)
     dependants = [] if first is None else [step.owner for step in islice(first, CHUNK)]
     waiting = [each for each in (*family[1:], *dependants) if each and not each.status.is_final]

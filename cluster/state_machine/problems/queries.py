@@ -28,6 +28,8 @@ from quorate.cluster.state_machine.searches.waiting import waiting
 from quorate.cluster.state_machine.state import State
 
 _REASON_WORK = 40
+# The spec, whether another task has the key, whether the task has never run, and its tenant.
+_WaitKey = tuple[SharedSpec, bool, bool, str | None]
 
 
 class Troubles(NamedTuple):
@@ -35,12 +37,12 @@ class Troubles(NamedTuple):
 
     found: Found
     retrying: dict[retrying.Group, retrying.Retrying]
-    unchecked: list[str]  # The kinds of which there may be more.
+    unchecked: list[str]  # The kinds of problems that may be undercounted.
 
 
 @dataclass(frozen=True, slots=True)
 class CountTroubles(Query[Census[Troubles]]):
-    """One step of the count. Repeat it with its answer as the cursor, until that is done."""
+    """One step of the count. Repeat it with its result as the cursor, until that is done."""
 
     ahead_ms: int = 0  # The time since the newest log entry.
     cursor: Census[Troubles] | None = None
@@ -107,22 +109,20 @@ def _count_troubles(query: CountTroubles, view: Viewpoint, troubles: Troubles) -
 
 
 def _count_waiting(name: str | None, view: Viewpoint, waits: Waits) -> Work:
-    queues = [
-        e for e in view.state.tables.queues if name in (None, e.name) and e.by_status[PENDING]
-    ]
-    for queue in queues:
+    queues = [queue for queue in view.state.tables.queues if name in (None, queue.name)]
+    for queue in [queue for queue in queues if queue.by_status[PENDING]]:
         if view.sees(queue.name):
             yield from _waiting_in(view, waits, queue)
 
 
 def _waiting_in(view: Viewpoint, waits: Waits, queue: Queue) -> Work:
-    """Tasks that are alike wait for the same thing, so only the first of them is asked."""
-    known: dict[tuple[SharedSpec, bool, bool, str | None], tuple[Reason, Tally | None]] = {}
+    """Tasks that are alike wait for the same thing, so only the first of them is examined."""
+    known: dict[_WaitKey, tuple[Reason, Tally | None]] = {}
     newest = view.state.newest_arrival
     for priority, level in list(queue.pending.items()):
         tasks = list(islice(level, CHUNK))
         while tasks:
-            alike: dict[tuple[SharedSpec, bool, bool, str | None], list[Task]] = {}
+            alike: dict[_WaitKey, list[Task]] = {}
             for task in tasks:
                 is_behind = not task.has_key and key_of(task) is not None
                 key = task.spec, is_behind, task.run is None, tenant_of(task)
@@ -145,10 +145,8 @@ def _tallies(view: Viewpoint, waits: Waits, task: Task) -> tuple[Reason, Tally |
     assert reason is not None, "a pending task must wait for something"
     if reason not in waits.reasons:
         # The usual detail has the key, which is the task's content.
-        waits.reasons[reason] = Reason(
-            "another task has the key" if reason == "key" else detail or ""
-        )
+        text = "another task has the key" if reason == "key" else detail
+        waits.reasons[reason] = Reason(text or "")
     tenant = tenant_of(task)
-    return waits.reasons[reason], None if tenant is None else waits.tenants.setdefault(
-        tenant, Tally()
-    )
+    of_tenant = None if tenant is None else waits.tenants.setdefault(tenant, Tally())
+    return waits.reasons[reason], of_tenant

@@ -54,7 +54,7 @@ _LINES_MAX: Final = 10_000
 
 
 class Group(NamedTuple):
-    """What is counted together."""
+    """The fields by which retrying tasks are grouped."""
 
     cause: Cause
     queue: str
@@ -72,7 +72,7 @@ class Retrying(Tally):
         self.error = error  # An example.
         self.unusual = 0  # How many of their failed attempts are more than the usual noise.
         self.polling = 0  # How many have asked for the retry, and have most attempts left.
-        # Both by the minute in which they last failed.
+        # The other tasks and their attempts, by the minute in which they last failed.
         self.tasks: Counter[int] = Counter()
         self.attempts: Counter[int] = Counter()
 
@@ -107,11 +107,13 @@ class _Periods:
 
 
 class _Count:
+    """Adds retrying tasks and steps to their groups, and counts the work that this takes."""
+
     def __init__(self, view: Viewpoint, groups: dict[Group, Retrying], judge: Judge) -> None:
         self.work = 0
         self._view, self._groups, self._judge = view, groups, judge
         self._causes: dict[str | None, Cause] = {}
-        self._shared: dict[Cause, Cause] = {}  # Equal ones share their memory.
+        self._shared: dict[Cause, Cause] = {}  # Makes equal causes share one object.
 
     def add(
         self,
@@ -145,7 +147,8 @@ class _Count:
     def _cause_of(self, error: str | None) -> Cause:
         if error not in self._causes:
             self.work += CAUSE_FACTOR * PATTERN_WORK * (1 + len(first_line(error)) // CHUNK)
-            self._causes = self._causes if len(self._causes) < _LINES_MAX else {}
+            if len(self._causes) >= _LINES_MAX:
+                self._causes = {}
             cause = cause_of(error)
             self._causes[error] = self._shared.setdefault(cause, cause)
         return self._causes[error]
@@ -190,7 +193,8 @@ class _Count:
 def _task_polls(view: Viewpoint, task: Task, run: Run) -> bool:
     """Whether the handler has asked for the retry, and most attempts are left.
 
-    Workers in other languages only give a delay. They are then not avoided.
+    Workers in other languages ask for a retry only by giving a delay. That shows in `failed_on`,
+    which lists the workers that a retry avoids, and which then stays empty.
     """
     gave_delays = view.state.machine_version >= OTHER_WORKER_FROM and not run.failed_on
     is_deliberate = ChosenRetry.matches(run.error) or (gave_delays and not run.unstarted_by)

@@ -1,7 +1,8 @@
 """Finds the tasks that cannot start, and the workers that are in trouble.
 
-It counts the scheduler's lists, and not their tasks. What a user has asked for is no problem: a
-pause, a delay, or a limit through which work flows. `progress.py` judges whether it flows.
+It counts the scheduler's lists, and not their tasks. A wait that a user has asked for is not
+reported: a pause, a delay, or a limit under which tasks keep running. `progress.py` judges whether
+they do.
 """
 
 from __future__ import annotations
@@ -116,7 +117,7 @@ def _tally_for(
 
 
 def _add_list(view: Viewpoint, tally: Tally, first: Task, tasks: Ordered[Task]) -> Work:
-    """A list has one tenant, except for tasks that only derive from the data of tenants."""
+    """Count a list at once, unless it may mix tenants: tasks can inherit one from their origin."""
     since_ms = view.due_since_ms(first)
     some = [] if first.spec.tenant is not None else list(islice(tasks, CHUNK))
     if not any(map(tenant_of, some)):
@@ -130,16 +131,17 @@ def _add_list(view: Viewpoint, tally: Tally, first: Task, tasks: Ordered[Task]) 
 
 
 def _is_bottleneck(limiter: Limiter, units: int, now_ms: int) -> bool:
-    """A limit that holds tasks back is open for a moment, whenever they also wait for a slot.
+    """Whether *limiter*, and not a lack of slots, holds the tasks back.
 
-    So it counts as open only if half of its units are free, and its rate has lost a whole start.
+    Such a limit is open for a moment whenever the tasks also wait for a slot. So it counts as open
+    only if half of its units are free, and its rate would have allowed a start an interval ago.
     """
     interval_ms = 0 if limiter.rate is None else limiter.rate.period_ms // limiter.rate.count
     return not limiter.admits(units + limiter.used, now_ms - interval_ms)
 
 
 def _held_keys(view: Viewpoint, found: Found) -> Work:
-    """A task that holds a key is never archived."""
+    """Count the tasks behind a failed task's key. Such a holder is never archived."""
     tables = view.state.tables
     for failed in chunks([*tables.dead, *tables.listing.failed_children.values()]):
         for task in [each for each in failed if each.has_key and each.status.is_final]:

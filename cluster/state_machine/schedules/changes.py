@@ -30,17 +30,12 @@ from quorate.cluster.state_machine.schedules.sizes import (
     definition_bytes,
     schedule_bytes,
 )
-from quorate.cluster.state_machine.scope import (
-    AddsTasksLater,
-    ChoosesName,
-    Scope,
-    UsesRecord,
-)
+from quorate.cluster.state_machine.scope import AddsTasksLater, ChoosesName, Scope, UsesRecord
 from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.commands import SubmittedTask
 
-SCHEDULES_MAX = 100_000  # The maximum number of schedules.
+SCHEDULES_MAX = 100_000
 
 
 def _of_definition(command: PutSchedule) -> Scope:

@@ -1,7 +1,6 @@
 """The commands that act on schedules.
 
-They follow the conventions in `state_machine/commands.py`, and were added in state machine version
-3.
+They follow the conventions in `state_machine/commands.py`, and exist since version 3 of the rules.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Submits a task each time a schedule is due, unless that occurrence is skipped or missed.
 
-A task's id is derived from the schedule's name and the
-occurrence, so if an occurrence is processed twice, there is still only one task.
+A task's id is derived from the schedule's name and the occurrence, so if an occurrence is processed
+twice, there is still only one task.
 """
 
 from __future__ import annotations
@@ -31,9 +31,7 @@ from quorate.cluster.state_machine.schedules.records import (
     by_timer,
     task_id_of,
 )
-from quorate.cluster.state_machine.scope import (
-    all_queues,
-)
+from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import counting, lapses
 from quorate.cluster.state_machine.submitting import submissions
@@ -172,7 +170,9 @@ def _take(state: State, schedule: Schedule, occurrence_ms: int, now_ms: int) -> 
     Returns False if the queue or the memory quota is full.
     """
     overlap = schedule.definition.overlap
-    if _skip_if_refused(state, schedule):  # Before it replaces a task that cannot be replaced.
+    if _skip_if_refused(
+        state, schedule
+    ):  # First, so that no task is cancelled without a successor.
         return True
     if overlap is Overlap.ALLOW or not state.of(Schedules).is_busy(schedule.name):
         return _submit(state, schedule, occurrence_ms, now_ms)
@@ -213,7 +213,8 @@ def _submit(state: State, schedule: Schedule, occurrence_ms: int, now_ms: int) -
     Returns False if the queue or the memory quota is full.
     """
     task_id = task_id_of(schedule.name, occurrence_ms)
-    # A timer cannot read the archive. Its filters decide, but only for a date that comes again.
+    # A timer cannot read the archive. So a date that has passed before gets no task if the index
+    # says that the archive may have one.
     passed = [schedule.last_ms or 0, *[each.date_ms for each in calendar.set_backs(state)]]
     if occurrence_ms <= max(passed) and lookups.is_undecided(state, task_id):
         return True

@@ -1,4 +1,4 @@
-"""Queries about schedules, and their answers.
+"""Queries about schedules, and their results.
 
 They follow the conventions in `state_machine/queries.py`.
 """
@@ -21,11 +21,7 @@ from quorate.cluster.state_machine.schedules.records import (
     Schedules,
     Timing,
 )
-from quorate.cluster.state_machine.scope import (
-    Hides,
-    all_queues,
-    no_queue,
-)
+from quorate.cluster.state_machine.scope import Hides, all_queues, no_queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 
@@ -74,7 +70,7 @@ class ScheduleCounts(NamedTuple):
 
     active: int
     paused: int
-    ended: int  # Those that are not paused, and have no further occurrence.
+    ended: int  # The schedules that are not paused, and have no further occurrence.
     submitted_ever: int
     missed_ever: int
     skipped_ever: int
@@ -160,7 +156,8 @@ def list_page(state: State, query: ListSchedules) -> SchedulePage:
 def count(state: State, _query: CountSchedules) -> ScheduleCounts:
     """The number of schedules and their occurrence counters."""
     schedules = state.of(Schedules)
-    ended = len([e for e in schedules if e.is_last_known and not (e.occurrences or e.is_paused)])
+    unpaused = [schedule for schedule in schedules if not schedule.is_paused]
+    ended = sum(schedule.is_last_known and not schedule.occurrences for schedule in unpaused)
     return ScheduleCounts(
         len(schedules) - schedules.paused - ended,
         schedules.paused,

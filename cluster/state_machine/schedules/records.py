@@ -1,9 +1,9 @@
 """The records of schedules, and the collections derived from them.
 
-An occurrence is a calendar time, in milliseconds, at which a schedule is
-due. This module only stores the data, and `due_occurrences.py` decides when to submit tasks. The
-state machine does not compute occurrences, because time zone data differ between hosts. The leader
-puts the next occurrences into the log (`cluster/replication/schedule_planner.py`).
+An *occurrence* is a calendar time, in milliseconds, at which a schedule is due. This module only
+stores the data, and `due_occurrences.py` decides when to submit tasks. The state machine does not
+compute occurrences, because time zone data differ between hosts. The leader puts the next
+occurrences into the log (`cluster/replication/schedule_planner.py`).
 """
 
 from __future__ import annotations
@@ -103,9 +103,7 @@ class Schedule:
     # Changes whenever the schedule's timing changes, so that an outdated `Plan` can be detected.
     number: int
     after_ms: int  # All occurrences up to this time have been handled.
-    occurrences: tuple[
-        int, ...
-    ] = ()  # The next occurrences, as far as the leader has computed them.
+    occurrences: tuple[int, ...] = ()  # The next ones, as far as the leader has computed them.
     is_last_known: bool = False  # Whether the schedule ends with the last of `occurrences`.
     # True if all times in `occurrences` are overdue, so the leader must compute later ones.
     is_behind: bool = False
@@ -227,10 +225,7 @@ class Schedules:
             self.unplanned.pop(schedule.number, None)
 
     def begin_anew(self, schedule: Schedule, now_ms: int) -> None:
-        """Drop the known occurrences.
-
-        The schedule continues with its first occurrence after *now_ms*.
-        """
+        """Drop the known occurrences, and continue with the first one after *now_ms*."""
         self._untie(schedule)
         self.newest_number += 1
         schedule.number = self.newest_number

@@ -1,7 +1,7 @@
 """The query that sorts failed tasks by their causes (`records/error_groups.py`), step by step.
 
 Many people ask this at once during an incident. So a node remembers the cause of each failed task
-in memory, and the result for each block of the archive. Both go when one of their tasks goes.
+in memory, and the result for each block of the archive. Both are dropped with any of their tasks.
 """
 
 from __future__ import annotations
@@ -54,14 +54,17 @@ class Share(NamedTuple):
     queue: str
     cause: Cause
     last: tuple[int, str, str]  # Of the task that failed last: the time, its id, and its error.
-    times: Sequence[int]  # This and the next two have a value for each task.
+    times: Sequence[int]  # When each task failed. The next two also have a value for each task.
     types: Sequence[str]
     tenants: Sequence[str | None]
-    step: str | None = None  # That which their errors name.
+    step: str | None = None  # The workflow step that their errors name.
 
 
 class Place(NamedTuple):
-    """What is left. It is listed at the start, so a task that is archived meanwhile counts once."""
+    """The tasks and blocks to examine.
+
+    They are listed at the start, so that a task that is archived meanwhile counts only once.
+    """
 
     tasks: Sequence[Task]
     blocks: Sequence[int]
@@ -82,7 +85,7 @@ class ListCauses(Query[Shares]):
 
     skips_lost_bodies: ClassVar[bool] = True
     filter: TaskFilter = ANY_TASK
-    cursor: Place | int | None = None  # The `next` of the previous answer.
+    cursor: Place | int | None = None  # The `next` of the previous result.
     of_children: bool = False  # As in `ListFailures`.
     sees: Sees | None = None
 
@@ -124,7 +127,8 @@ class KnownShares:
     def add(self, block: int, shares: list[Share], room: int) -> None:
         """Keep the result for a block, if it fits."""
         names = {name or "": None for each in shares for name in (*each.types, *each.tenants)}
-        texts = [*names, *[text for each in shares for text in (*each.cause, each.last[2])]]
+        texts = [*names, *[text for each in shares for text in each.cause]]
+        texts += [error for _, _, error in [each.last for each in shares]]
         size = _ITEM_BYTES * (2 + len(names)) + 2 * sum(map(len, texts))
         size += sum([_SHARE_BYTES + _TASK_BYTES * len(each.times) for each in shares])
         if self.size + size <= room:
@@ -133,10 +137,13 @@ class KnownShares:
 
     def forget(self, block: int, _positions: Iterable[int] | None) -> None:
         """See `search_cache.Entry`."""
-        self.size -= self.by_block.pop(block, ([], 0))[1]
+        _, size = self.by_block.pop(block, ([], 0))
+        self.size -= size
 
 
 class _Step:
+    """One query's part of the search. It collects `shares` until its work budget is used up."""
+
     def __init__(self, state: State, query: ListCauses) -> None:
         self.shares: list[Share] = []
         self._state, self._query = state, query
@@ -144,7 +151,7 @@ class _Step:
         self._by = BlockFilter(state, self._wanted, None)
         self._by.classes = {of: None for of in self._by.classes if of.is_child == query.of_children}
         self._work = 0
-        self._causes: dict[Cause, Cause] = {}  # Equal ones share their memory.
+        self._causes: dict[Cause, Cause] = {}  # Makes equal causes share one object.
         self._by_line: dict[str, Cause] = {}
 
     def search(self, cursor: int) -> int | None:
@@ -186,7 +193,8 @@ class _Step:
         known = entry if isinstance(entry, KnownShares) else KnownShares()
         size, count = known.size, 0
         while count < len(numbers) and self._work < EXAMINED_MAX and not state.lacks_bodies():
-            block, count = state.of(Archive).blocks.get(numbers[count]), count + 1
+            block = state.of(Archive).blocks.get(numbers[count])
+            count += 1
             shares = [] if block is None else self._of_block(block, known, room * 3 // 4)
             self.shares += shares
             self._work += 1 + len(shares)
@@ -226,7 +234,7 @@ class _Step:
             tasks = [task for task in tasks if step_in(_error_of(task)) == wanted.error_step]
         for task in tasks:
             cause = known.get(task.number) or self._cause_of(task)
-            if group in (None, cause[0]) and variant in (None, cause[1]):
+            if group in (None, cause.group) and variant in (None, cause.variant):
                 found.setdefault(cause, []).append(task)
 
     def _cause_of(self, task: Task) -> Cause:
@@ -240,7 +248,8 @@ class _Step:
 
 
 def _shares(found: dict[Cause, list[Task]]) -> list[Share]:
-    shares, names = [], dict[str | None, str | None]()
+    shares = []
+    names: dict[str | None, str | None] = {}  # These two make equal names share one object.
     type_names: dict[str, str] = {}
     for cause, failed in found.items():
         parts: dict[tuple[str, str | None], list[Task]] = {}

@@ -1,4 +1,4 @@
-"""The query that groups dead letters or failed children by their errors, and its answer.
+"""The query that groups dead letters or failed children by their errors, and its result.
 
 Like the queries in `queries.py`, it examines a limited number of tasks and returns a cursor.
 """
@@ -24,15 +24,9 @@ from quorate.cluster.state_machine.records.error_patterns import (
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
 from quorate.cluster.state_machine.records.task_index import SearchStep, with_error
 from quorate.cluster.state_machine.records.tasks import Run, Task
-from quorate.cluster.state_machine.records.text_search import (
-    with_content,
-)
+from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.scope import (
-    Hides,
-    Scope,
-    UsesQueue,
-)
+from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue
 from quorate.cluster.state_machine.state import State
 
 FAILURE_STEPS = 30  # The number of time buckets in the histogram of failures.
@@ -72,7 +66,7 @@ class ListFailures(Query[Failures]):
 
     skips_lost_bodies: ClassVar[bool] = True
     filter: TaskFilter = ANY_TASK
-    cursor: int | None = None  # The `next` cursor of the previous answer.
+    cursor: int | None = None  # The `next` cursor of the previous result.
     # The end of the last time bucket, in calendar time. Later failures also count in that bucket.
     until_ms: int = 0
     # Instead of dead letters: the children of workflows that are unfinished or dead letters.
@@ -96,7 +90,7 @@ def list_failures(state: State, query: ListFailures) -> Failures:
     wanted = query.filter.in_wall_time(state.calendar_offset_ms)
     groups: dict[tuple[str, str, bool], list[Task]] = {}
     following = None
-    examined = passed = 0  # The work for the tasks that match the simple filters, and for these.
+    examined = passed = 0  # The work for the matches of the simple filters, and for finding them.
     looks = (
         _children(state, wanted, bound, query.sees)
         if query.of_children
@@ -140,7 +134,7 @@ def joined(one: FailureGroup, other: FailureGroup) -> FailureGroup:
 def _children(
     state: State, wanted: TaskFilter, bound: int, sees: Sees | None
 ) -> Iterator[SearchStep]:
-    """Exactly these children are kept without an end: see `kept_children.py`."""
+    """Search the failed children that their parents keep: see `kept_children.py`."""
     search = Search(state, wanted._replace(error=None), sees=sees, among=lambda of: of.is_child)
     for look in search.newest_first(bound):
         is_kept = look.task is not None and _run_of(look.task).is_kept
@@ -148,7 +142,6 @@ def _children(
 
 
 def _group(state: State, pattern: str, tasks: list[Task], until_ms: int) -> FailureGroup:
-    """Build one group from *tasks*."""
     tasks.sort(key=lambda task: -task.sort_key)
     dates = [calendar.date_ms(state, _run_of(task).finished_at_ms or 0) for task in tasks]
     steps = [0] * FAILURE_STEPS

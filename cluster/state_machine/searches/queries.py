@@ -1,7 +1,7 @@
-"""Queries that find tasks, and their answers.
+"""Queries that find tasks, and their results.
 
 Each query examines a limited number of tasks, so that it takes only a few milliseconds. To get the
-rest, the caller continues from the cursor in the answer.
+rest, the caller continues from the cursor in the result.
 """
 
 from __future__ import annotations
@@ -15,12 +15,7 @@ from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.model import FAILED, RaisedException, TaskStatus
-from quorate.cluster.state_machine.new_task import (
-    NO_EXTRAS,
-    Extras,
-    NewTask,
-    TaskSpec,
-)
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, Extras, NewTask, TaskSpec
 from quorate.cluster.state_machine.operations import filtered_actions
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.payloads import Stored
@@ -31,13 +26,7 @@ from quorate.cluster.state_machine.records.task_index import PAGE_BITS, SearchSt
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.scope import (
-    Hides,
-    Scope,
-    UsesQueue,
-    no_queue,
-    of_queue,
-)
+from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue, no_queue, of_queue
 from quorate.cluster.state_machine.searches.waiting import (
     blocked_on,
     blocked_until_ms,
@@ -114,7 +103,7 @@ def get_task(state: State, query: GetTask) -> TaskView | None:
 
 
 class StatusView(NamedTuple):
-    """Where a task is."""
+    """The queue and the status of a task."""
 
     queue: str
     status: TaskStatus
@@ -243,7 +232,7 @@ class CountTasks(Query[TaskCount]):
     skips_lost_bodies: ClassVar[bool] = True
     action: OperationKind
     filter: TaskFilter
-    cursor: int | None = None  # The `next` cursor of the previous answer.
+    cursor: int | None = None  # The `next` cursor of the previous result.
     lost: Callable[[], Collection[Stored]] = tuple  # The bodies that no member has.
 
 
@@ -263,7 +252,8 @@ def count_tasks(state: State, query: CountTasks) -> TaskCount:
     else:
         counted, bound = divmod(query.cursor, _NUMBERS)
     search.counted_until = counted
-    matching, examined = search.count_covered() if query.cursor is None else 0, 0
+    matching = search.count_covered() if query.cursor is None else 0
+    examined = 0
     for look in with_content(search.newest_first(bound), wanted, state.read):
         if look.task is not None and action.applies(state, look.task):
             matching += 1

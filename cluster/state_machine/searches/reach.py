@@ -1,6 +1,7 @@
 """Counts the descendants that a retry, a cancel or a deletion would reach. It changes nothing.
 
-Each query examines a limited number of tasks. The caller asks again with the answer's `next`.
+Each query examines a limited number of tasks. The caller asks again with the result's `next`.
+A *match* is a task that the action selects directly, by its id or by the filter.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ from quorate.cluster.state_machine.tasks import (
 )
 from quorate.cluster.state_machine.tasks.commands import Retry
 
-_TASK_WORK: Final = 5  # The costs of counting a task, and of turning to its children.
+_TASK_WORK: Final = 5  # The costs of counting a task, and of searching its children.
 _PARENT_WORK: Final = 25
 _RETRIES: Final = (OperationKind.RETRY, OperationKind.RETRY_CHILDREN)
 
@@ -48,9 +49,9 @@ Figure = Literal[
     "not_own",  # Matches that `CountTasks` counts, but that are descendants or are skipped.
     "workflows",  # Other matches that have descendants to count.
     "children",
-    "compensating",  # This and the next are among `children`.
+    "compensating",  # This figure and the next count a part of `children`.
     "unfinished",
-    "hidden",
+    "hidden",  # Children in queues that the reader may not see.
     "of_hidden",  # Matches whose parent is in a hidden queue.
     "skipped",
     "failed",  # Children with saved steps, which a cancel leaves as they are.
@@ -65,8 +66,8 @@ class Parent(NamedTuple):
     after: int  # The number from which the search goes on.
     is_uncounted: bool  # Whether its first child makes it one of `workflows`.
     is_compensating: bool
-    compensations: Container[str]  # Like the next, ids of its children.
-    retried: Container[str]
+    compensations: Container[str]  # The ids of its children that are open compensations.
+    retried: Container[str]  # The ids of its children that a retry would reach.
     root: str  # The match that it descends from, or its own id.
 
 
@@ -134,7 +135,7 @@ def count_reach(state: State, query: CountReach) -> Reach:
 
 
 class _Count:
-    """One step."""
+    """One query's part of the count. `parents` is the stack of its depth-first search."""
 
     def __init__(self, state: State, query: CountReach) -> None:
         self.figures = Counter[Figure]()
@@ -188,7 +189,7 @@ class _Count:
             self._count_children(self.parents.pop())
 
     def _worth_a_search(self, wanted: TaskFilter) -> TaskFilter | None:
-        """Without children, there is only `half_undone` to count."""
+        """The filter to search by, or None. If no child exists, only `half_undone` is counted."""
         if _has_children(self._state):
             return wanted
         has_use = self._query.action is OperationKind.DELETE and wanted.status in (None, FAILED)
@@ -249,7 +250,10 @@ class _Count:
         )
 
     def _stops_at_hidden(self, task: Task, own: Steps) -> bool:
-        """Only `workflows/resuming.py` does, but not below a child that it replaces."""
+        """Whether a retry of *task* would stop at a hidden descendant.
+
+        Only `workflows/resuming.py` stops there, and not below a child that it replaces.
+        """
         if not (own.children or own.resumable):
             return True
         resumes = task.spec.plain.replay >= THIRD_REPLAY and own.dormant_at is None

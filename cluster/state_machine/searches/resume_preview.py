@@ -1,7 +1,7 @@
 """Says what a resume would do with each workflow: which steps run again, and which stay.
 
 It changes nothing. Each query examines a limited number of tasks. The caller asks again with the
-answer's `next`.
+result's `next`.
 """
 
 from __future__ import annotations
@@ -28,11 +28,7 @@ from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.rule_versions import FORWARD_RESUME_FROM
 from quorate.cluster.state_machine.scope import Hides, UsesQueue, no_queue
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import (
-    TIMER_PREFIX,
-    StepKind,
-    StepStatus,
-)
+from quorate.cluster.state_machine.step_values import TIMER_PREFIX, StepKind, StepStatus
 from quorate.cluster.state_machine.tasks import compensations, later_signals, retries, step_retries
 from quorate.cluster.state_machine.tasks.child_retries import Relatives
 from quorate.cluster.state_machine.tasks.commands import Retry
@@ -117,13 +113,12 @@ class ListResumable(Query[Candidates]):
     ListResumable, scope=lambda query: (UsesQueue(query.resume.filter.queue),), hides=Hides.NOTHING
 )
 def list_resumable(state: State, query: ListResumable) -> Candidates:
-    """An ancestor comes before its descendants."""
-    action, wanted = (
-        ACTIONS[OperationKind.RESUME],
-        query.resume.filter.in_wall_time(state.calendar_offset_ms),
-    )
+    """Search oldest first, so that an ancestor comes before its descendants."""
+    action = ACTIONS[OperationKind.RESUME]
+    wanted = query.resume.filter.in_wall_time(state.calendar_offset_ms)
     search = Search(state, wanted, among=action.applies_to_archived)
-    relatives, found, examined = Relatives(state, lookups.read_task), [], 0
+    relatives = Relatives(state, lookups.read_task)
+    found, examined = [], 0
     for look in with_content(search.oldest_first(query.cursor), wanted, state.read):
         examined += look.examined + look.surcharge
         if (task := look.task) is not None and action.applies(state, task):
@@ -154,7 +149,7 @@ class ListStranded(Query[Stranded]):
 
 @answers(ListStranded, scope=no_queue, hides=Hides.RECORDS)
 def list_stranded(state: State, query: ListStranded) -> Stranded:
-    """A dependency comes before its dependants."""
+    """Search oldest first, so that a dependency comes before its dependants."""
     search = Search(state, TaskFilter(TaskStatus.CANCELLED, skips_children=True), sees=query.sees)
     found: list[tuple[str, str]] = []
     examined = 0
@@ -178,24 +173,26 @@ def _candidate(
     checked = retries.check(state, relatives, task, retry) if isinstance(path, str) else path
     lineage, forward = list(relatives.lineage(task)), compensations.forward_step(task)
     has_group = compensations.has_begun(task)
+    goes_on = not _is_undone(task, retry)
+    can_go_forward = state.machine_version >= FORWARD_RESUME_FROM
     return Candidate(
-        task.id,
-        task.spec.queue,
-        task.spec.type,
-        path if isinstance(path, str) else None,
-        checked if isinstance(checked, Refused) else None,
-        compensations.group_of(task, state.machine_version) if has_group else None,
-        tuple([ancestor.id for ancestor in lineage[1:]]),
-        bool(own.children or own.resumable),
-        own.dormant_at is not None,
-        task.status is TaskStatus.CANCELLED,
-        compensations.overrides_cancel(task, retry.from_step),
-        _lists(own, retries.start_of(task, retry), retry, goes_on=not _is_undone(task, retry)),
-        tuple(compensations.causes_of(task)[: NAMES_MAX + 1]),
-        forward.name if forward and state.machine_version >= FORWARD_RESUME_FROM else None,
-        None if isinstance(path, str) else resumes.exclusive_run(state, task, path),
-        task.number,
-        lineage[-1].number,
+        id=task.id,
+        queue=task.spec.queue,
+        type=task.spec.type,
+        left_out=path if isinstance(path, str) else None,
+        refused=checked if isinstance(checked, Refused) else None,
+        group=compensations.group_of(task, state.machine_version) if has_group else None,
+        ancestors=tuple([ancestor.id for ancestor in lineage[1:]]),
+        has_children=bool(own.children or own.resumable),
+        is_from_backup=own.dormant_at is not None,
+        is_cancelled=task.status is TaskStatus.CANCELLED,
+        overrides_cancel=compensations.overrides_cancel(task, retry.from_step),
+        steps=_lists(own, retries.start_of(task, retry), retry, goes_on=goes_on),
+        causes=tuple(compensations.causes_of(task)[: NAMES_MAX + 1]),
+        forward_from=forward.name if forward and can_go_forward else None,
+        run=None if isinstance(path, str) else resumes.exclusive_run(state, task, path),
+        number=task.number,
+        root_number=lineage[-1].number,
     )
 
 

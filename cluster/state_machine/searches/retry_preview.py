@@ -1,7 +1,7 @@
 """Lists what a retry would do with each uncompleted descendant. It changes nothing.
 
 It knows only what is stored, and not what changed code will do. Each query examines a limited
-number of tasks. The caller asks again with the answer's `next`.
+number of tasks. The caller asks again with the result's `next`.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class Child(NamedTuple):
     id: str
     parent: str
     step: str  # Its path, such as `order#1/charge#1`.
-    stake: int
+    stake: int  # See `Step.stake`.
     action: Action
     is_completed: bool = False
     error: str | None = None
@@ -70,7 +70,7 @@ class Place(NamedTuple):
     """Where the preview goes on."""
 
     queue: str
-    anew: dict[str, None]
+    anew: dict[str, None]  # The ids of the children that are to start anew.
     pending: tuple[Child, ...]  # The last one is next.
 
 
@@ -100,7 +100,7 @@ class PreviewRetry(Query[RetryPreview | None]):
 
 @answers(PreviewRetry, scope=no_queue, hides=Hides.ANSWER)
 def preview_retry(state: State, query: PreviewRetry) -> RetryPreview | None:
-    """The task itself, or else the next descendants, each before its own."""
+    """The first query previews the task itself. Later ones list its descendants, depth first."""
     if query.place is None:
         task = lookups.read_task(state, query.retry.task_id)
         return None if task is None else _begin(state, task, query.retry)
@@ -119,8 +119,14 @@ def preview_retry(state: State, query: PreviewRetry) -> RetryPreview | None:
             examined += len(own.by_name)
             count = step_retries.completed_work(own.by_name.values())
             discarded += count if child.action == "anew" else 0
-            about = task.status, task.spec.type, tenant_of(task), count
-            found.append(Child(*child[:9], *about, _last_compensation(own) is not None))
+            described = child._replace(
+                status=task.status,
+                type=task.spec.type,
+                tenant=tenant_of(task),
+                completed_steps=count,
+                has_compensated=_last_compensation(own) is not None,
+            )
+            found.append(described)
             pending += list(_below(task, own, child, anew, query.retry))[::-1]
     following = Place(queue, anew, tuple(pending)) if pending else None
     return RetryPreview(queue, tuple(found), discarded, following)
@@ -215,6 +221,7 @@ def _action(parent: Task, child_id: str, stake: int, anew: dict[str, None]) -> A
 
 
 def _gone(child: Child) -> Child:
+    """*child* with the action that applies if its task no longer exists."""
     if child.stake == ERASED:
         return child._replace(status="erased", error=None)
     if child.action != "resume":

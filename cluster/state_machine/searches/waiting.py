@@ -53,8 +53,9 @@ def waiting(state: State, task: Task) -> Waiting:
     if not groups:
         tags = f" with the tags {', '.join(spec.plain.requires)}" if spec.plain.requires else ""
         how = _REPLAYS.get(spec.plain.replay, "")
-        needs = [f"run steps{how}"] * (spec.has_steps or bool(how))
-        needs += ["take data over 1 MiB"] * spec.plain.is_large
+        needs = [f"run steps{how}"] if spec.has_steps or how else []
+        if spec.plain.is_large:
+            needs.append("take data over 1 MiB")
         tags += f" that can {' and '.join(needs)}" if needs else ""
         detail = f"no worker{tags} serves the type {spec.type} in the queue {spec.queue}"
         return Waiting("worker", detail)

@@ -87,7 +87,7 @@ class ListWaits(Query[Waits]):
 
     queue: str | None = None
     type: str | None = None
-    cursor: int | None = None  # The `next` cursor of the previous answer.
+    cursor: int | None = None  # The `next` cursor of the previous result.
     sees: Sees | None = None
     apart: tuple[str, ...] = ()  # As in `ListFailures`.
 
@@ -123,16 +123,14 @@ def add(groups: dict[tuple[object, ...], WaitGroup], new: WaitGroup) -> None:
     old = groups.get(key)
     if old is not None:
         longer = new if new.first_ms <= old.first_ms else old
-        new = WaitGroup(
-            *new[:3],
-            old.step if old.step == new.step else None,
-            old.tasks + new.tasks,
-            longer.first_ms,
-            max(old.last_ms, new.last_ms),
-            longer.task_id,
-            min(filter(None, (old.until_ms, new.until_ms)), default=None),
-            tuple(dict.fromkeys(old.queues + new.queues)),
-            new.is_apart,
+        new = new._replace(
+            step=old.step if old.step == new.step else None,
+            tasks=old.tasks + new.tasks,
+            first_ms=longer.first_ms,
+            last_ms=max(old.last_ms, new.last_ms),
+            task_id=longer.task_id,
+            until_ms=min(filter(None, (old.until_ms, new.until_ms)), default=None),
+            queues=tuple(dict.fromkeys(old.queues + new.queues)),
         )
     groups[key] = new
 
@@ -155,7 +153,7 @@ def _by_step(state: State, tasks: list[Task]) -> dict[_Key, list[_Found]]:
             began_ms = run.started_at_ms if own.restarts else task.run_at_ms
             kind = _SIGNAL
             since_ms = _last_progress_ms(own) or max(task.created.wall_ms, began_ms or 0)
-        base = "" if name.startswith(DEPENDENCY_PREFIX) else name.rpartition("#")[0] or name
+        base = "" if name.startswith(DEPENDENCY_PREFIX) else (name.rpartition("#")[0] or name)
         key = task.spec.type, kind, base, task.spec.queue
         found[key].append((since_ms, task.id, blocked_until_ms(state, own)))
     return found
@@ -165,8 +163,9 @@ def _group_of(state: State, key: _Key, found: list[_Found], apart: tuple[str, ..
     type_, step_kind, base, queue = key
     kind = _KINDS[step_kind] if base else "dependency"
     name = base.removeprefix(SIGNAL_PREFIX)
-    (first_ms, task_id, _), last_ms = min(found), max(found)[0]
-    until_ms = min([each[2] for each in found if each[2] is not None], default=None)
+    first_ms, task_id, _ = min(found)
+    last_ms, _, _ = max(found)
+    until_ms = min([end_ms for _, _, end_ms in found if end_ms is not None], default=None)
     first_ms, last_ms = calendar.date_ms(state, first_ms), calendar.date_ms(state, last_ms)
     return WaitGroup(
         type_,
@@ -184,7 +183,7 @@ def _group_of(state: State, key: _Key, found: list[_Found], apart: tuple[str, ..
 
 
 def _last_progress_ms(own: Steps) -> int | None:
-    """When the handler last came further. Being woken for nothing does not count."""
+    """When the handler last made progress. Being woken for nothing does not count."""
     for step in islice(reversed(own.changes), _CHANGES_MAX):
         is_unread = step.kind is _SIGNAL and step.position > (own.seen or 0)
         if not (is_unread or step is SUPERSEDED or step.name.startswith(PATCH_PREFIX)):

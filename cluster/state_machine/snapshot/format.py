@@ -47,14 +47,6 @@ def format_of(machine_version: int) -> Format:
         return Format(2, HEADER[: HEADER.index("calendar_offset_ms") + 1])
     if machine_version == 4:
         return Format(3, HEADER[: HEADER.index("newest_body") + 1])
-    if machine_version == 5:
-        return Format(4, HEADER)
-    if machine_version == 6:
-        return Format(5, HEADER)
-    if machine_version == 7:
-        return Format(6, HEADER)
-    if machine_version == 8:
-        return Format(7, HEADER)
-    if machine_version == 9:
-        return Format(8, HEADER)
+    if machine_version <= 9:  # Versions 5 to 9 have the formats 4 to 8.
+        return Format(machine_version - 1, HEADER)
     return Format(SNAPSHOT_VERSION, HEADER)

@@ -32,7 +32,7 @@ def percentile_ms(histogram: Histogram, percent: int) -> int:
 
 
 class Figures:
-    """What happened to some tasks in some time."""
+    """One row: the counts and durations of a queue, a type or a tenant in one period."""
 
     __slots__ = (
         "busy_ms",
@@ -108,11 +108,12 @@ class Figures:
     def add(self, plain: list[Any]) -> None:
         """Add the values of another row."""
         self.add_counts(plain)
-        if plain[11] or len(plain) > _REFUSED:
-            self.first_ms = min(self.first_ms or plain[8], plain[8])
-            self.last_ms = max(self.last_ms, plain[9])
-            _add(self.waited, plain[10])
-            _add(self.ran, plain[11])
+        first_ms, last_ms, waited, ran = plain[8], plain[9], plain[10], plain[11]
+        if ran or len(plain) > _REFUSED:
+            self.first_ms = min(self.first_ms or first_ms, first_ms)
+            self.last_ms = max(self.last_ms, last_ms)
+            _add(self.waited, waited)
+            _add(self.ran, ran)
 
     def add_counts(self, plain: list[Any]) -> None:
         """Like `add`, but faster, because it leaves out the histograms and the dates."""

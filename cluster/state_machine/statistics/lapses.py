@@ -19,7 +19,7 @@ MISSED: Final = "missed_occurrences"
 
 
 class Group(NamedTuple):
-    """What is counted together. The queue and the type are empty if there was no room for them."""
+    """The fields by which lapses are counted. Beyond `GROUPS_MAX`, only the kind is set."""
 
     kind: str
     queue: str = ""
@@ -48,4 +48,4 @@ class Lapses:
     def recent(self, now_ms: int) -> Iterator[tuple[int, dict[Group, int]]]:
         """The minutes that lie at least partly in the last hour, with their counts."""
         first = now_ms // MINUTE_MS - MINUTES
-        return (each for each in self.minutes.items() if each[0] >= first)
+        return ((minute, counts) for minute, counts in self.minutes.items() if minute >= first)

@@ -23,10 +23,10 @@ RANGES_MS: Final[tuple[int, ...]] = (10 * _MINUTE, _HOUR, 6 * _HOUR, 24 * _HOUR,
 _SHORT_STEPS_MS: Final = (SAMPLE_MS, _MINUTE, 5 * _MINUTE, 30 * _MINUTE, 2 * _HOUR)
 _LONG_STEPS_MS: Final = (_MINUTE, 5 * _MINUTE, 30 * _MINUTE, 2 * _HOUR, 12 * _HOUR)
 
-# The queue, the type or tenant, and the code version. What does not apply is empty.
+# The queue, the type or tenant, and the code version. The parts that do not apply are empty.
 Key = tuple[str, ...]
 Rows = dict[Key, Figures]
-OTHER: Final[Key] = ("", "", "")  # The sum of the rows for which there was no room.
+OTHER: Final[Key] = ("", "", "")  # The sum of the rows that did not fit.
 
 _decoder: Final = msgspec.msgpack.Decoder(list[tuple[tuple[str, str, str], list[Any]]])
 
@@ -128,7 +128,7 @@ class Table:
 
 
 class Statistics:
-    """The tables."""
+    """The tables for queues, task types and tenants."""
 
     __slots__ = ("due_ms", "queues", "since_ms", "tables", "tenants", "types")
 

@@ -25,12 +25,12 @@ class RefusedRow(NamedTuple):
 
 
 class RefusedStarts:
-    """The counts of up to `PAIRS_MAX` pairs, and one for all that found no room."""
+    """The counts of up to `PAIRS_MAX` pairs, and one count for all further pairs."""
 
     __slots__ = ("rows",)
 
     def __init__(self) -> None:
-        self.rows: dict[tuple[str, str], RefusedRow] = {}  # The longest quiet first.
+        self.rows: dict[tuple[str, str], RefusedRow] = {}  # The least recently used first.
 
     def add(self, type_: str, code_version: str, now_ms: int) -> None:
         """Count one refused start."""

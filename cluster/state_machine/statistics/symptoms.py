@@ -24,7 +24,7 @@ DEAD_LETTERS: Final = "dead_letters"
 
 
 class Symptoms(NamedTuple):
-    """The counts that are not zero, and the kinds of which there may be more."""
+    """The counts that are not zero, and the kinds of symptoms that may be undercounted."""
 
     counts: dict[Group, int]
     unchecked: tuple[str, ...]

@@ -107,9 +107,8 @@ def list_buckets(state: State, query: ListBuckets) -> BucketPage:
         key=by_name,
         is_wanted=lambda bucket: query.sees is None or query.sees(bucket.name),
     )
-    return BucketPage(
-        tuple([BucketView(each.name, each.count, each.size) for each in found]), cursor
-    )
+    views = [BucketView(each.name, each.count, each.size) for each in found]
+    return BucketPage(tuple(views), cursor)
 
 
 def _following(state: State, query: ListKeys) -> Iterator[Item]:
@@ -130,9 +129,10 @@ def _page(
     for item in items:
         if len(views) == limit or (with_values and size >= PAGE_BYTES):
             return KeyPage(tuple(views), count, has_more=True)
-        view = (
-            KeyView(item) if isinstance(item, str) else _view(state, item, with_value=with_values)
-        )
+        if isinstance(item, str):
+            view = KeyView(item)
+        else:
+            view = _view(state, item, with_value=with_values)
         views.append(view)
         size += view.size
     return KeyPage(tuple(views), count, has_more=False)

@@ -30,12 +30,12 @@ def remove(state: State, item: Item) -> None:
 
 
 def refuse_receipt(state: State, command: Write) -> Refused | None:
-    """A refusal unless there is room for a write that changes no key."""
+    """A refusal unless there is space for a write that changes no key."""
     return quota.refuse_steps(state, receipts.need_of(command), 0, "the write needs")
 
 
 def refuse_value(state: State, command: PutKey, old: Item | None) -> Refused | None:
-    """A refusal unless there is room for the value in place of *old*."""
+    """A refusal unless there is space for the value in place of *old*."""
     memory = key_bytes(command.key) + sizes.new_blob_bytes(command.payload, state.machine_version)
     stored = payloads.new_stored_size(command.payload)
     if old is not None and not old.is_evictable:
@@ -49,9 +49,9 @@ def refuse_value(state: State, command: PutKey, old: Item | None) -> Refused | N
 
 
 def next_evicted(state: State) -> Item | None:
-    """The oldest evictable value, if space is short and it is not the turn of ended tasks.
+    """The oldest evictable value, if space is short and a value should go before an ended task.
 
-    Of these two, the one that takes more space loses some. Dead letters go after all values.
+    Values go first if they take more space than ended tasks. Dead letters go after all values.
     """
     store = state.of(Store)
     oldest, own = store.eviction_order.first, store.evictable

@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.tasks import uploads
 from quorate.cluster.state_machine.uploads.records import Upload, Uploads
 
 KEPT_MS: Final = 600_000
-# So many uploads of a task's result are exempt from the quotas. Lost workers leave theirs behind.
+# This many uploads of a task's result are exempt from the quotas. Lost workers leave theirs behind.
 RESULTS_MAX: Final = 4
 
 
@@ -69,7 +69,10 @@ def _scope(command: AddChunk) -> Scope:
     is_signed=False,
 )
 def add_chunk(state: State, command: AddChunk) -> Uploaded | Refused:
-    """Refused: TOO_LARGE, UPLOAD_UNKNOWN, UPLOAD_CONFLICT, and CLUSTER_FULL except for a result."""
+    """Store the chunk, unless it is a repetition.
+
+    Refused: TOO_LARGE, UPLOAD_UNKNOWN, UPLOAD_CONFLICT, and CLUSTER_FULL except for a result.
+    """
     if state.machine_version < LARGE_FROM:
         return too_early(state.machine_version, "an upload", LARGE_FROM)
     upload = state.of(Uploads).by_name.get((command.owner, command.upload_id))

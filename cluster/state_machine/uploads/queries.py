@@ -74,5 +74,5 @@ def _body_of(task: Task, query: GetChunk) -> StepOutcome:
 
 
 def whole(state: State, payload: Payload | None) -> bytes:
-    """All of a payload, for `State.answer` outside a node."""
+    """The content of all chunks of a payload. Call it through `State.answer`, outside a node."""
     return b"".join([state.read(chunk) for chunk in payloads.chunks_of(payload)])
