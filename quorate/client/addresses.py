@@ -98,9 +98,7 @@ async def _next_winner(
     if not running:
         raise _most_informative([error for attempt in attempts if (error := attempt.exception())])
     await asyncio.wait(running, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
-    return next(
-        (attempt for attempt in attempts if attempt.done() and not attempt.exception()), None
-    )
+    return next((task for task in attempts if task.done() and not task.exception()), None)
 
 
 async def _discard(attempts: list[asyncio.Task[T]], close: Callable[[T], Awaitable[None]]) -> None:

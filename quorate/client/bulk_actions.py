@@ -171,10 +171,7 @@ class BulkActions(Calls):
         body = {"dry_run": True, "id": new_id()}
         if task_ids:
             name, body = "preview", {"action": action, "ids": ",".join(task_ids)}
-        reply: types.Matching = await self._action(
-            name, {**as_fields(filters), **body}, answer_seconds=SEARCH_SECONDS
-        )
-        return reply
+        return await self._action(name, {**as_fields(filters), **body}, SEARCH_SECONDS)
 
     async def _act_on_tasks(self, name: str, filters: Mapping[str, Any]) -> str:
         # The id makes the request safe to repeat on another node.

@@ -29,10 +29,8 @@ class Callers:
     """The callers for one cluster. Their connections close when this object is collected."""
 
     def __init__(self, settings: ClientSettings) -> None:
-        option = settings.options.get("patience_seconds")
-        patience = (
-            PATIENCE_SECONDS if option is None else seconds_to_wait("patience_seconds", option)
-        )
+        value = settings.options.get("patience_seconds")
+        patience = PATIENCE_SECONDS if value is None else seconds_to_wait("patience_seconds", value)
         self._new_caller = partial(
             Caller,
             settings.urls,

@@ -373,11 +373,8 @@ class Client(
             raise
         ids = reply.value["task_ids"]
         pairs = zip(ids, outgoing.submissions, strict=True)
-        duplicates = {
-            index
-            for index in reply.value.get("duplicates", ())
-            if not _is_generated_id(outgoing, index, ids[index])
-        }
+        existing = reply.value.get("duplicates", ())
+        duplicates = {at for at in existing if not _is_generated_id(outgoing, at, ids[at])}
         return [
             Handle(self, task_id, item.returns, reply.index, index in duplicates, item.reports)
             for index, (task_id, item) in enumerate(pairs)

@@ -256,7 +256,7 @@ class Connection:
 
         Raises:
             Unreachable: the connection is closed; the call was not sent.
-            AnswerLost: the call may have been executed.
+            ReplyLost: the call may have been executed.
             TypeError, ValueError, OverflowError: the body cannot be serialized, or is too large.
         """
         before = self._buffer.size

@@ -26,9 +26,7 @@ CLIENT_KEY = "QUORATE_CLIENT_KEY"
 
 _CONTEXTS_MAX = 16
 
-_last_contexts: dict[
-    tuple[str | None, ...], ssl.SSLContext
-] = {}  # The last usable one, by its paths.
+_last_contexts: dict[tuple[str | None, ...], ssl.SSLContext] = {}  # By the paths of their files.
 _last_tokens: dict[str, str] = {}  # The last usable token of each file.
 _log = logging.getLogger(__name__)
 

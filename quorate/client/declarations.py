@@ -176,9 +176,7 @@ def units_by_name(limits: LimitUnits) -> dict[str, int]:
 
 _UNITS = {"second": 1, "minute": 60, "hour": 3_600, "day": 86_400}
 _SECONDS = {
-    spelling: seconds
-    for unit, seconds in _UNITS.items()
-    for spelling in (unit, f"{unit}s", unit[0])
+    name: seconds for unit, seconds in _UNITS.items() for name in (unit, f"{unit}s", unit[0])
 } | {"": 1, "min": 60}
 _RATE = re.compile(r"(\d{1,12}) */ *(?=\w)(\d{1,12}(?:\.\d+)?)? *([a-z]*)", re.ASCII)
 

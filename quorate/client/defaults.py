@@ -188,10 +188,8 @@ def _choose_settings(
     worker: ClientSettings | None,
     variable: str | None,
 ) -> ClientSettings:
-    candidates = (
-        source.urls for source in (test, configured, worker) if source is not None and source.urls
-    )
-    urls = next(candidates, None) or _from_variable(variable)
+    candidates = (source.urls for source in (test, configured, worker) if source is not None)
+    urls = next(filter(None, candidates), None) or _from_variable(variable)
     # The worker's token must not go to another cluster.
     if worker is None or set(urls).isdisjoint(worker.urls):
         return ClientSettings(urls, configured.options)

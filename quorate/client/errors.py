@@ -248,6 +248,4 @@ NO_RESULTS: Mapping[str, type[NoResult]] = {  # By the task's final status.
 
 def is_too_new(error: RequestRefused, name: str) -> bool:
     """Whether a request may have been refused because the nodes or rules lack its field *name*."""
-    return error.code == "upgrade_pending" or any(
-        problem["field"] == name for problem in error.errors
-    )
+    return error.code == "upgrade_pending" or any(item["field"] == name for item in error.errors)

@@ -145,9 +145,7 @@ class Caller:
         self._calling = _Permits(CALLING_MAX)
         self.transfers = asyncio.Semaphore(TRANSFERS_MAX)
         self._replied_at = float("-inf")  # When a call was last answered.
-        self._last_refusal: Reply | None = (
-            None  # The latest response, if its call has to be retried.
-        )
+        self._last_refusal: Reply | None = None  # The latest reply, if its call must be retried.
 
     def retire(self) -> None:
         """Close each connection once its calls are answered. A later call opens a new one."""

@@ -296,9 +296,7 @@ class Handle(Generic[R]):
             async with aclosing(output_pages(self._poll, self.id, rewinds=rewinds)) as pages:
                 async for page in pages:
                     if "output" in self._reports.annotations:
-                        page.values[:] = [
-                            self._typed_report("output", value) for value in page.values
-                        ]
+                        page.values[:] = [self._typed_report("output", v) for v in page.values]
                     yield page
 
     async def watch(self) -> AsyncGenerator[types.Task, None]:

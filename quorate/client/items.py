@@ -40,8 +40,9 @@ class Items:
         for iterable in iterables:
             if isinstance(iterable, str | bytes) or not _is_iterable(iterable):
                 raise TypeError(
-                    f"{self.name}: each argument must be an iterable of items, not {shown(iterable)}."
-                    " To give every task the same value, pass itertools.repeat(value)"
+                    f"{self.name}: each argument must be an iterable of items, not"
+                    f" {shown(iterable)}. To give every task the same value, pass"
+                    " itertools.repeat(value)"
                 )
         if shared := getattr(task, "options", {}).keys() & {"id", "idempotency_key"}:
             raise TypeError(f"{self.name}: many tasks cannot share the option {min(shared)}")

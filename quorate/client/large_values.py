@@ -42,10 +42,8 @@ class Uploads:
         if name == "submit_batch":
             return {**body, "tasks": [await self._replace_value(task) for task in body["tasks"]]}
         if name == "add_steps":
-            return {
-                **body,
-                "steps": [await self._replace_in_step(step, body) for step in body["steps"]],
-            }
+            steps = [await self._replace_in_step(step, body) for step in body["steps"]]
+            return {**body, "steps": steps}
         if name == "complete":
             return await self._replace_value(body, "result", body["id"])
         return await self._replace_value(body)

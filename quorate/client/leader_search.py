@@ -60,9 +60,7 @@ class LeaderSearch:
         finally:
             for task in connecting:
                 task.cancel()
-            await _clean_up(
-                connecting, [candidate for candidate in opened if candidate is not found], found
-            )
+            await _clean_up(connecting, [other for other in opened if other is not found], found)
         return found
 
     async def connect(self, url: str, opened: list[Connection]) -> None:
@@ -76,40 +74,28 @@ class LeaderSearch:
 
 def leads(connection: Connection, home: Connection) -> bool:
     """Whether the node of *connection* leads and is not full, and *home* knows no newer leader."""
-    report, home_report = connection.leadership, home.leadership
-    if (
-        report is None
-        or home_report is None
-        or report.leader != report.node_id
-        or not report.has_room
-    ):
+    other, at_home = connection.leadership, home.leadership
+    if other is None or at_home is None or other.leader != other.node_id or not other.has_room:
         return False
-    is_same_cluster = home_report.cluster_id in ("", report.cluster_id)
-    return is_same_cluster and (home_report.leader is None or home_report.term <= report.term)
+    is_same_cluster = at_home.cluster_id in ("", other.cluster_id)
+    return is_same_cluster and (at_home.leader is None or at_home.term <= other.term)
 
 
 def watches(witness: Connection, home: Connection) -> bool:
     """Whether *home* follows no other node, and *witness* is another usable node of its cluster."""
-    report, home_report = witness.leadership, home.leadership
-    if (
-        report is None
-        or home_report is None
-        or home_report.leader not in (None, home_report.node_id)
-    ):
+    other, at_home = witness.leadership, home.leadership
+    if other is None or at_home is None or at_home.leader not in (None, at_home.node_id):
         return False
-    return (
-        report.has_room
-        and report.cluster_id == home_report.cluster_id
-        and report.node_id != home_report.node_id
-    )
+    is_same_cluster = other.cluster_id == at_home.cluster_id
+    return other.has_room and is_same_cluster and other.node_id != at_home.node_id
 
 
 def is_unaware(home: Connection, witness: Connection) -> bool:
     """Whether *witness* knows a successor of *home*, of which *home* has not heard."""
-    home_report, report = home.leadership, witness.leadership
-    if home_report is None or report is None or not watches(witness, home):
+    at_home, other = home.leadership, witness.leadership
+    if at_home is None or other is None or not watches(witness, home):
         return False
-    return report.leader not in (None, home_report.node_id) and report.term >= home_report.term
+    return other.leader not in (None, at_home.node_id) and other.term >= at_home.term
 
 
 def changed(*connections: Connection) -> asyncio.Future[None]:
@@ -124,9 +110,8 @@ async def _clean_up(
     connecting: set[asyncio.Task[None]], others: list[Connection], found: Connection | None
 ) -> None:
     """Clean up after a search. If that is cancelled, nobody gets *found*, so close it too."""
-    ending = asyncio.gather(
-        *connecting, *(other.close() for other in others), return_exceptions=True
-    )
+    closing = (other.close() for other in others)
+    ending = asyncio.gather(*connecting, *closing, return_exceptions=True)
     try:
         await asyncio.shield(ending)
     except asyncio.CancelledError:

@@ -20,7 +20,7 @@ from quorate.cluster.system import files
 
 HOST, PORT = "127.0.0.1", 5000
 DEFAULT_URL = f"http://{HOST}:{PORT}"
-_RESPONSE_SECONDS = 3.0
+_PROBE_SECONDS = 3.0
 
 _log = logging.getLogger(__name__)
 
@@ -102,9 +102,7 @@ def _is_port_foreign() -> bool:
     from http.client import HTTPConnection, HTTPException  # noqa: PLC0415 - Few programs need it.
 
     try:
-        with contextlib.closing(
-            HTTPConnection(HOST, PORT, timeout=_RESPONSE_SECONDS)
-        ) as connection:
+        with contextlib.closing(HTTPConnection(HOST, PORT, timeout=_PROBE_SECONDS)) as connection:
             connection.request("GET", "/health")
             with connection.getresponse() as response:
                 status, kind = response.status, response.getheader("Content-Type", "")

@@ -163,9 +163,8 @@ class Window:
         """Read short tasks' results in one call. A long poll each would cost as much as a run."""
         try:
             await handles[-1]._read_task(BULK_READ_SECONDS)
-            reply = await self.client.call(
-                "read_results", {"ids": [handle.id for handle in handles]}
-            )
+            ids = [handle.id for handle in handles]
+            reply = await self.client.call("read_results", {"ids": ids})
         except Exception:  # noqa: BLE001 - Older nodes lack the call. `_follow` reports other errors.
             return {}
         return {item["id"]: item["result"] for item in reply["results"]}
@@ -177,10 +176,9 @@ class Window:
                     self._has_warned = self._has_warned or warn_if_stuck(task)
             self._ended[handle] = Outcome(await handle._result_of(task))
         except Exception as error:  # noqa: BLE001 - The caller gets it in its turn.
-            ended = self._ended[handle] = Outcome(
-                error, not isinstance(error, self._returned_errors)
-            )
-            self._has_failed |= ended.is_raised
+            is_raised = not isinstance(error, self._returned_errors)
+            self._ended[handle] = Outcome(error, is_raised)
+            self._has_failed |= is_raised
         self._changed.set()
 
     async def _stop_following(self) -> None:

@@ -107,11 +107,10 @@ class Nodes(Calls):
         # It imports the nodes' storage, which needs POSIX. The rest of the client runs anywhere.
         from quorate.client.backup import save_backup  # noqa: PLC0415
 
-        patience = self._caller.patience_seconds
         return await save_backup(
             self._caller.urls,
             Path(path) if isinstance(path, str | PathLike) else path,
-            patience_seconds=patience,
+            patience_seconds=self._caller.patience_seconds,
             credentials=self._caller.credentials,
         )
 

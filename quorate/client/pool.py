@@ -140,9 +140,8 @@ class Connections:
 
         A stopping node waits for its clients to close their connections.
         """
-        for connection in [
-            other for other in self.leaving if other.is_idle or other.closed.is_set()
-        ]:
+        idle = [other for other in self.leaving if other.is_idle or other.closed.is_set()]
+        for connection in idle:
             self.leaving.discard(connection)
             self.close_soon(connection)
 

@@ -99,9 +99,7 @@ class Queues(Calls):
             RequestRefused: the task is no dead letter (`not_retryable`).
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
-        body = {"id": task_id, "keep_keys": keep_keys}
-        task: types.RetriedTask = await self._action("retry_dead_letter", body)
-        return task
+        return await self._action("retry_dead_letter", {"id": task_id, "keep_keys": keep_keys})
 
     async def delete_dead_letter(self, task_id: str) -> types.Reach | None:
         """Delete one dead letter permanently, with its descendants.

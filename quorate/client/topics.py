@@ -33,9 +33,7 @@ class Subscription:
         self._query = {"prefix": prefix} if prefix else {}
         self._unread: deque[Message] = deque()
         self._has_gap = False
-        self._gap_callback: asyncio.Future[object] | None = (
-            None  # An async `on_gap` that has begun.
-        )
+        self._gap_callback: asyncio.Future[object] | None = None  # A running async `on_gap`.
 
     def __aiter__(self) -> Self:
         return self

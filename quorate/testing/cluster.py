@@ -160,9 +160,7 @@ class MemoryCluster:
         surroundings = surroundings_in(names, handlers)
         chosen: Iterable[Any] = [*surroundings.resources, *resources]
         if isinstance(resources, Mapping):
-            chosen = {resource.__quorate_resource__(): resource for resource in chosen} | dict(
-                resources
-            )
+            chosen = {item.__quorate_resource__(): item for item in chosen} | dict(resources)
         around = [keep_exception, *(surroundings.middleware if middleware is None else middleware)]
         if Trial.current is not None:
             node = Node(self._node_portal, self._replica, self._clock)

@@ -171,5 +171,4 @@ class History:
         if view.result_bytes and task.run is not None:
             view = view._replace(result=query(whole, task.run.result, {}), result_bytes=None)
         response = serialize_task(view)
-        fields: Mapping[str, Any] = msgpack.unpackb(await serialize(response, Format.MSGPACK))
-        return fields
+        return msgpack.unpackb(await serialize(response, Format.MSGPACK))

@@ -95,10 +95,8 @@ class Courier:
     def _deliver_graph(self, ids: list[str]) -> RequestRefused | None:
         """Repeat `deliver` while that helps. Rows of different traces may overtake each other."""
         while (delay := self.deliver(ids)) is not None:
-            undelivered = [id_ for id_ in ids if id_ not in self._delivered]
-            left = sorted(
-                row.id for batch in batches(undelivered) for row in self._store.read(batch)
-            )
+            unsent = [id_ for id_ in ids if id_ not in self._delivered]
+            left = sorted(row.id for batch in batches(unsent) for row in self._store.read(batch))
             if len(left) == len(ids):
                 break
             ids = left

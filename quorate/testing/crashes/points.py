@@ -49,7 +49,7 @@ class Moment(Enum):
 
 
 class Line(NamedTuple):
-    """A line of the handlers' source. *shown* is the short form of its *path*."""
+    """A line of the handlers' source. Points and reports name its file by *short_path*."""
 
     path: str
     short_path: str

@@ -125,9 +125,7 @@ class WatchedRun:
         self._root = asyncio.current_task() if asyncio._get_running_loop() else None
         # For each bucket and key, the ids of the run's puts that have a ttl.
         self._puts: dict[tuple[str, str], list[str]] = defaultdict(list)
-        self._poll_times: dict[tuple[str, str], list[float]] = defaultdict(
-            list
-        )  # When it polled them.
+        self._poll_times: dict[tuple[str, str], list[float]] = defaultdict(list)
         self._unsaved: Fault | None = None  # The crash that is due, because a checkpoint was lost.
         context.on_checkpoint = partial(self._on_checkpoint, context.on_checkpoint)
 
@@ -255,9 +253,8 @@ class WatchedRun:
         # Nothing can undo a compensation, so no handler could pass if one failed for good.
         undoes = context.parent in trial.compensating or (step is not None and step.compensates)
         if trial.lost_answers and not undoes:
-            self._drop_result(
-                (context.task_id, None if step is None else step.name), name, description
-            )
+            attempts = (context.task_id, None if step is None else step.name)
+            self._drop_result(attempts, name, description)
 
     def _drop_result(self, attempts: object, name: str, description: str) -> None:
         if self.trial.is_at(f"lost:{name}"):

@@ -63,10 +63,10 @@ def test_a_branch_that_never_stops_emitting_does_not_keep_a_step_unsaved(quorate
 
 def test_a_reader_is_not_told_to_discard_values_that_it_has_missed():
     received = _Received()
-    received.go_on(2, missed=0)
-    received.go_on(3, missed=10)
+    received.advance(2, missed=0)
+    received.advance(3, missed=10)
 
-    assert [received.go_back(5), received.go_back(9), received.go_back(1)] == [3, 1, 1]
+    assert [received.rewind(5), received.rewind(9), received.rewind(1)] == [3, 1, 1]
 
 
 @pytest.mark.usefixtures("quorate_cluster")
