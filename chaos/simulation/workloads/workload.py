@@ -54,4 +54,8 @@ SMALL_BLOCKS: Mapping[str, tuple[Any, ...]] = {
     "range_bits": (3, 5, 12),
     "key_seconds": (4.0, 86_400.0),
 }
+# The fields of a plan in which only the workload's own clients run.
+NO_COMMON_CLIENTS: Mapping[str, tuple[Any, ...]] = dict.fromkeys(
+    ("submitters", "workers", "readers", "stewards"), (0,)
+)
 SMALL_TASKS: Mapping[str, tuple[Any, ...]] = {"burst": (1,), "payload_bytes": (16,)}

@@ -30,9 +30,8 @@ class Archivist(Client):
     async def _read_tasks(self) -> None:
         while True:
             await self.rest(READ_SECONDS)
-            submits = [
-                sent.asked for sent in self.history.attempts if isinstance(sent.asked, Submit)
-            ]
+            requests = (attempt.asked for attempt in self.history.attempts)
+            submits = [request for request in requests if isinstance(request, Submit)]
             if submits:
                 task = self.rng.choice(self.rng.choice(submits).tasks)
                 await self.read(GetTask(task.id), kind=RequestKind.STALE)

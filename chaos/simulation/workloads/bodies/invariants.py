@@ -267,9 +267,8 @@ def judge_reads(attempts: Sequence[Attempt], *, intact: Container[str]) -> Itera
     """
     requests = [attempt.asked for attempt in attempts]
     new_tasks = [new for sent in requests if isinstance(sent, Submit) for new in sent.tasks]
-    payloads = {
-        new.id: new.payload for new in new_tasks if not (new.extras and new.extras.debounce)
-    }
+    undebounced = (new for new in new_tasks if not (new.extras and new.extras.debounce))
+    payloads = {new.id: new.payload for new in undebounced}
     results = {(sent.task_id, sent.result) for sent in requests if isinstance(sent, Complete)}
     reports = {
         (sent.task_id, sent.progress if isinstance(sent, Report) else sent.checkpoint)

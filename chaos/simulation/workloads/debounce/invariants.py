@@ -60,18 +60,14 @@ class DebouncePromises:
                 for new, submitted in zip(command.tasks, reply.tasks, strict=True):
                     if new.extras is not None and new.extras.debounce is not None:
                         task_ids.append(submitted.task_id)
-                        yield from self._check_submission(
-                            new, new.extras.debounce, submitted.task_id
-                        )
+                        yield from self._check_edit(new, new.extras.debounce, submitted.task_id)
         for event in events:
             if event.task_id is not None and event.task_id in self._edits:
                 yield from self._check_event(event, event.task_id)
         for task_id in task_ids:
             yield from self._compare(task_id)
 
-    def _check_submission(
-        self, new: NewTask, debounce: Debounce, task_id: str
-    ) -> Iterator[Finding]:
+    def _check_edit(self, new: NewTask, debounce: Debounce, task_id: str) -> Iterator[Finding]:
         key, _, number = new.id.rpartition("-")
         if debounce.made_us == FAR_FUTURE_US:
             yield FUTURE, f"{new.id} was accepted"

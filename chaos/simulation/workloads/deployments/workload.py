@@ -2,7 +2,7 @@
 
 from quorate.chaos.simulation.faults import generators
 from quorate.chaos.simulation.workloads.deployments.clients import DeployedWorker, Repeater
-from quorate.chaos.simulation.workloads.workload import Workload, WorkloadProfile
+from quorate.chaos.simulation.workloads.workload import NO_COMMON_CLIENTS, Workload, WorkloadProfile
 
 DEPLOYED = WorkloadProfile(
     "workers are killed while they drain, and submissions are repeated with other options",
@@ -11,10 +11,7 @@ DEPLOYED = WorkloadProfile(
     {
         "nodes": (3,),
         "seconds": (45.0,),  # No worker is declared lost in the first 15 s.
-        "submitters": (0,),
-        "workers": (0,),
-        "readers": (0,),
-        "stewards": (0,),
+        **NO_COMMON_CLIENTS,
         "pause_seconds": (1.0,),
         "lease_seconds": (1.5,),
         "deployments": (3,),

@@ -73,9 +73,7 @@ class DescendantPromises:
         self._machine = machine
         self._tasks: dict[str, _TaskRecord] = {}
         self._actions: dict[str, tuple[ActOnTasks, int]] = {}  # Unfinished, each with its start.
-        self._deleted_by_id: dict[
-            str, Queues
-        ] = {}  # The tasks that the current entry deletes by id.
+        self._deleted_by_id: dict[str, Queues] = {}  # In the current entry.
         self._following: set[str] = set()  # The children that followed in the current entry.
         self._has_erasures = False
         self._was_quiet = False  # Whether earlier entries have left nothing that cancels a task.

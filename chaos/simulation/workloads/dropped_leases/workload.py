@@ -13,7 +13,7 @@ from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.faults import generators
 from quorate.chaos.simulation.history import Attempt, Outcome
 from quorate.chaos.simulation.invariants.entries import Answered, Finding
-from quorate.chaos.simulation.workloads.workload import Workload, WorkloadProfile
+from quorate.chaos.simulation.workloads.workload import NO_COMMON_CLIENTS, Workload, WorkloadProfile
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
@@ -88,10 +88,7 @@ DROPPED = WorkloadProfile(
     {
         "nodes": (3,),
         "seconds": (45.0,),
-        "submitters": (0,),
-        "workers": (0,),
-        "readers": (0,),
-        "stewards": (0,),
+        **NO_COMMON_CLIENTS,
         "pause_seconds": (1.0,),
         "lease_seconds": (1.5,),
         "droppers": (2,),

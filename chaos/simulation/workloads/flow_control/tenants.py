@@ -47,9 +47,8 @@ class TenantTurns:
             return  # This check counts each lease as a turn, so it cannot judge batches.
         # The state shows only the queues' newest settings. A task that started before the settings
         # changed may have started under other settings, such as weights, so it is not checked.
-        changed = max(
-            (event.offset for event in events if event.kind == "queue_changed"), default=-1
-        )
+        offsets = (event.offset for event in events if event.kind == "queue_changed")
+        changed = max(offsets, default=-1)
         if changed >= 0:
             self._passed_by.clear()
         for event in events:

@@ -75,9 +75,8 @@ class Maintainer(Client):
     async def _send(self, *commands: Command[Any]) -> None:
         """Send the commands at the same moment to one node, so that they often share an entry."""
         node = self.pick()
-        await asyncio.gather(
-            *[self.write(partial(_ignore_tag, one), node=node) for one in commands]
-        )
+        writes = [self.write(partial(_ignore_tag, command), node=node) for command in commands]
+        await asyncio.gather(*writes)
 
     def _operation(self) -> Command[Any]:
         self._operations += 1

@@ -101,9 +101,8 @@ class MessagePromises:
         if reply.is_duplicate:
             return
         if isinstance(command, Complete):
-            yield from self._check_completion(
-                reply.task_id, task, dict(command.read or ()).get(NAME, 0)
-            )
+            read_count = dict(command.read or ()).get(NAME, 0)
+            yield from self._check_completion(reply.task_id, task, read_count)
         elif isinstance(command, Cancel | Fail | Retry):
             task.is_open = isinstance(command, Retry)
 

@@ -3,7 +3,7 @@
 from quorate.chaos.simulation.faults import generators
 from quorate.chaos.simulation.workloads.messages.clients import ChatWorker, Sender
 from quorate.chaos.simulation.workloads.messages.invariants import MessagePromises
-from quorate.chaos.simulation.workloads.workload import Workload, WorkloadProfile
+from quorate.chaos.simulation.workloads.workload import NO_COMMON_CLIENTS, Workload, WorkloadProfile
 
 MESSAGES = WorkloadProfile(
     "messages race with the end of their task, and are repeated, while nodes fail",
@@ -13,10 +13,7 @@ MESSAGES = WorkloadProfile(
         "nodes": (1, 3),
         "seconds": (10.0,),
         "senders": (1, 2),
-        "submitters": (0,),
-        "workers": (0,),
-        "readers": (0,),
-        "stewards": (0,),
+        **NO_COMMON_CLIENTS,
         "pause_seconds": (0.1,),
         "snapshot_bytes": (4_000, 40_000),
         "block_rows": (0, 4),

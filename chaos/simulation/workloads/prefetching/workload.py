@@ -10,7 +10,7 @@ from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.faults import generators
 from quorate.chaos.simulation.history import Outcome
 from quorate.chaos.simulation.workloads.prefetching.invariants import TYPE, TimeoutPromises
-from quorate.chaos.simulation.workloads.workload import Workload, WorkloadProfile
+from quorate.chaos.simulation.workloads.workload import NO_COMMON_CLIENTS, Workload, WorkloadProfile
 from quorate.cluster.state_machine.model import HeldLease
 from quorate.cluster.state_machine.new_task import NewTask, Policy
 from quorate.cluster.state_machine.rule_versions import TIMEOUTS_PREFETCHED_FROM
@@ -67,10 +67,7 @@ PREFETCHED = WorkloadProfile(
     {
         "nodes": (3,),
         "seconds": (35.0,),  # No worker is declared lost in the first 15 s.
-        "submitters": (0,),
-        "workers": (0,),
-        "readers": (0,),
-        "stewards": (0,),
+        **NO_COMMON_CLIENTS,
         "pause_seconds": (1.0,),
         "lease_seconds": (1.5,),
         "prefetchers": (2,),

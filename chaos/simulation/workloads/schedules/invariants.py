@@ -264,9 +264,7 @@ class SchedulePromises:
         now_ms = self._machine.cluster_time_ms
         for name, followed in self._followed.items():
             if self._is_queue_full(followed.definition):
-                followed.active_ms = (
-                    now_ms + FULL_PAUSE_MS
-                )  # The schedule must wait, and try again.
+                followed.active_ms = now_ms + FULL_PAUSE_MS  # It must wait, and try again.
             elif self._unended(name) and self._has_backlog(name):
                 followed.active_ms = now_ms  # Due times join the backlog without an event.
             due_ms = followed.active_ms + 3 * followed.every_ms + followed.definition.jitter_ms

@@ -3,7 +3,7 @@
 from quorate.chaos.simulation.faults import generators
 from quorate.chaos.simulation.workloads.step_limits.clients import AgentUser, AgentWorker
 from quorate.chaos.simulation.workloads.step_limits.invariants import StepLimitPromises
-from quorate.chaos.simulation.workloads.workload import Workload, WorkloadProfile
+from quorate.chaos.simulation.workloads.workload import NO_COMMON_CLIENTS, Workload, WorkloadProfile
 
 STEP_LIMITS = WorkloadProfile(
     "the functions of workflows wait for rates, pause them and upload results while nodes fail",
@@ -13,10 +13,7 @@ STEP_LIMITS = WorkloadProfile(
         "agent_workers": (3,),
         "nodes": (3,),
         "seconds": (16.0,),  # A function that waits is reviewed after 10 s.
-        "submitters": (0,),
-        "workers": (0,),
-        "readers": (0,),
-        "stewards": (0,),
+        **NO_COMMON_CLIENTS,
         "is_upgraded": (False,),
         "pause_seconds": (0.15, 0.3),
         "snapshot_bytes": (4_000, 40_000),

@@ -196,21 +196,14 @@ class _TreeRun(_AttemptRun):
     async def _add(self, new_steps: list[NewStep], *, continues: bool = False) -> None:
         knobs = self._worker.plan.knobs
         splits = knobs["has_trees"] and not knobs["has_mending"]
-        if splits and [new.task for new in new_steps] == [
-            0,
-            1,
-        ]:  # Send two children in two batches.
+        has_two_children = [new.task for new in new_steps] == [0, 1]
+        if splits and has_two_children:  # Send them in two batches.
             await self._add(new_steps[:1], continues=continues)
             new_steps, continues = [new_steps[1]._replace(task=0)], True
-        if (
-            knobs["has_mending"]
-            and [new.task for new in new_steps] == [0, 1]
-            and self._may_send_more()
-        ):
-            await self._add_batch(
-                [new_steps[1]._replace(task=0)], continues=continues, has_more=True
-            )
-            continues |= new_steps[1].name in self._copy.steps
+        elif knobs["has_mending"] and has_two_children and self._may_send_more():
+            second = new_steps[1]._replace(task=0)
+            await self._add_batch([second], continues=continues, has_more=True)
+            continues |= second.name in self._copy.steps
         await super()._add(new_steps, continues=continues)
         children = [self._copy.steps.get(new.name) for new in new_steps if new.task is not None]
         if any(step is None or (step.error or "").startswith(STOPPED) for step in children):

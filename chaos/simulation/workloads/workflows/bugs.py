@@ -136,9 +136,8 @@ def _late_children_count(original: Any, state: Any, child: Any) -> None:
     if parent and step and step.status is not OPEN:
         record = steps.of(state, parent)
         steps._count(state, parent, record, step, -1)
-        steps._close(
-            state, parent, record, step, StepStatus.COMPLETED, StepOutcome(child.run.result)
-        )
+        outcome = StepOutcome(child.run.result)
+        steps._close(state, parent, record, step, StepStatus.COMPLETED, outcome)
     original(state, child)
 
 
@@ -304,9 +303,7 @@ def _dying_tasks_match(original: Any, state: Any, task: Any) -> Any:
 
 @planted("results-count-in-full", "stored results count with a part", profile="small-quotas")
 def _results_count_in_full(stack: ExitStack) -> None:
-    replace(
-        stack, step_space, "used", lambda _: lambda _state, record: record.size if record else 0
-    )
+    replace(stack, step_space, "used", lambda _: lambda _state, saved: saved.size if saved else 0)
 
 
 @planted("full-disks-end-parents", "a full disk skips no compensation", profile="full-workflows")

@@ -68,12 +68,8 @@ class WorkflowUser(Client):
         if self.plan.knobs["has_trees"]:
             pauses |= {self._submit: 2.0, self._signal: 2.0, self._retry: 0.15, self._delete: 6.0}
         if self.plan.knobs["has_mending"]:
-            pauses |= {
-                self._submit: 1.0,
-                self._retry: 0.3,
-                self._retry_children: 0.15,
-                self._erase: 2.0,
-            }
+            pauses |= {self._submit: 1.0, self._retry: 0.3}
+            pauses |= {self._retry_children: 0.15, self._erase: 2.0}
         await asyncio.gather(*(self._repeat(job, seconds) for job, seconds in pauses.items()))
 
     async def _repeat(self, job: Callable[[], Awaitable[None]], pause_seconds: float) -> None:

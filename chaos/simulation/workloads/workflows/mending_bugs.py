@@ -39,9 +39,8 @@ skip_bug(compensations, "against_forward", "undone-goes-forward", "what was undo
 
 @bug_in(step_retries, "_counted_children", "child-ids-reused", "a new child has a new id")
 def _child_ids_reused(original: Any, state: Any, task: Any, record: Any, lost: Any) -> list[str]:
-    return [
-        name for name in original(state, task, record, lost) if name in (record.resumable or ())
-    ]
+    counted = original(state, task, record, lost)
+    return [name for name in counted if name in (record.resumable or ())]
 
 
 @bug_in(child_retries, "_reaction", "reactions-ignored", "a handled failure stays")

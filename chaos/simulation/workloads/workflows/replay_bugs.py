@@ -141,7 +141,5 @@ def _cut_off_keys_change(_original: Any, _task: Any, step: Any, **_kwargs: Any) 
 
 
 @bug_in(step_retries, "_remember", "unsaved-keys-reused", "a retry from a step changes all keys")
-def _unsaved_keys_reused(
-    original: Any, state: Any, task: Any, record: Any, names: list[str]
-) -> None:
+def _unsaved_keys_reused(original: Any, state: Any, task: Any, record: Any, names: Any) -> None:
     original(state, task, record, [name for name in names if name != RETRIES_FROM])

@@ -54,9 +54,7 @@ class AttemptPromises:
             self._unexplained.discard(command.task_id)
         yield from self._check_backoffs(change)
         if change.is_settled:
-            yield from (
-                (_NO_DELAY, task_id) for task_id, is_due in self._retrying.items() if is_due
-            )
+            yield from ((_NO_DELAY, task) for task, is_due in self._retrying.items() if is_due)
 
     def _check_event(self, change: Change, event: Event) -> Iterator[Finding]:
         task_id, command = event.task_id or "", change.accepted

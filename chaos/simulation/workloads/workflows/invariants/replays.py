@@ -67,9 +67,8 @@ class ReplayPromises:
         if isinstance(command, AddSteps | Suspend | Restart):
             old, new = change.before[command.task_id].spec, change.after[command.task_id].spec
             if isinstance(command, Restart):
-                ended = (
-                    event for event in change.events if event.lease_token == command.lease_token
-                )
+                token = command.lease_token
+                ended = (event for event in change.events if event.lease_token == token)
                 # After an upgrade, a worker may use a version before it has registered with it.
                 expected = max(old.replay, self._versions[next(ended).worker_id])
             else:
