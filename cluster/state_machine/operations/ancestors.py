@@ -1,8 +1,8 @@
 """What a bulk action does about a child that matches, given its ancestors.
 
 An action goes from the newest task to the oldest, so it meets a child before its parent. If an
-ancestor matches too, the action turns to that one at once, because it may not match any more when
-its turn comes. The child is then reached as by a request that names the ancestor.
+ancestor matches too, the action changes that ancestor at once, because it may no longer match when
+its turn comes. The child is then affected just as by a request that names the ancestor.
 
 Only ancestors in memory count. An archived one has ended, so it neither waits nor compensates.
 """
@@ -25,11 +25,11 @@ from quorate.cluster.state_machine.step_values import CANCEL, OPEN
 from quorate.cluster.state_machine.tasks import family
 from quorate.cluster.state_machine.workflows.records import Deletions
 
-LOOKS_AN_ANCESTOR: Final = 30  # The cost of one: see `Look.examined`.
+LOOKS_AN_ANCESTOR: Final = 30  # Examining an ancestor costs as much as this many plain tasks.
 
 
 class Target(NamedTuple):
-    """The task that an action changes for one that matches."""
+    """The task that an action changes because of a matching task: that task, or an ancestor."""
 
     task: Task | None
     is_skipped: bool = False  # Whether it must report that the matching task stays as it is.
@@ -63,16 +63,20 @@ def target(
     matching: Container[Task],
     is_meant: Callable[[Task], bool],
 ) -> Target:
-    """Decide about the last task of a `lineage`. *matching* are the ancestors that match too."""
+    """Decide about the last task of a `lineage`, for a cancellation or a deletion.
+
+    *matching* are the ancestors that match too. *is_meant* says whether the action applies to one.
+    """
     if operation.kind is OperationKind.CANCEL:
         return _of_cancel(line, matching, is_meant)
     queues = operation.descendants_in
     hidden = [at for at, task in enumerate(line) if not matches(queues, task.spec.queue)]
     for at, task in enumerate(line):
-        leads_down = not hidden or at > hidden[-1]  # A deletion stops at a hidden child.
+        # A deletion stops at a descendant in a hidden queue, so it may not reach the last task.
+        leads_down = not hidden or at > hidden[-1]
         if leads_down and (deletion := state.of(Deletions).doomed.get(task.number)):
             return Target(None, is_skipped=deletion.operation_id != operation.id)
-        if at and compensates(line[at - 1], task):
+        if at > 0 and compensates(line[at - 1], task):
             return _SKIPPED
         if leads_down and task in matching:
             return Target(task) if is_meant(task) else _SKIPPED
@@ -88,7 +92,7 @@ def _of_cancel(
         if task in matching and is_meant(task):
             return Target(task)
         if task.run is not None and task.run.cancel_requested and not task.status.is_final:
-            return Target(None)  # That request is on its way down.
+            return Target(None)  # The ancestor's cancellation will reach the task.
     return Target(line[-1])
 
 

@@ -1,9 +1,9 @@
-"""How an operation reaches archived tasks, which no entry may read.
+"""How an operation reaches archived tasks, although applying a log entry must not read the archive.
 
 Once the archive may have a match, the leader does the operation's search, in memory too, and
 proposes the next tasks with their rows. The state machine checks each of them again.
 
-Only the leader knows which bodies no member has, so it also searches for the filter `is_damaged`.
+Only the leader knows which bodies no node has, so it also searches for the filter `is_damaged`.
 It always searches for an erasure, a resume and a retry of children, which need the ancestors too,
 and for an operation with a pace.
 """
@@ -54,7 +54,7 @@ from quorate.cluster.state_machine.tasks.commands import Retry
 BYTES_MAX: Final = 400_000  # Of the tasks that one command changes: about 400 small ones.
 ROWS_BYTES_MAX: Final = 4 << 20  # Of their rows, which repeat what tasks share in memory.
 _WITH_ANCESTORS: Final = (OperationKind.ERASE, OperationKind.RETRY_CHILDREN, OperationKind.RESUME)
-_STEPS_A_LOOK: Final = 10
+_STEPS_A_LOOK: Final = 10  # Examining this many steps costs as much as examining one task.
 _REMOVING: Final = (OperationKind.DELETE, OperationKind.ERASE)
 
 
@@ -71,7 +71,7 @@ def may_match(state: State, operation: Operation) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class ActOnFound(Command[Noted]):
-    """Move an operation on from the cursor *start*, and let it change these tasks."""
+    """Advance an operation from the cursor *start* to *end*, and let it change these tasks."""
 
     op: ClassVar[str] = "act_on_found"
     operation_id: str
@@ -90,19 +90,20 @@ def _described(command: ActOnFound) -> dict[str, Any]:
 def act_on_found(state: State, command: ActOnFound) -> Noted:
     """Change the tasks that still match. A retry ends early when the cluster is full."""
     operation = waiting(state)
-    if operation is None or (operation.id, operation.cursor) != (
-        command.operation_id,
-        command.start,
-    ):
+    expected = command.operation_id, command.start
+    if operation is None or (operation.id, operation.cursor) != expected:
         return Noted(is_news=False)
-    # One may have been archived since the search. The leader then searches again.
+    # A task may have been archived since the search. The leader then searches again.
     lookups.require(state, [task_id for task_id, _ in command.tasks])
     end, relatives = command.end, Relatives(state)
-    for task_id, _ in command.tasks if _needs_ancestors(state, operation) else ():
-        if task := lookups.known_task(state, task_id):
-            list(relatives.lineage(task))  # This may ask for rows, so it comes before any change.
+    if _needs_ancestors(state, operation):
+        # Finding the ancestors may raise `NotLookedUp`, so it must come before any change.
+        for task_id, _ in command.tasks:
+            if task := lookups.known_task(state, task_id):
+                list(relatives.lineage(task))
     relatives.find = lookups.known_task
-    state.actor, done = operation.by, operation.done
+    state.actor = operation.by
+    done_before = operation.done
     for task in _targets(state, operation, command):
         if not _change(state, operation, relatives, task):
             operation.is_cut_short, end = True, None
@@ -113,7 +114,7 @@ def act_on_found(state: State, command: ActOnFound) -> Noted:
     if end is not None:
         operation.cursor = end
         if operation.over_ms:
-            pacing.rest(operation, operation.done - done, state.now.cluster_ms)
+            pacing.rest(operation, operation.done - done_before, state.now.cluster_ms)
     elif operation.kind is OperationKind.ERASE:
         operation.emptied_ms = state.now.wall_ms
     else:
@@ -126,7 +127,7 @@ def _needs_ancestors(state: State, operation: Operation) -> bool:
 
 
 def _change(state: State, operation: Operation, relatives: Relatives, task: Task) -> bool:
-    """Return False if the cluster has no room for *task*."""
+    """Apply the operation to *task*. Return False if the cluster has no space for it."""
     if operation.kind is OperationKind.RETRY_CHILDREN:
         return _retry_child(state, operation, relatives, task)
     if operation.kind is OperationKind.RESUME:
@@ -147,7 +148,8 @@ def _retry_child(state: State, operation: Operation, relatives: Relatives, child
     visible = operation.visible
     path = child_retries.plan(state, relatives, child, visible, may_be_alone=operation.may_be_alone)
     if isinstance(path, Obstacle):
-        operation.skipped += not path.is_resumed
+        if not path.is_resumed:
+            operation.skipped += 1
         return True
     retry = Retry(child.id, keeps_keys=operation.keeps_keys, visible=visible)
     if retries.carry_out(state, relatives, child, path, retry):
@@ -159,12 +161,16 @@ def _retry_child(state: State, operation: Operation, relatives: Relatives, child
 def _resume(state: State, operation: Operation, relatives: Relatives, task: Task) -> bool:
     retry = resumes.retry_of(operation, task.id)
     path = resumes.plan(state, relatives, task, retry, operation.group)
-    if path != "compensated" and (excluded := resumes.excluded_of(operation, relatives, task)):
-        operation.skipped += excluded is task
+    if path == "compensated":
+        operation.compensated += 1
+        return True
+    if excluded := resumes.excluded_of(operation, relatives, task):
+        if excluded is task:  # The descendants of an excluded task are not counted.
+            operation.skipped += 1
         return True
     if isinstance(path, str):
-        operation.compensated += path == "compensated"
-        operation.skipped += path in ("skipped", "cancelled")
+        if path in ("skipped", "cancelled"):
+            operation.skipped += 1
         return True
     if run := resumes.exclusive_run(state, task, path):
         is_oldest = run.schedule not in operation.schedules
@@ -180,9 +186,10 @@ def _resume(state: State, operation: Operation, relatives: Relatives, task: Task
 
 def _targets(state: State, operation: Operation, command: ActOnFound) -> Iterator[Task]:
     """The tasks to change. A deletion chooses them all first, while their ancestors exist."""
-    wanted, numbers = _wanted(state, operation), dict.fromkeys([at for _, at in command.tasks])
+    # The leader has checked `is_damaged`, and the text.
+    wanted = _wanted(state, operation)._replace(is_damaged=False)
+    numbers = {number: None for _, number in command.tasks}
     chooses_first = operation.kind is OperationKind.DELETE and state.machine_version >= TREES_FROM
-    wanted = wanted._replace(is_damaged=False)  # The leader has checked that, and the text.
     chosen: dict[Task, None] = {}
     for task_id, number in command.tasks:
         if chooses_first and number < (command.end or 0):  # An ancestor, whose turn comes later.
@@ -212,12 +219,13 @@ class Selection:
 
     def __init__(self, state: State) -> None:
         self.tasks: dict[Task, None] = {}
-        self.found: list[Found] = []
-        self.examined = 0
+        self.found: list[Found] = []  # The rows that the command carries, also those of ancestors.
+        self.examined = 0  # The cost of the search so far.
         self._newest_block = state.of(Archive).newest_block
-        self._size = self._carried = 0
+        self._size = 0  # The memory of `tasks`, in bytes.
+        self._carried = 0  # The size of `found`, in bytes.
         self._relatives = Relatives(state, self._read_ancestor)
-        self._ancestors: dict[Task, None] = {}
+        self._ancestors: dict[Task, None] = {}  # Those whose steps are counted in `examined`.
 
     def add(self, task: Task, search: Search) -> None:
         """Add a task that *search* has found, or one that is in memory."""
@@ -242,7 +250,10 @@ class Selection:
         self.found.append(found)
         self._carried += _carried_bytes(found)
         self.examined += BLOCK_WORK
-        return rows.unpack(found.rows[-1][2]) if found.rows else None
+        if not found.rows:
+            return None
+        _, _, row = found.rows[-1]
+        return rows.unpack(row)
 
     @property
     def is_full(self) -> bool:
@@ -256,7 +267,7 @@ class PlanAction(Query[Command[Noted] | None]):
     """The command for which the current operation waits; None if it does not wait."""
 
     skips_lost_bodies: ClassVar[bool] = True
-    lost: Callable[[], Collection[Stored]] = tuple  # The bodies that no member has.
+    lost: Callable[[], Collection[Stored]] = tuple  # The bodies that no node has.
 
 
 @answers(PlanAction, scope=all_queues, hides=Hides.NOTHING)
@@ -297,7 +308,9 @@ def plan_action(state: State, query: PlanAction) -> Command[Noted] | None:
 def _add_ancestors(
     state: State, operation: Operation, task: Task, search: Search, selection: Selection
 ) -> None:
-    wanted, above = _wanted(state, operation), ancestors.lineage(state, operation, task)[:-1]
+    """Add the ancestors of *task* that match the filter too."""
+    wanted = _wanted(state, operation)
+    above = ancestors.lineage(state, operation, task)[:-1]
     selection.examined += len(above) * ancestors.LOOKS_AN_ANCESTOR
     new = [each for each in above if each not in selection.tasks]
     looks = iter([SearchStep(0, 0, each) for each in ancestors.selected(wanted, new)])

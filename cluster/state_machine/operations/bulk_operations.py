@@ -54,13 +54,7 @@ from quorate.cluster.state_machine.rule_versions import (
     TREES_FROM,
     WAKING_FROM,
 )
-from quorate.cluster.state_machine.scope import (
-    ChoosesName,
-    Scope,
-    UsesQueue,
-    UsesRecord,
-    of_queue,
-)
+from quorate.cluster.state_machine.scope import ChoosesName, Scope, UsesQueue, UsesRecord, of_queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import retries, transitions
 
@@ -251,6 +245,7 @@ def start(state: State, operation: Operation) -> Started | Refused:
 
 
 def _meaning(operation: Operation) -> tuple[object, ...]:
+    """What must be equal if a request repeats the one that has started *operation*."""
     options = operation.keeps_keys, operation.keeps_signals, operation.over_ms, operation.from_step
     return operation.kind, operation.queue, operation.type, _digest(operation), options
 
@@ -325,8 +320,7 @@ def _advance(state: State, operation: Operation) -> None:
 class _Scan(NamedTuple):
     """The functions with which one type of operation finds its tasks and changes them."""
 
-    # Each step examines one record. It yields the new cursor, and the task if it matches or else
-    # None.
+    # For each record that it examines, this yields the new cursor, and the task if it matches.
     looks: Callable[[State, Operation], Iterator[tuple[int, Task | None]]]
     act: Callable[[State, Operation, Task], None]
 
@@ -334,13 +328,13 @@ class _Scan(NamedTuple):
 def _waiting(state: State, operation: Operation) -> Iterator[tuple[int, Task | None]]:
     listing = state.tables.listing
     for number, task in listing.before(operation.cursor, TaskFilter(queue=operation.queue)):
-        is_later = task is not None and state.of(DebounceKeys).is_replaced_after(
-            task, operation.end
-        )
-        waits = task is not None and task.status in WAITING and not is_later
-        stays = task is not None and (
-            task.spec.has_steps
-            or ancestors.is_in_compensation(ancestors.lineage(state, operation, task))
+        if task is None:
+            yield number, None
+            continue
+        is_replaced = state.of(DebounceKeys).is_replaced_after(task, operation.end)
+        waits = task.status in WAITING and not is_replaced
+        stays = task.spec.has_steps or ancestors.is_in_compensation(
+            ancestors.lineage(state, operation, task)
         )
         if waits and stays and state.machine_version >= ERASING_FROM:
             operation.skipped += 1

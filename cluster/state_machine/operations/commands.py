@@ -12,9 +12,7 @@ from typing import Any, ClassVar, NamedTuple
 
 from quorate.cluster.state_machine.commands import Command, Noted, Refused
 from quorate.cluster.state_machine.descriptions import all_fields, summarized
-from quorate.cluster.state_machine.new_task import (
-    DEFAULT_NAMESPACE,
-)
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 
@@ -83,7 +81,8 @@ class ActOnTasks(Command[Started | Refused]):
     # The *pace* of a retry, a resume or RUN_NOW: `total` tasks take this long.
     over_ms: int = field(default=0, metadata={"since": 9})
     total: int = field(default=0, metadata={"since": 9})
-    # For a resume: as in `Retry`, and the only `compensations.group_of` that it takes then.
+    # For a resume. `from_step` is as in `Retry`. With it, `group` selects the workflows that have
+    # this `compensations.group_of`.
     from_step: str | None = field(default=None, metadata={"since": 9})
     group: str | None = field(default=None, metadata={"since": 9})
     keeps_signals: bool = field(default=False, metadata={"since": 10})  # As in `Retry.resuming`.

@@ -1,7 +1,7 @@
 """Deletes tasks on request, and then their descendants. Expiry and eviction never come here.
 
 A deleted workflow leaves an `Orphans` record, and its children follow a few in each log entry. A
-child that is unfinished is being cancelled. It is *doomed*, and follows when it has ended.
+child that is unfinished is being cancelled, so its deletion is *deferred* until it has ended.
 
 Children are found by the id of their parent, so those of discarded steps are too. Ids can be used
 again, but numbers cannot: only a task that was added while the deleted one existed is its child.
@@ -91,19 +91,19 @@ def delete(state: State, task: Task, deletion: Deletion | None) -> None:
 
 
 def doom(state: State, task: Task, deletion: Deletion) -> None:
-    """Have an unfinished child deleted when it has ended."""
+    """Delete an unfinished child later, when it has ended."""
     state.of(Deletions).doomed[task.number] = deletion
     if operation := _operation_of(state, deletion):
         operation.unfinished += 1
 
 
 def child_ended(state: State, child: Task) -> None:
-    """Let a doomed child follow its parent, unless it was removed before its end."""
+    """Queue the deferred deletion of *child*, unless the child was removed before its end."""
     deletion = state.of(Deletions).doomed.pop(child.number, None)
     if deletion is not None and child.status.is_final:
-        parent, number = (child.extras or NO_EXTRAS).parent or "", child.number
+        parent = (child.extras or NO_EXTRAS).parent or ""
         later = Deletion(deletion.queues, deletion.by, None)
-        state.of(Deletions).orphans.append(Orphans(parent, number - 1, number, later))
+        state.of(Deletions).orphans.append(Orphans(parent, child.number - 1, child.number, later))
 
 
 def needs_search(state: State) -> bool:
@@ -111,6 +111,7 @@ def needs_search(state: State) -> bool:
     if not state.of(Deletions).orphans:
         return False
     first = state.of(Deletions).orphans[0]
+    # The archive can have a child only if one of its pages covers a part of the range of numbers.
     page = next(state.of(Archive).pages.after((first.after >> PAGE_BITS) - 1), None)
     if page is None or page.number > first.until >> PAGE_BITS:
         return False
@@ -129,7 +130,7 @@ def in_memory(state: State, orphans: Orphans) -> Iterator[Task]:
 
 
 def delete_next(state: State) -> bool:
-    """Go on by one child. Return False if there is none, or if the leader must find it."""
+    """Handle the next orphan. Return False if there is none, or if the leader must find it."""
     pending = state.of(Deletions).orphans
     if not pending or needs_search(state):
         return False
@@ -142,7 +143,7 @@ def delete_next(state: State) -> bool:
 
 
 def delete_child(state: State, child: Task, deletion: Deletion) -> None:
-    """Do what *deletion* means for the child of a deleted task."""
+    """Delete the child of a deleted task, now or when it has ended. One in a hidden queue stays."""
     operation = _operation_of(state, deletion)
     if not matches(deletion.queues, child.spec.queue):
         parent = (child.extras or NO_EXTRAS).parent or ""
@@ -152,7 +153,8 @@ def delete_child(state: State, child: Task, deletion: Deletion) -> None:
     elif not child.status.is_final:
         doom(state, child, deletion)
     else:
-        actor, state.actor, state.last_task = state.actor, deletion.by, child.id
+        state.last_task = child.id
+        actor, state.actor = state.actor, deletion.by
         delete(state, child, deletion)
         state.actor = actor
         if child.spec.has_steps:  # Its own children go next, so that the list stays short.

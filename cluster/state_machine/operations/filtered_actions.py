@@ -3,8 +3,8 @@
 An action checks each task against the filter when it reaches that task. It skips the tasks that
 were submitted, replaced by debounce or ended after the action was requested.
 
-Each task is changed as if it had been named in a request of its own. If that
-individual request would be refused, the task is skipped. `ancestors.py` has the rules for children.
+Each task is changed as if it had been named in a request of its own. If that request would be
+refused, the task is skipped. `ancestors.py` has the rules for children.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from quorate.cluster.state_machine.workflows.records import Deletions
 
 CHANGES_A_STEP_MAX = 20
 EXAMINED_A_UNIT = 50  # Changing one task takes about as long as examining this many tasks.
-_SEARCH_FACTOR = 10
+_SEARCH_FACTOR = 10  # Filters for content, errors or metadata make examining this much dearer.
 
 
 class Action(NamedTuple):
@@ -64,17 +64,18 @@ def advance(state: State, operation: Operation, wanted: TaskFilter) -> None:
     is_slow = state.machine_version >= SHORT_SEARCHES_FROM and (
         wanted.reads_content or wanted.reads_error or bool(wanted.meta)
     )
+    factor = _SEARCH_FACTOR if is_slow else 1
     for candidate in candidates(state, operation, wanted):
         look = _searched(state, operation, candidate, wanted)
         task = None if look is None else look.task
         line = [] if task is None else ancestors.lineage(state, operation, task)
-        above = _matching(state, operation, wanted, line[:-1]) if line[1:] else []
+        above = _matching(state, operation, wanted, line[:-1]) if len(line) > 1 else []
         if look is None or above is None:
             operation.awaits_matches = True
             break
         operation.cursor = look.cursor
-        examined += (look.examined + look.surcharge) * _SEARCH_FACTOR if is_slow else look.examined
-        examined += len(line[1:]) * ancestors.LOOKS_AN_ANCESTOR * (_SEARCH_FACTOR if is_slow else 1)
+        examined += (look.examined + look.surcharge) * factor if is_slow else look.examined
+        examined += len(line[1:]) * ancestors.LOOKS_AN_ANCESTOR * factor
         task = decide(state, operation, line, above) if line else None
         if task is not None and task not in found:
             found[task] = None
@@ -114,9 +115,8 @@ def target_of(
     action = action_of(operation)
 
     def is_changed(task: Task) -> bool:
-        return _must_end_first(state, operation, task) or is_meant(
-            state, action, task, operation.end
-        )
+        must_end_first = _must_end_first(state, operation, task)
+        return must_end_first or is_meant(state, action, task, operation.end)
 
     if operation.kind in (OperationKind.CANCEL, OperationKind.DELETE):
         return ancestors.target(state, operation, line, above, is_changed)
@@ -199,8 +199,8 @@ def is_meant(state: State, action: Action, task: Task, end: int) -> bool:
 def concerns(state: State, operation: Operation, task: Task) -> bool:
     """Whether *operation* changes a task that matches, or must report that it has skipped it.
 
-    A deletion skips the tasks that run, or that have ended since it was requested. With the filter
-    `status`, it was not asked for either.
+    A deletion skips the tasks that run, or that have ended since it was requested. It reports
+    them as skipped, unless it has the filter `status`: then nobody has asked to delete them.
     """
     wanted, is_deletion = operation.filter, operation.kind is OperationKind.DELETE
     reports = is_deletion and wanted is not None and wanted.status is None

@@ -16,11 +16,12 @@ LATENESS_MS_MAX: Final = 100  # A rest is shortened by this much for the time th
 
 def tasks_a_turn(operation: Operation) -> int:
     """How many tasks one turn may change."""
-    return max(1, -(-TURN_MS_MIN * operation.total // operation.over_ms))
+    rounded_up = -(-TURN_MS_MIN * operation.total // operation.over_ms)
+    return max(1, rounded_up)
 
 
 def rest(operation: Operation, changed: int, now_ms: int) -> None:
-    """End a turn that has *changed* so many tasks. After none, the search goes on at once."""
+    """End a turn that has changed *changed* tasks. If that is 0, the search goes on at once."""
     if changed:
         began_ms = max(operation.due_ms, now_ms - LATENESS_MS_MAX)
         operation.due_ms = began_ms + changed * operation.over_ms // operation.total

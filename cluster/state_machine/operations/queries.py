@@ -1,4 +1,4 @@
-"""The queries for the progress of operations, and their answers."""
+"""The queries for the progress of operations, and their results."""
 
 from __future__ import annotations
 
@@ -9,10 +9,7 @@ from typing import NamedTuple
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.scope import (
-    Hides,
-    no_queue,
-)
+from quorate.cluster.state_machine.scope import Hides, no_queue
 from quorate.cluster.state_machine.state import State
 
 
@@ -65,7 +62,7 @@ class ListOperations(Query[tuple[OperationView, ...]]):
 
 @answers(ListOperations, scope=no_queue, hides=Hides.RECORDS)
 def list_operations(state: State, query: ListOperations) -> tuple[OperationView, ...]:
-    """One without a queue concerns all queues, so only a caller who sees all of them gets it."""
+    """The visible operations. One without a queue is visible only to those who see all queues."""
     sees = query.sees
     return tuple(
         _operation(each)

@@ -47,7 +47,7 @@ class Operation:
     # `number`.
     cursor: int
     # The value of `State.newest_arrival` when the operation started. A task that ends later gets a
-    # higher `Task.sort_key`, and the operation skips it. So it does a task that is replaced later.
+    # higher `Task.sort_key`, and the operation skips it, like a task that is replaced later.
     end: int
     # How many tasks matched at the start. It is raised to `done` whenever `done` exceeds it. An
     # operation with a filter does not count its tasks in advance and starts at 0.
@@ -67,16 +67,16 @@ class Operation:
     is_held: bool = False  # Whether it waits for the end of the maintenance mode.
     is_cancelled: bool = False
     skipped: int = 0  # How many matching tasks it has had to leave.
-    # Of the filter, which may have private text. If this is set, the filter goes at the end.
+    # The digest of the filter. If set, `finish` drops the filter, which may have private text.
     digest: bytes | None = None
-    # For an erasure: the wall time at which its last task had gone, and `Operations.erase_before`
-    # as it has set it.
+    # For an erasure: the wall time at which its last task was gone, and the value to which it has
+    # set `Operations.erase_before`.
     emptied_ms: int | None = None
     erase_before: int | None = None
-    descendants_in: tuple[str, ...] | None = None  # As in `ActOnTasks`, like the next three.
-    children: int = 0  # How many of `done` were children.
-    unfinished: int = 0  # How many children go once they have ended.
-    hidden: int = 0  # How many stay, because they are in other queues.
+    descendants_in: tuple[str, ...] | None = None  # As in `ActOnTasks`.
+    children: int = 0  # How many of the `done` tasks of a deletion were children.
+    unfinished: int = 0  # How many children are deleted only once they have ended.
+    hidden: int = 0  # How many children stay, because they are in other queues.
     may_be_alone: bool = False  # As in `Retry`, like the next two.
     visible: tuple[str, ...] | None = None
     keeps_keys: bool = False
@@ -86,7 +86,7 @@ class Operation:
     due_ms: int = 0  # With `over_ms`, the cluster time of its next turn: see `pacing.py`.
     compensated: int = 0  # How many workflows a resume has left out, besides those in `skipped`.
     keeps_signals: bool = False  # As in `ActOnTasks`.
-    # The schedules without overlap to whose oldest failed run a resume has come.
+    # For a resume: the schedules without overlap whose oldest failed run it has reached already.
     schedules: dict[str, None] = field(default_factory=dict)
     excluded: tuple[int, ...] = ()  # As in `ActOnTasks`.
 
@@ -104,8 +104,9 @@ class Operations:
     __slots__ = ("erase_before", "finished", "open")
 
     def __init__(self) -> None:
-        self.open: OrderedDict[str, Operation] = OrderedDict()
-        self.finished: OrderedDict[str, Operation] = OrderedDict()
+        # By id. An operation is in exactly one of the two: in `finished` if it has `finished_ms`.
+        self.open: OrderedDict[str, Operation] = OrderedDict()  # In the order of starting.
+        self.finished: OrderedDict[str, Operation] = OrderedDict()  # In the order of finishing.
         self.erase_before = 0  # Nodes must now delete what was dead before this log entry.
 
     def __iter__(self) -> Iterator[Operation]:
@@ -117,10 +118,10 @@ class Operations:
     def current(self) -> Operation | None:
         """The oldest unfinished operation that is not held, and has tasks to examine.
 
-        Those with a pace come last, so that they delay no other. The one that is due first leads.
+        Operations with a pace come last, so that they delay no other, in the order of `due_ms`.
         """
         paced = None
-        for operation in self.open.values() if self.open else ():
+        for operation in self.open.values() if self.open else ():  # This saves a call if idle.
             if operation.is_held or operation.emptied_ms is not None:
                 continue
             if not operation.over_ms:

@@ -1,6 +1,7 @@
-"""What a resume by filters does with a task that matches. The operation and its preview share this.
+"""Decides what a bulk resume does with each task that matches its filter. It changes nothing.
 
-It changes nothing.
+The operation (`archived_tasks.py`) and its preview (`searches/resume_preview.py`) share these
+rules. A resume is *plain* if it names no step to start from.
 """
 
 from __future__ import annotations
@@ -8,7 +9,6 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import Literal, NamedTuple
 
-from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import Operation
 from quorate.cluster.state_machine.records.tasks import Task
@@ -19,8 +19,9 @@ from quorate.cluster.state_machine.tasks import child_retries, compensations, re
 from quorate.cluster.state_machine.tasks.child_retries import Obstacle, Path, Relatives
 from quorate.cluster.state_machine.tasks.commands import Retry
 
+# Why a resume leaves a task out.
 LeftOut = Literal[
-    "compensated",
+    "compensated",  # It has compensated, so only a resume from a step can start it over.
     "cancelled",  # It has failed after a cancel, so only a resume by its id does its work.
     "skipped",  # A resume by its id would be refused, for example for a child.
     "unselected",  # It is not among those that `from_step` and the group select.
@@ -50,48 +51,56 @@ def retry_of(resume: Operation | ActOnTasks, task_id: str) -> Retry:
 def plan(
     state: State, relatives: Relatives, task: Task, retry: Retry, group: str | None
 ) -> Path | LeftOut:
-    """Decide about *task*, which *retry* names. A *group* counts only with a step."""
-    has_rule = state.machine_version >= KEPT_CANCEL_FROM
-    if retry.from_step is None and compensations.has_compensated(task):
-        is_settled = has_rule and compensations.has_failed_after_cancel(task)
-        return "cancelled" if is_settled else "compensated"
-    if has_rule and compensations.overrides_cancel(task, retry.from_step):
+    """How *retry* resumes *task*, or why it leaves the task out. A plain resume ignores *group*."""
+    is_plain = retry.from_step is None
+    respects_cancel = state.machine_version >= KEPT_CANCEL_FROM
+    if is_plain and compensations.has_compensated(task):
+        was_cancelled = respects_cancel and compensations.has_failed_after_cancel(task)
+        return "cancelled" if was_cancelled else "compensated"
+    if respects_cancel and compensations.overrides_cancel(task, retry.from_step):
         return "cancelled"
-    if retry.from_step is not None and not _is_selected(state, task, retry, group):
+    is_selected = is_plain or _is_selected(state, task, retry, group)
+    if not is_selected:
         return "unselected"
     path = retries.check(state, relatives, task, retry)
-    if not isinstance(path, Refused):
+    if isinstance(path, Path):
         return path
-    found = child_retries.plan(state, relatives, task, retry.visible, may_be_alone=False)
-    is_reached = isinstance(found, Obstacle) and found.is_resumed and retry.from_step is None
+    # The retry is refused. That does not matter if the retry of an ancestor will resume the task.
+    obstacle = child_retries.plan(state, relatives, task, retry.visible, may_be_alone=False)
+    is_reached = is_plain and isinstance(obstacle, Obstacle) and obstacle.is_resumed
     return "reached" if is_reached else "skipped"
 
 
 def excluded_of(resume: Operation, relatives: Relatives, task: Task) -> Task | None:
     """*task* or the nearest of its ancestors, if the *resume* excludes one of them."""
-    numbers = resume.excluded
-    for member in relatives.lineage(task) if numbers else ():
-        if numbers[bisect_right(numbers, member.number) - 1] == member.number:
-            return member
+    numbers = resume.excluded  # They are sorted.
+    if not numbers:
+        return None
+    for candidate in relatives.lineage(task):
+        if numbers[bisect_right(numbers, candidate.number) - 1] == candidate.number:
+            return candidate
     return None
 
 
 def exclusive_run(state: State, task: Task, path: Path) -> ExclusiveRun | None:
-    """The run that the resume of *task* would start again: the task itself, or its root."""
-    run = [task, *path.ancestors][-1]
+    """The run of a schedule without overlap that the resume of *task* would start again, if any."""
+    root = path.ancestors[-1] if path.ancestors else task
     schedules = state.of(Schedules)
-    schedule = schedules.by_key.get(run.spec.schedule or "")
+    schedule = schedules.by_key.get(root.spec.schedule or "")
     if schedule is None or schedule.definition.overlap is Overlap.ALLOW:
         return None
-    if not run.status.is_final or state.machine_version < FORWARD_RESUME_FROM:
-        return None
-    return ExclusiveRun(schedule.name, run.id, schedules.is_busy(schedule.name))
+    if root.status.is_final and state.machine_version >= FORWARD_RESUME_FROM:
+        return ExclusiveRun(schedule.name, root.id, schedules.is_busy(schedule.name))
+    return None
 
 
 def _is_selected(state: State, task: Task, retry: Retry, group: str | None) -> bool:
+    """Whether a resume from a step applies to *task*, given its compensations and their *group*."""
     qualifies = compensations.has_begun if retry.goes_forward else compensations.has_compensated
+    if not qualifies(task):
+        return False
+    if group is None:
+        return True
     # An operation that began before the upgrade has the name that its group had then.
     versions = (state.machine_version, FORWARD_RESUME_FROM - 1)
-    return qualifies(task) and (
-        group is None or any(group == compensations.group_of(task, rules) for rules in versions)
-    )
+    return any(group == compensations.group_of(task, version) for version in versions)

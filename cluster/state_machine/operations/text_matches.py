@@ -1,4 +1,4 @@
-"""How an action with the filter `text` learns what is in stored bodies, which no entry may read.
+"""How an action with the filter `text` searches stored bodies, which applying an entry cannot read.
 
 The action stops at a task with a stored body. The leader searches that task and the next ones with
 a query, and proposes what it has found. That cannot become outdated: a task's data never changes,
@@ -15,10 +15,7 @@ from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.operations import ancestors
-from quorate.cluster.state_machine.operations.filtered_actions import (
-    candidates,
-    concerns,
-)
+from quorate.cluster.state_machine.operations.filtered_actions import candidates, concerns
 from quorate.cluster.state_machine.operations.records import Operation, Operations
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.records import text_search
@@ -76,25 +73,30 @@ def find_matches(state: State, _query: FindMatches) -> ReportMatches | None:
         return None
     wanted = operation.filter
     assert wanted is not None, "only an operation with a filter can wait"
-    numbers: dict[bool, list[int]] = {True: [], False: []}
-    examined, searched = 0, dict[Task, None]()
+    with_text: list[int] = []
+    without_text: list[int] = []
+    searched: dict[Task, None] = {}
+    examined = 0
     for look in candidates(state, operation, wanted):
         line = [] if look.task is None else ancestors.lineage(state, operation, look.task)
         examined += look.examined + look.surcharge + len(line[1:]) * ancestors.LOOKS_AN_ANCESTOR
         for task in line:
             is_new = task not in searched and (wanted.arguments or not text_search.is_inline(task))
             if is_new and concerns(state, operation, task):
-                has, work, surcharge = _search(state, task, wanted)
-                numbers[has].append(task.number)
+                is_match, work, surcharge = _search(state, task, wanted)
+                (with_text if is_match else without_text).append(task.number)
                 searched[task] = None
                 examined += work + surcharge
         if examined >= EXAMINED_MAX:
             break
-    return ReportMatches(operation.id, tuple(numbers[True]), tuple(numbers[False]))
+    return ReportMatches(operation.id, tuple(with_text), tuple(without_text))
 
 
 def _search(state: State, task: Task, wanted: TaskFilter) -> tuple[bool, int, int]:
-    """For a text alone, the action looks at the error itself, because that may change."""
+    """Return whether *task* matches, and the cost and the surcharge of finding that out.
+
+    Without the filter `arguments`, the error is left to the action itself, because it may change.
+    """
     if not wanted.arguments:
         return text_search.search_payloads(task, wanted.text or "", state.read)
     (look,) = text_search.with_content(iter([SearchStep(0, 0, task)]), wanted, state.read)

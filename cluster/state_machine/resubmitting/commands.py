@@ -1,6 +1,9 @@
 """The command that carries a part of a workflow from a backup. It can be repeated.
 
-Its records have no numbers, tokens or references, because those are valid in one cluster only. For
+A task is *whole* once all its steps and descendants have arrived. `exporting.py` builds these
+commands, and `importing.py` applies them.
+
+The records have no numbers, tokens or references, because those are valid in one cluster only. For
 the same reason, their times are calendar time.
 """
 
@@ -18,7 +21,7 @@ OF_STEPS: Final = (
     "has_restarted_cancelled", "was_cut_off", "warnings", "anew", "dormant_at",
     "is_alone", "is_withdrawn",
 )  # fmt: skip
-# Those of `SavedStep` that `Step` has too.
+# The fields of `SavedStep` that `Step` has too.
 OF_STEP: Final = (
     "position", "task_id", "is_dated", "code_version", "inputs", "compensates", "stake",
     "is_uncertain", "is_message", "fate",
@@ -124,5 +127,5 @@ class Resubmit(Command[Noted | Refused]):
     steps: tuple[SavedStep, ...] = ()
     discarded: tuple[DiscardedStep, ...] = ()
     whole: tuple[str, ...] = ()
-    error: str = ""  # That of the root, once it is whole.
+    error: str = ""  # The error that the root gets once it is whole.
     uploaded_by: str = ""

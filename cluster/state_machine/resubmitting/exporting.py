@@ -38,7 +38,7 @@ from quorate.cluster.state_machine.step_values import DORMANT, OPEN, StepKind, S
 from quorate.cluster.state_machine.tasks import compensations
 from quorate.cluster.state_machine.uploads.queries import whole
 
-# For one command. A larger record has a command of its own.
+# The limits of one command. A larger record has a command of its own.
 RECORDS_MAX: Final = 500
 BYTES_MAX: Final = 256 << 10
 
@@ -55,6 +55,7 @@ _OF_CHILDREN: Final = (
 )
 _OF_TENANTS: Final = "Tenants that were erased or cancelled since are back: erase them first."
 
+# A string is the id of a task whose records are complete: see `Resubmit.whole`.
 _Record = NewTask | SavedRun | SavedStep | DiscardedStep | str
 
 
@@ -88,6 +89,7 @@ def _command(state: State, root: Task, records: list[_Record], error: str) -> Re
 
 
 def _error(state: State, root: Task, time: str) -> str:
+    """The root's error, which tells the user what to check and how to go on."""
     keys = " --keep-keys" if BULK_KEYS_FROM <= state.machine_version < RESUME_FROM else ""
     verb = "resume" if state.machine_version >= RESUME_FROM else "retry"
     earlier = (root.run or Run()).error if root.status is FAILED else f"it was {root.status}"
@@ -108,7 +110,11 @@ def _error(state: State, root: Task, time: str) -> str:
 
 
 def _tree(state: State, task: Task, *, is_awaited: bool) -> Iterator[list[_Record]]:
-    """An unfinished task becomes dormant. If nobody waits for it, it was being cancelled."""
+    """Yield the records of *task* and its descendants, in groups that must stay together.
+
+    An unfinished task becomes dormant (`tasks/dormancy.py`) if it *is_awaited*. Otherwise it was
+    being cancelled.
+    """
     own = steps_of(task) or Steps(0)
     goes_on = is_awaited and not task.status.is_final
     yield [_new_task(state, task), _run(state, task, own, goes_on=goes_on)]
@@ -129,7 +135,8 @@ def _tree(state: State, task: Task, *, is_awaited: bool) -> Iterator[list[_Recor
 
 def _new_task(state: State, task: Task) -> NewTask:
     extras = task.extras and task.extras._replace(debounce=None)
-    payload, run_at_ms = state.answer(whole, task.payload, {}), calendar.run_date_ms(state, task)
+    payload = state.answer(whole, task.payload, {})
+    run_at_ms = calendar.run_date_ms(state, task)
     spec = task.spec.plain._replace(is_urgent=False, implicit=None)
     return NewTask(task.id, payload, spec, 0, run_at_ms, extras)
 
@@ -183,7 +190,7 @@ def _step(state: State, task: Task, step: Step) -> SavedStep:
 
 
 def _interrupted(saved: SavedStep, step: Step, position: int) -> SavedStep:
-    """An open function or child may have had its effect since the backup."""
+    """Mark an open step as cancelled. Its function or child may have had its effect since."""
     return saved._replace(
         status=StepStatus.CANCELLED,
         position=position,

@@ -1,7 +1,8 @@
 """Stores a workflow from a backup, a part at a time. Nothing runs, and nobody is notified.
 
 All its tasks are stored as ended ones, and the root as a dead letter. `tasks/dormancy.py` says how
-they go on. Until a task is whole, it has `Steps.source`, and is neither retried nor archived.
+they go on. A task is *whole* once all its steps and descendants have arrived. Until then, it has
+`Steps.source`, and is neither retried nor archived.
 """
 
 from __future__ import annotations
@@ -114,7 +115,7 @@ def add_discarded(state: State, task: Task, discarded: DiscardedStep) -> None:
 
 
 def _forget_cancellations(state: State, news: Resubmit) -> None:
-    """The deletion may have left requests to cancel. They mean the former tasks with these ids."""
+    """Drop pending cancellations of these ids. They were meant for the tasks that were deleted."""
     ids, workflows = {new.id: None for new in news.tasks}, state.of(Workflows)
     for each in workflows.cancellations:
         each.children[:] = [child for child in each.children if child not in ids]
@@ -188,6 +189,7 @@ def _unknown_upload(state: State, news: Resubmit) -> Refused | None:
 
 
 def _lack_of_room(state: State, news: Resubmit) -> Refused | None:
+    """A refusal if the records do not fit into the quotas. This only checks, and claims nothing."""
     records: tuple[tuple[object, ...], ...] = (*news.runs, *news.steps, *news.discarded)
     bodies = [value for each in records for value in each if isinstance(value, bytes)]
     version = state.machine_version
@@ -222,7 +224,8 @@ def _run(state: State, news: Resubmit, saved: SavedRun) -> Run:
     own = run.steps = Steps(state.now.index)
     for name in OF_STEPS:
         setattr(own, name, getattr(saved, name))
-    own.signal_ids, own.source = dict(saved.signal_ids) or None, news.source
+    own.signal_ids = dict(saved.signal_ids) or None
+    own.source = news.source
     own.memory = sizes.steps_bytes(own)
     return run
 
@@ -272,7 +275,8 @@ def _add_step(state: State, news: Resubmit, task: Task, saved: SavedStep) -> Non
         signal, number = signal_of(step.name)
         counts = own.signal_counts = own.signal_counts or {}
         steps.grow(state, task, own, 0 if signal in counts else sizes.name_bytes(signal))
-        counts[signal], step.order = number, saved.place
+        counts[signal] = number
+        step.order = saved.place
     steps.add_saved(state, task, step)
 
 
@@ -286,10 +290,12 @@ def _fits(task: Task, own: Steps, step: Step) -> bool:
 
 
 def _finish(state: State, task: Task, error: str) -> None:
-    own, last = steps.of(state, task), 0
+    """Mark *task* as whole. The root gets the *error*, and a child gets its retention."""
+    own = steps.of(state, task)
     own.source = 0
     steps.spend(state, len(own.by_name))
     # Readers get the steps in the order of their last change, which must be that of their ends.
+    last = 0
     for step in sorted(own.by_name.values(), key=lambda each: each.position):
         if step.changed < last:
             own.list_again(step)

@@ -34,7 +34,7 @@ _KEY_BYTES_MAX: Final = sizes.KEY_BYTES + sizes.EXTRAS_BYTES + sizes.UNIQUE_BYTE
 
 
 class SavedKey(NamedTuple):
-    """An idempotency key of a task, or without a *slot* its `unique`."""
+    """The idempotency key of a task or, if *slot* is empty, the task's option `unique`."""
 
     task_id: str
     queue: str
@@ -54,7 +54,7 @@ class SavedKey(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class CopyKeys(Command[tuple[str, ...] | Refused]):
-    """Store the keys that are new. The reply has each key's task here, or "" if it had none."""
+    """Store the keys that are new. The reply has the id of each key's task, or "" for a new key."""
 
     op: ClassVar[str] = "copy_keys"
     keys: tuple[SavedKey, ...]
@@ -73,7 +73,7 @@ def _described(command: CopyKeys) -> dict[str, Any]:
     CopyKeys, code=81, since=RESUBMIT_FROM, traffic=SUBMISSION, scope=_scope, describe=_described
 )
 def copy_keys(state: State, command: CopyKeys) -> tuple[str, ...] | Refused:
-    """An idempotency key may come before its task, and `unique` must come after it.
+    """Store the new keys. An idempotency key may arrive before its task, but `unique` must not.
 
     Refused: IDEMPOTENCY_FULL and CLUSTER_FULL.
     """
@@ -100,6 +100,7 @@ def copy_keys(state: State, command: CopyKeys) -> tuple[str, ...] | Refused:
 
 
 def _owner(state: State, key: SavedKey) -> str:
+    """The id of the task that has *key* in this cluster, or "" if there is none."""
     if not key.slot:
         spec, unique = _unique_of(key)
         return duplicates.find_equal(state, spec, unique, (key.queue,)) or ""
@@ -121,8 +122,10 @@ def _add_unique(state: State, key: SavedKey) -> None:
         created_ms = task.created.wall_ms
         _make_unique(state, task, unique)
     if key.left_ms:
-        index, name, scope = state.of(UniqueTasks), unique_key(spec, unique), scope_of(spec, unique)
-        state.bytes_used += sizes.KEY_BYTES if index.find(name, scope) is None else 0
+        index = state.of(UniqueTasks)
+        name, scope = unique_key(spec, unique), scope_of(spec, unique)
+        if index.find(name, scope) is None:
+            state.bytes_used += sizes.KEY_BYTES
         until_ms = state.now.wall_ms + key.left_ms
         index.remember(RecentSubmission(name, key.task_id, created_ms, until_ms, scope))
 

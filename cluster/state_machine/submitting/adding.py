@@ -12,26 +12,17 @@ from quorate.cluster.state_machine.debounce import debouncing
 from quorate.cluster.state_machine.idempotency import idempotency_keys
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, SCHEDULED
-from quorate.cluster.state_machine.new_task import (
-    Extras,
-    NewTask,
-    UniqueAmong,
-)
+from quorate.cluster.state_machine.new_task import Extras, NewTask, UniqueAmong
 from quorate.cluster.state_machine.payloads import Payload
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import keys, sizes
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, blank_task
-from quorate.cluster.state_machine.rule_versions import (
-    DATES_FROM,
-    PAST_DATES_FROM,
-)
+from quorate.cluster.state_machine.rule_versions import DATES_FROM, PAST_DATES_FROM
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import counting
 from quorate.cluster.state_machine.tasks import dependencies, transitions, uploads
-from quorate.cluster.state_machine.tasks.commands import (
-    SubmittedTask,
-)
+from quorate.cluster.state_machine.tasks.commands import SubmittedTask
 from quorate.cluster.state_machine.unique import duplicates
 
 _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
@@ -48,7 +39,8 @@ def add_all(state: State, news: tuple[NewTask, ...]) -> list[SubmittedTask]:
 def add_or_join(
     state: State, news: tuple[NewTask, ...], are_new: list[bool], visible: Patterns
 ) -> list[SubmittedTask]:
-    """Like `add_all`, for tasks of any spec. A duplicate is answered with the earlier task."""
+    """Like `add_all`, for tasks of any spec. The reply to a duplicate names the earlier task."""
+    # For each submitted task: its id, the task if it is visible, and whether it is a duplicate.
     results = [
         (new.id, _add(state, (new,))[0], False) if is_new else _known(state, new, visible)
         for new, is_new in zip(news, are_new, strict=True)
@@ -73,6 +65,7 @@ def add_unchecked(state: State, news: Sequence[NewTask]) -> list[Task]:
     start = 0
     for end, new in enumerate(news, start=1):
         state.bytes_used += sizes.new_task_bytes(new, state.machine_version)
+        # Adjacent tasks with the same spec are added together.
         if end == len(news) or news[end].spec is not new.spec:
             tasks += _add(state, tuple(news[start:end]))
             start = end

@@ -3,8 +3,8 @@
 Scheduling, limits, statistics and `unique` must not read it.
 
 A task without a tenant gets that of its parent, or else that of its `origin`, or else the only
-tenant among its dependencies. `Extras.origin_tenant` keeps it, because those tasks may go first.
-Its origin may even go before it is submitted, so a submission can name that tenant itself.
+tenant among its dependencies. `Extras.origin_tenant` keeps it, because those tasks may be removed
+first. The origin may even be gone before the submission, so a submission can name the tenant too.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ def _tenant(
 
 
 def _of_overrun(state: State, task_id: str, visible: Patterns) -> str | None:
-    """A handler may still submit tasks after its own was cancelled and deleted."""
+    """The tenant of a task that was cancelled and deleted, but whose handler still submits."""
     for overrun in state.flow.overruns.by_deadline:
         if overrun.task_id == task_id and matches(visible, overrun.spec.queue):
             return overrun.tenant

@@ -46,7 +46,8 @@ def conflict(new: NewTask, known: Task | NewTask, visible: Patterns) -> Refused 
 def key_conflict(state: State, new: NewTask, key: Idempotency, visible: Patterns) -> Refused | None:
     """Return a refusal for a known *key* with other digests, unless *new* repeats the key's task.
 
-    A digest does not tell what differs, and an unmarked submission has no second one.
+    The fields are compared too, because a digest does not tell what differs, and because an
+    unmarked submission has no second digest without its implicit options.
     """
     remembered = idempotency_keys.find_key(state, key, visible)
     known = None if remembered is None else lookups.known_task(state, remembered.task_id)
@@ -98,7 +99,7 @@ def _ignored(new: NewTask, given: dict[str, Any], first: TaskSpec) -> list[str]:
 
 
 def _fields(spec: TaskSpec, extras: Extras, run_at_ms: int | None) -> dict[str, Any]:
-    """What `_body` has, by the names in a request. A `delay` is part of `run_at`."""
+    """The values of `_body`, by their names in a request. A `delay` is part of `run_at`."""
     queue, priority, policy, requires, limits, *newer = spec.submitted or replaceable_values(spec)
     later = _UNSET_LATER | dict(zip(_LATER, newer, strict=False))
     fields: dict[str, Any] = {

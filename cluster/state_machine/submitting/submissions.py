@@ -7,19 +7,11 @@ from typing import Any, Final
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import task_fields
 from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.new_task import (
-    NewTask,
-    TaskSpec,
-)
+from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.registry import SUBMISSION, handles
-from quorate.cluster.state_machine.rule_versions import (
-    HIDDEN_OPTIONS_FROM,
-    SUBMIT_EACH_FROM,
-)
-from quorate.cluster.state_machine.scope import (
-    new_tasks,
-)
+from quorate.cluster.state_machine.rule_versions import HIDDEN_OPTIONS_FROM, SUBMIT_EACH_FROM
+from quorate.cluster.state_machine.scope import new_tasks
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.submitting import adding, origins
 from quorate.cluster.state_machine.submitting.triage import Triage, require_looked_up
@@ -78,7 +70,7 @@ def submit_each(state: State, command: SubmitEach) -> tuple[SubmittedTask | Refu
 
 
 def _restriction(state: State, news: tuple[NewTask, ...]) -> Refused | None:
-    """An operator's refusal. It comes first, so that it also keeps a task from reaching a bug."""
+    """A refusal by an operator. It is checked first, so that it can keep a task away from a bug."""
     return state.of(Maintenance).refuse_submission([new.spec.type for new in news])
 
 
@@ -86,7 +78,7 @@ def _submit_each(
     state: State, news: tuple[NewTask, ...], visible: Patterns
 ) -> tuple[SubmittedTask | Refused, ...]:
     require_looked_up(state, news, visible)
-    together = _submit(state, news, visible)
+    together = _submit(state, news, visible)  # If this is refused, each task is tried by itself.
     if isinstance(together, Submitted):
         return together.tasks
     replies = [_submit(state, (new,), visible) for new in news]
@@ -126,7 +118,7 @@ def _submit(state: State, news: tuple[NewTask, ...], visible: Patterns) -> Submi
 
 
 def _forbidden(state: State, specs: list[TaskSpec], visible: Patterns) -> Refused | None:
-    """A refusal if the submitter may not have what one of *specs* has got from its type."""
+    """A refusal if a task's type gives it a queue or an option that the submitter may not use."""
     for spec in specs:
         if spec.left_out & QUEUE_LEFT_OUT and not matches(visible, spec.queue):
             detail = f"the token is not valid for the queue of the type {spec.type}"

@@ -1,4 +1,4 @@
-"""Sorts the tasks of a submission into new ones and duplicates, and claims room for them.
+"""Sorts the tasks of a submission into new ones and duplicates, and claims space for them.
 
 Nothing changes until the claim succeeds, so a refusal leaves the state as it was.
 """
@@ -16,30 +16,21 @@ from quorate.cluster.state_machine.debounce.records import DebounceKeys
 from quorate.cluster.state_machine.idempotency import idempotency_keys
 from quorate.cluster.state_machine.idempotency.records import slot_of
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.new_task import (
-    Extras,
-    Idempotency,
-    NewTask,
-    is_same_body,
-)
+from quorate.cluster.state_machine.new_task import Extras, Idempotency, NewTask, is_same_body
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import (
-    ERASING_FROM,
-)
+from quorate.cluster.state_machine.rule_versions import ERASING_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.submitting import same_id
 from quorate.cluster.state_machine.tasks import dependencies, uploads
-from quorate.cluster.state_machine.type_options.records import (
-    OptionsByType,
-)
+from quorate.cluster.state_machine.type_options.records import OptionsByType
 from quorate.cluster.state_machine.unique import duplicates
 from quorate.cluster.state_machine.unique.records import UniqueKey
 
 
 def require_looked_up(state: State, news: Sequence[NewTask], visible: Patterns) -> None:
-    """Raise `NotLookedUp` unless all earlier tasks and keys are known that *news* may refer to."""
+    """Raise `NotLookedUp` unless all tasks and keys that *news* may refer to were looked up."""
     if not state.of(Archive).blocks:
         return
     names = []
@@ -67,12 +58,12 @@ class Triage:
     """The tasks of one command. Each is compared with the stored tasks and with those before it."""
 
     def __init__(self, state: State, visible: Patterns) -> None:
-        self.are_new: list[bool] = []
+        self.are_new: list[bool] = []  # For each task so far: False if it is a duplicate.
         self._state, self._visible = state, visible
         self._added: dict[str, NewTask] = {}  # The new tasks, by id.
         self._bodies: dict[str, bytes] = {}  # By new idempotency key.
-        self._unique: dict[tuple[UniqueKey, str | None], None] = {}
-        self._debounced: debouncing.Forecast | None = None
+        self._unique: dict[tuple[UniqueKey, str | None], None] = {}  # Of the new unique tasks.
+        self._debounced: debouncing.Forecast | None = None  # Set by the first debounced task.
 
     def take(self, new: NewTask) -> Refused | None:
         """Add to `are_new` whether the next task is new, or refuse the whole command."""
@@ -110,8 +101,12 @@ class Triage:
         if state.tables.queues.with_settings and (refused := _over_length(state, added)):
             return refused
 
-        keys += duplicates.new_periods(state, added) if self._unique else 0
-        later, stored = (later + debounced.memory, debounced.stored) if debounced else (later, 0)
+        if self._unique:
+            keys += duplicates.new_periods(state, added)
+        stored = 0
+        if debounced:
+            later += debounced.memory
+            stored = debounced.stored
         return quota.claim(state, added, keys=keys, later=later, stored=stored)
 
     def _earlier_body(self, key: Idempotency) -> bytes | None:

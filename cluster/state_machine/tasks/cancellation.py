@@ -79,6 +79,7 @@ def cancel(state: State, command: Cancel) -> Accepted | Refused:
 
 
 def _of_dormant(state: State, task: Task) -> str:
+    """Why a task that waits to be revived from a backup cannot be cancelled."""
     parent = family.parent_of(state, task)
     if parent is None or family.step_of(parent, task) is None:
         return (
@@ -144,15 +145,15 @@ def add_cancel_step(state: State, task: Task, run: Run) -> None:
 
 
 def spared_steps(own: Steps) -> list[str]:
-    """The names of the open functions and children that compensate. A cleanup surprises nobody."""
+    """The names of the open functions and children that compensate, other than cleanups."""
     marked = [step for step in own.open_steps() if step.compensates not in (None, CLEANUP)]
     return [step.name for step in marked if step.kind is not StepKind.SLEEP]
 
 
 def warn_of_spared(state: State, task: Task, names: list[str]) -> None:
-    """Only the user knows whether such a step undoes something, or is a fallback."""
+    """Warn that these steps go on. Only the user knows whether they undo work or are fallbacks."""
     if names:
-        others = f" and {len(names) - 1:,} more" if names[1:] else ""
+        others = f" and {len(names) - 1:,} more" if len(names) > 1 else ""
         text = (
             f"the cancel spares the compensation {names[0]!r}{others}: only a cancel with `force` "
             "stops it. If it is a fallback, put it inside `context.compensating(False)`"
@@ -170,7 +171,7 @@ def cancel_open_steps(state: State, task: Task, *, is_end: bool) -> None:
     """End the sleeps, backoffs and waits for dependencies now, and cancel the children soon.
 
     A child's step stays open until the child ends, because it may still complete. Compensations and
-    running functions go on, unless this *is_end* of the task.
+    running functions go on, unless the task itself has ended (*is_end*).
     """
     own = steps.of(state, task)
     if not own.open:
@@ -200,7 +201,7 @@ def cancel_children(state: State, task: Task, children: list[str], *, force: boo
 
 
 def within(state: State, queues: Patterns, act: Callable[[State, Task], None], task: Task) -> None:
-    """Call *act*. The cancellations of descendants that it causes keep to *queues*."""
+    """Call *act*, and limit the cancellations of descendants that it causes to *queues*."""
     pending = state.of(Workflows).cancellations
     earlier = len(pending)
     act(state, task)

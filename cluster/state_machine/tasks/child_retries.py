@@ -17,13 +17,7 @@ from quorate.cluster.state_machine.debounce.records import DebounceKeys
 from quorate.cluster.state_machine.model import COMPLETED, FAILED
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
-from quorate.cluster.state_machine.records.steps import (
-    ABANDONED,
-    ERASED,
-    NO_FATE,
-    Step,
-    Steps,
-)
+from quorate.cluster.state_machine.records.steps import ABANDONED, ERASED, NO_FATE, Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task, key_of, steps_of
 from quorate.cluster.state_machine.rule_versions import RESUME_FROM
 from quorate.cluster.state_machine.state import State
@@ -64,9 +58,9 @@ class Obstacle(NamedTuple):
 
 
 class Cancelled(NamedTuple):
-    """What a task has cancelled."""
+    """The steps that a task has cancelled."""
 
-    last_child: int  # The highest position of such a child's step.
+    last_child: int  # The highest position among the steps of children; 0 if there is none.
     others: list[Step]  # The steps without a task, in the order of their positions.
 
 
@@ -77,8 +71,8 @@ class Relatives:
         self, state: State, find: Callable[[State, str], Task | None] = lookups.named_task
     ) -> None:
         self._state, self.find = state, find
-        self.archived: dict[str, Task | None] = {}
-        self._cancelled: dict[int, Cancelled] = {}
+        self.archived: dict[str, Task | None] = {}  # The results of `find`, by id.
+        self._cancelled: dict[int, Cancelled] = {}  # By `Task.number`.
         self.scanned = 0  # How many steps it has examined.
 
     def parent_of(self, task: Task) -> Task | None:
@@ -142,7 +136,9 @@ def plan(
 
 
 def _lack_of_step(parent: Task, child: Task) -> Obstacle | None:
-    own, who = steps_of(parent) or _NO_STEPS, f"its ancestor {parent.id}"
+    """The obstacle if *parent* no longer has the step of *child*."""
+    own = steps_of(parent) or _NO_STEPS
+    who = f"its ancestor {parent.id}"
     if family.step_of(parent, child) is not None:
         return None
     earlier = (own.resumable or {}).get((child.extras or NO_EXTRAS).step or "")
@@ -162,14 +158,15 @@ def _reaction(state: State, relatives: Relatives, parent: Task, child: Task) -> 
     own, step = steps_of(parent) or _NO_STEPS, family.step_of(parent, child)
     assert step is not None, "the caller must have found the step"
     cancel = own.by_name.get(CANCEL)
-    instead = parent.id if parent.status.is_final else None
+    has_ended = parent.status.is_final
+    instead = parent.id if has_ended else None
     if parent.status is COMPLETED:
         what, instead = "has completed", None
     elif step.status is StepStatus.COMPLETED:
         return None  # That child is the obstacle.
     elif step.position <= own.horizon:
         what, instead = _after_further_step(state, parent), None
-    elif state.of(DebounceKeys).may_be_outdated(parent) and parent.status.is_final:
+    elif state.of(DebounceKeys).may_be_outdated(parent) and has_ended:
         what, instead = "is debounced, and its key may have newer data", None
     elif parent.spec.plain.replay < THIRD_REPLAY:
         what, instead = "was begun by Quorate 0.4 or earlier, which cannot resume a child", None
@@ -183,16 +180,22 @@ def _reaction(state: State, relatives: Relatives, parent: Task, child: Task) -> 
 
 
 def _after_further_step(state: State, parent: Task) -> str:
-    """If the child ran alone after a refund, the parent's fresh start would repeat its work."""
+    """The reason if *parent* has gone on after the failure, with advice if it has ended.
+
+    If it has compensated and must start over, it would repeat the work of a child that ran alone.
+    """
     what = "has added a step after the failure, and may have undone its work"
     verb = "resume" if state.machine_version >= RESUME_FROM else "retry"
     advice = f". To see first whether it must start over: quorate {verb} {parent.id} --dry-run"
-    return what + advice * parent.status.is_final
+    return what + advice if parent.status.is_final else what
 
 
 def _cancelled_in(own: Steps) -> Cancelled:
-    cancelled, last, others = StepStatus.CANCELLED, 0, []
-    for step in [e for e in own.by_name.values() if e.status is cancelled or e.fate == ABANDONED]:
+    cancelled = StepStatus.CANCELLED  # Looking up an enum member in the loop would be slow.
+    last, others = 0, []
+    for step in own.by_name.values():
+        if step.status is not cancelled and step.fate != ABANDONED:
+            continue
         if step.task_id is None:
             others.append(step)
         elif step.is_dependency or step.status is StepStatus.COMPLETED or step.stake == ERASED:

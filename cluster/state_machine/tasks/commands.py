@@ -6,14 +6,8 @@ from dataclasses import dataclass, field
 from typing import ClassVar, NamedTuple
 
 from quorate.cluster.state_machine.commands import Command, Noted, Refused
-from quorate.cluster.state_machine.model import (
-    TaskStatus,
-)
-from quorate.cluster.state_machine.new_task import (
-    DEFAULT_NAMESPACE,
-    UNKNOWN_CONTENT_TYPE,
-    NewTask,
-)
+from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, UNKNOWN_CONTENT_TYPE, NewTask
 
 
 class SubmittedTask(NamedTuple):
@@ -86,7 +80,7 @@ class Complete(Command[Accepted | Refused]):
     namespace: str = DEFAULT_NAMESPACE
     # If this is set, `result` is the ticket of an upload with this owner.
     uploaded_by: str | None = field(default=None, metadata={"since": 4})
-    # As in `Restart`. The messages that it does not count go to a next task.
+    # As in `Restart`. Unread messages are handed over to a next task: see `messages/`.
     read: tuple[tuple[str, int], ...] | None = field(default=None, metadata={"since": 6})
 
 
@@ -231,7 +225,7 @@ class Retry(Command[Accepted | Refused]):
         keeps_keys: bool = False,
         keeps_signals: bool = False,
     ) -> Retry:
-        """A *resume*: the retry with the safe choice for each option. Only a step has choices."""
+        """A *resume*: a retry with safe options. The two flags matter only with *from_step*."""
         return cls(
             task_id,
             from_step=from_step,

@@ -1,5 +1,9 @@
 """What the steps of an ended workflow say about its compensations. It changes nothing.
 
+A *compensation* is a step that undoes earlier work. A *trigger* is a step whose end may have made
+the handler compensate: a failure, a timeout or a cancellation. A resume *goes forward* if it gives
+up the compensations, and tries the failed step again.
+
 Only the user knows which step a compensation has undone, so nothing here relates the two.
 """
 
@@ -32,7 +36,7 @@ GROUP_CHARACTERS: Final = 8
 _TIMEOUTS: Final = (TIMER_PREFIX, "timeout:")
 # The name of a class, with which an error begins.
 _EXCEPTION: Final = re.compile(r"(?:[\w.]{1,200}\.)?[A-Z]\w{0,99}(?=:|\n|$)", re.ASCII)
-_OF_TRIGGERS: Final = ("StepFailed", "SignalTimeout")  # A step says more than these do.
+_OF_TRIGGERS: Final = ("StepFailed", "SignalTimeout")  # The trigger itself says more than these.
 
 
 def has_begun(task: Task) -> bool:
@@ -135,7 +139,7 @@ def group_of(task: Task, rules: int) -> str:
 
 def ends_with_one(own: Steps) -> bool:
     """Whether the last steps compensate. If the workflow has gone on, they were a fallback."""
-    is_last = True
+    is_last = True  # Whether no other work follows the current step.
     for step in reversed(own.by_name.values()):
         if is_compensation(step):
             # A step in `compensating(False)`, such as an alert, has not moved the horizon.
@@ -150,7 +154,7 @@ def ends_with_one(own: Steps) -> bool:
 
 
 def _has_child_run(own: Steps, name: str) -> bool:
-    """If a retry has left a trace of the step, an earlier child may have run."""
+    """Whether a child may have run under the step *name*, also before a retry."""
     step = own.by_name.get(name)
     if step is None or step.kind is not StepKind.TASK:
         return name in (own.resumable or ())
@@ -159,7 +163,7 @@ def _has_child_run(own: Steps, name: str) -> bool:
 
 def _triggers(own: Steps) -> list[Step]:
     """The steps whose ends make a wait raise, in the order of those ends."""
-    is_cancelled = CANCEL in own.by_name  # The steps that this has interrupted say nothing more.
+    is_cancelled = CANCEL in own.by_name  # If so, the steps that it has cancelled are left out.
     found = [
         step
         for step in own.by_name.values()

@@ -83,8 +83,13 @@ def begin(state: State, task: Task, replaced: Mapping[str, str]) -> None:
             steps.add_open(state, task, step)
             added.append(step)
     steps.spend(state, len(added))
-    ended = [(step, each) for step in added if (each := _earlier_ending(state, task, step))]
-    if any(_is_undecided(state, step) for step in added):  # Only after a retry.
+    ended: list[tuple[Step, Ending]] = []
+    for step in added:
+        earlier = _earlier_ending(state, task, step)
+        if earlier is not None:
+            ended.append((step, earlier))
+    if any(_is_undecided(state, step) for step in added):
+        # Only after a retry: a dependency may be archived, so all are left to `check_again`.
         ended = []
         for may_fail in (False, True):
             for step in added:
@@ -115,7 +120,8 @@ def ending_of(state: State, task: Task) -> Ending:
     if task.status is COMPLETED:
         outcome = StepOutcome(run.result, run.result_content_type)
     elif task.status is FAILED:
-        raised = [each[2] for each in run.exceptions if each[1] == run.lease_token]
+        # Each exception has its attempt, its lease token and its description: see `KeptException`.
+        raised = [kept[2] for kept in run.exceptions if kept[1] == run.lease_token]
         error = (run.error or "")[:ERROR_CHARACTERS_MAX]
         outcome = StepOutcome(None, None, error, raised[0] if raised else None)
     else:
@@ -155,7 +161,7 @@ def _excess(state: State, task: Task, outcome: StepOutcome) -> str | None:
 
 
 def _lack_of_room(state: State, step: Step, ending: Ending) -> str | None:
-    """Why the cluster has no room for a copy of the outcome; None if it has."""
+    """Why the cluster has no space for a copy of the outcome; None if it has."""
     size = outcome_size(ending.outcome)
     if size <= SMALL_BYTES_MAX or (step.is_dependency and ending.key in state.of(Workflows).shared):
         return None
@@ -175,7 +181,7 @@ def _lack_of_room(state: State, step: Step, ending: Ending) -> str | None:
 
 
 def _earlier_ending(state: State, task: Task, step: Step) -> Ending | None:
-    """How a dependency has ended; None if it has not. A younger task only reuses its id."""
+    """How a dependency has ended; None if it has not. If its id was reused, it was deleted."""
     dependency = lookups.known_task(state, step.task_id or "")
     if dependency is None or dependency.number >= task.number:
         given = step.name.removeprefix(DEPENDENCY_PREFIX)

@@ -77,12 +77,14 @@ def replaced_steps(own: Steps, anew: dict[str, None]) -> list[Step]:
 
 
 def _reopen_steps(state: State, task: Task, own: Steps) -> dict[str, str]:
-    """Returns the dependencies to wait for: see `dependencies.begin`."""
-    anew = dict.fromkeys(steps.of(state, family.lineage(state, task)[-1]).anew)
+    """Open the steps that were open in the backup. Return the input of `dependencies.begin`."""
+    root = family.lineage(state, task)[-1]
+    anew = dict.fromkeys(steps.of(state, root).anew)
     awaited = [step for step in own.interrupted_steps() if step.is_dependency]
     step_retries.discard_replaced(state, task, own, awaited + replaced_steps(own, anew))
     for step in own.interrupted_steps():
-        step.stake = NO_STAKE if step.stake < ERASURE_AT_STAKE else step.stake
+        if step.stake < ERASURE_AT_STAKE:
+            step.stake = NO_STAKE
         steps.revive(state, task, step)
         if step.task_id is not None:
             state.of(Workflows).revivals.append((task.id, step.name))

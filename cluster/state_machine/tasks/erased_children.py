@@ -1,6 +1,7 @@
-"""Notes in the steps of its ancestors that a child is erased, so that no retry makes it anew.
+"""Records in the steps of its ancestors that a child is erased, so that no retry creates it again.
 
-The note is a stake. It must not name the tenant.
+The record is a value of `Step.stake`: `ERASED` in the child's own step, and `ERASURE_AT_STAKE` in
+the steps above. It outlasts the erasure, so it must not name the tenant.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from quorate.cluster.state_machine.tasks import family, restoring, step_retries,
 
 
 def note(state: State, lineage: list[Task], stake: int = ERASED) -> None:
-    """Give the first task of *lineage* this *stake*, and tell the others that it is below them."""
+    """Set *stake* for the first task of *lineage*, and `ERASURE_AT_STAKE` for its ancestors."""
     for child, parent in pairwise(lineage):
         if parent.status is not COMPLETED:
             restoring.restore(state, parent)
@@ -37,8 +38,10 @@ def outcome_of(task_id: str) -> StepOutcome:
 
 
 def _raise_stake(state: State, parent: Task, child: Task, stake: int) -> None:
-    own, name = steps.of(state, parent), (child.extras or NO_EXTRAS).step or ""
-    step, earlier = family.step_of(parent, child), (own.resumable or {}).get(name)
+    own = steps.of(state, parent)
+    name = (child.extras or NO_EXTRAS).step or ""
+    step = family.step_of(parent, child)
+    earlier = (own.resumable or {}).get(name)
     if step is not None:
         step.stake = stake
         if parent.spec.plain.replay < THIRD_REPLAY:  # Its retry would replace the child.

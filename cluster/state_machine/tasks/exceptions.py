@@ -22,7 +22,8 @@ def keep(state: State, run: Run, lease_token: int, description: bytes) -> None:
     exception of the latest run is kept.
     """
     attempt = run.attempts + 1
-    earlier = tuple([each for each in run.exceptions if each[0] != attempt])[1 - ATTEMPTS_MAX :]
+    # Each exception begins with the number of its attempt: see `KeptException`.
+    earlier = tuple([kept for kept in run.exceptions if kept[0] != attempt])[1 - ATTEMPTS_MAX :]
     grown = sizes.EXCEPTION_BYTES + sizes.new_blob_bytes(description, state.machine_version)
     grown += sizes.exceptions_bytes(earlier) - sizes.exceptions_bytes(run.exceptions)
     before = disk_use.exceptions_bytes(run.exceptions)

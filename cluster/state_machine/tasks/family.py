@@ -9,7 +9,7 @@ from quorate.cluster.state_machine.state import State
 
 
 def parent_of(state: State, task: Task) -> Task | None:
-    """The parent, if it still exists. A younger task only reuses its id."""
+    """The parent, if it still exists. A task younger than *task* has only reused the id."""
     parent_id = (task.extras or NO_EXTRAS).parent
     parent = None if parent_id is None else state.task(parent_id)
     return parent if parent is not None and parent.number < task.number else None

@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import OPEN
 
-COPIES_MAX: Final = 8  # Of one value. Each ancestor stores its own.
+COPIES_MAX: Final = 8  # How many ancestors one value may reach. Each stores its own copy.
 
 
 class Receiver(NamedTuple):
@@ -33,7 +33,7 @@ class Receiver(NamedTuple):
 
 
 def is_wanted(task: Task) -> bool:
-    """Whether *task* has the option."""
+    """Whether *task* has the option `forward_output`."""
     return task.extras is not None and task.extras.forwards_output
 
 

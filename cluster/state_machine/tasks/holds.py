@@ -4,7 +4,8 @@ A hold never delays the end or the removal of its task.
 
 A parent can end before its children: it is forced or deleted, or it fails or returns while the
 loser of a race still runs. Each descendant is therefore a *member* of the holds of all its
-ancestors, and so is its overrun. After the task's end, its hold acts like an overrun of its own.
+ancestors. So is its *overrun*, a handler that goes on after its lease has ended (`overruns.py`).
+After the task's end, its hold keeps other tasks away, just as an overrun of the task would.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ def overrun_begun(state: State, task: Task, token: int) -> None:
     """Let the overrun of a member be a member too."""
     numbers = state.of(Holds).by_member.get(task.number)
     if numbers is not None:
-        _join(state, -token, numbers)
+        _join(state, -token, numbers)  # Negated, so that it differs from each `Task.number`.
 
 
 def overrun_ended(state: State, token: int) -> None:

@@ -25,24 +25,23 @@ from quorate.cluster.state_machine.tasks import step_output, steps, transitions
 
 
 def since(own: Steps, start: Step) -> list[Step]:
-    """The signals from *start* on. With each, this has all newer ones of its name."""
+    """The signals from *start* on. If a signal is included, so are all newer ones of its name."""
     if start.kind is StepKind.SIGNAL:
         return [signal for signal, _ in _places(own) if signal.added >= start.added]
-    earlier = [step for step in own.by_name.values() if step.kind is not StepKind.SIGNAL].index(
-        start
-    )
-    return [signal for signal, place in _places(own) if place > earlier]
+    others = [step for step in own.by_name.values() if step.kind is not StepKind.SIGNAL]
+    start_place = others.index(start)
+    return [signal for signal, place in _places(own) if place > start_place]
 
 
 def remember_places(state: State, own: Steps) -> None:
-    """Call this before a retry discards steps."""
+    """Store the place of each signal. Call this before a retry discards steps."""
     if state.machine_version >= DISCARDED_SIGNALS_FROM:
         for signal, place in _places(own):
             signal.order = place
 
 
 def discard(state: State, task: Task, own: Steps, signals: list[Step]) -> None:
-    """Remove what `since` has returned. New signals get their numbers.
+    """Remove the *signals* that `since` has returned. New signals then reuse their numbers.
 
     Their ids stay known, so that a repeated delivery does not bring an old signal back.
     """
@@ -59,6 +58,7 @@ def discard(state: State, task: Task, own: Steps, signals: list[Step]) -> None:
 
 
 def _places(own: Steps) -> Iterator[tuple[Step, int]]:
+    """Yield each signal with its place, which is never before that of an older one of its name."""
     count = 0
     by_name: dict[str, int] = {}
     for step in own.by_name.values():

@@ -117,9 +117,10 @@ def count_item(state: State, task: Task, worker: Worker, change: int) -> None:
     if item is None:
         return
     before = worker.batches.pop(item.first_token, 0)
-    if before + change:
-        worker.batches[item.first_token] = before + change
-        if before:
+    after = before + change
+    if after:
+        worker.batches[item.first_token] = after
+        if before:  # One task of a batch has the slot, and the others are riders.
             worker.riders += change
             task.spec.queue_record.riders += change
         if item.is_ending:
@@ -129,7 +130,7 @@ def count_item(state: State, task: Task, worker: Worker, change: int) -> None:
 
 
 def begin_reports(state: State, task: Task, run: Run) -> None:
-    """Note that the others of its batch will follow *task*. Call this just before `take_back`."""
+    """Mark the batch of *task* as ending: more reports will follow. Call before `take_back`."""
     item = batch_of(task)
     if item is None or item.is_ending:
         return
@@ -191,7 +192,8 @@ def take_back(state: State, task: Task) -> Worker:
     The task's status stays `processing`, so the caller must change it. If the worker uses a
     WebSocket (`is_standing`), the freed slot can take another task at once.
     """
-    run, state.last_task = task.run, task.id
+    state.last_task = task.id
+    run = task.run
     assert run is not None, "a running task must have a Run record"
     assert run.worker_id is not None, "a running task must have a worker"
     assert run.lease_token is not None, "a running task must have a token"
@@ -372,7 +374,7 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
         else None,
         spec.has_limiters,
         _first_attempt(state, task, run, worker),
-        # This is `terms.is_dated`, without a call for each task.
+        # A UUIDv7 has its date in itself. This is `terms.is_dated`, without a call for each task.
         None if task.id[14:15] == "7" else task.created.wall_ms + state.calendar_offset_ms,
     )
     return _new(Lease, values)
@@ -381,6 +383,7 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
 def _first_attempt(
     state: State, task: Task, run: Run, worker: Worker
 ) -> tuple[str, int, int | None, int] | None:
+    """For a first attempt: the worker's id, and the dates of creation, `run_at` and the start."""
     if run.attempts or run.error is not None or (run.steps is not None and run.deliveries > 1):
         return None
     assert run.started_at_ms is not None, "a leased task must have a start time"
@@ -390,6 +393,7 @@ def _first_attempt(
 
 
 def _place_in_batch(task: Task, run: Run, token: int) -> tuple[int, bool] | None:
+    """The first token of the task's batch, and whether later leases of the batch follow."""
     item = batch_of(task)
     if item is None:
         return None

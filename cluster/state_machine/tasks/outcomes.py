@@ -33,11 +33,7 @@ from quorate.cluster.state_machine.rule_versions import (
     UNSTARTED_RETRIED_FROM,
     WHOLE_LEASES_FROM,
 )
-from quorate.cluster.state_machine.scope import (
-    Scope,
-    UsesTasks,
-    of_task,
-)
+from quorate.cluster.state_machine.scope import Scope, UsesTasks, of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import counting
 from quorate.cluster.state_machine.tasks import (
@@ -161,7 +157,8 @@ def _fail_functions(
     run = transitions.run_of(state, task)
     suspects.forget_losses(run)
     _count_failure(state, task, run, worker_id)
-    attempt, run.attempts = run.attempts, min(run.attempts, task.spec.policy.max_attempts - 1)
+    attempt = run.attempts
+    run.attempts = min(attempt, task.spec.policy.max_attempts - 1)
     transitions.set_error(state, run, error)
     step_failures.wait(state, task, run, delay_ms)
     state.emit_event("retrying", task, worker_id, attempt, error)
@@ -289,7 +286,7 @@ def complete_batch(state: State, command: CompleteBatch) -> BatchCompleted:
     tasks = state.tables.tasks
     content_type = command.content_type
     if state.of(Archive).tasks:
-        absent = [each[0] for each in command.results if tasks.get(each[0]) is None]
+        absent = [id_ for id_, _token, _result in command.results if tasks.get(id_) is None]
         lookups.require(state, absent)
     refused = []
     for task_id, token, result in command.results:

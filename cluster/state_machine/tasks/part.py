@@ -46,7 +46,7 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import deadlines, overruns, restoring
 from quorate.cluster.state_machine.tasks.invariants import check
 
-KEYS_A_STEP = 1_000
+KEYS_A_STEP = 1_000  # `_free` pauses after this many ordering keys.
 SPECS_BYTES_MAX = 4 << 20  # A section ends with the task whose spec takes its specs to this size.
 
 _TASKS = Layout(
@@ -89,7 +89,7 @@ def _dump_tasks(state: State, tables: Tables) -> Contents:
 
 
 def _sections(tables: Tables, written: Container[SharedSpec]) -> Iterator[Sequence[Task]]:
-    """Split the tasks by their own sizes, and then by those of the specs that are not *written*."""
+    """Split the tasks by their own sizes, and then by the sizes of the specs not yet *written*."""
     for tasks in batches(tables.listing, _task_bytes):
         start = size = 0
         seen: dict[SharedSpec, None] = {}
@@ -190,7 +190,7 @@ def _loaded(loading: Loading) -> None:
 
 
 def values_of_past(state: State, spec: TaskSpec) -> Row:
-    """The values of the spec in a record that may outlast its task. No rule reads its `meta`."""
+    """The values to store for a hold's or an overrun's *spec*. No rule reads its `meta`."""
     return values_of_spec(
         spec if state.machine_version < BOUNDED_BLOCKS_FROM else spec._replace(meta=())
     )

@@ -1,4 +1,4 @@
-"""Queries about the counts, durations and transitions of tasks, and their answers."""
+"""Queries about the counts, durations and transitions of tasks, and their results."""
 
 from __future__ import annotations
 
@@ -17,12 +17,7 @@ from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.durations import DurationsRow
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.scope import (
-    Hides,
-    all_queues,
-    no_queue,
-    of_task,
-)
+from quorate.cluster.state_machine.scope import Hides, all_queues, no_queue, of_task
 from quorate.cluster.state_machine.state import State
 
 
@@ -93,14 +88,16 @@ def timeline(state: State, query: GetTimeline) -> TaskTimeline | None:
     if task is None:
         return None
     later = event_history.EMPTY if task.run is None else task.run.timeline
-    entries, actors = [_submission(task)], [task.extras.submitted_by if task.extras else None]
+    entries = [_submission(task)]
+    actors = [task.extras.submitted_by if task.extras else None]
     for entry in event_history.entries(later):
         worker_id, actor = worker_and_actor(entry.worker_id)
         entries.append(entry._replace(worker_id=worker_id))
         actors.append(actor)
     dates_ms = [event_dates.date_ms(state, entry) for entry in entries]
     dates_ms[0] = dates_ms[0] or calendar.date_ms(state, task.created.wall_ms)
-    dropped, positions = event_history.dropped(later), _positions(state, task.id, tuple(entries))
+    dropped = event_history.dropped(later)
+    positions = _positions(state, task.id, tuple(entries))
     return TaskTimeline(tuple(entries), dropped, positions, tuple(dates_ms), tuple(actors))
 
 

@@ -1,6 +1,7 @@
-"""Lets a workflow wait again for a child that is retried. `child_retries.py` decides whether.
+"""Lets a workflow wait again for a child that is retried.
 
-It leaves the other children alone, and its cost does not grow with their number.
+`child_retries.py` decides whether that is possible. This module leaves the other children alone,
+and its cost does not grow with their number.
 """
 
 from __future__ import annotations
@@ -64,7 +65,7 @@ def hide_stops(state: State, task: Task, own: Steps) -> None:
         error = None if step.outcome is None else step.outcome.error
         has_stopped = is_stop(error) and not step.is_dependency
         if has_stopped and step.fate != DETACHED and step.name not in (own.resumable or ()):
-            # Without the reason that `resuming.py` has shown, the next run would resume the child.
+            # Without the reason that `resuming.py` has stored, the next run would resume the child.
             found = StopReason.from_error(error)
             stop = None if found is None else (found.task_id, found.reason)
             earlier = Resumable(step.task_id or "", step.inputs, step.stake, stop=stop)
@@ -78,7 +79,10 @@ def detach(state: State, parent: Task, step: Step) -> None:
 
 
 def _awaits_retried_children(own: Steps) -> bool:
-    """A replay might see the failure of another child, end the task, and so cancel these."""
+    """Whether the task waits for retried children. It must not be woken then.
+
+    A replay might see the failure of another child, end the task, and so cancel the retried ones.
+    """
     assert own.wait is not None, "the task must be blocked"
     first = own.by_name.get(next(iter(own.wait.lists)))
     return len(own.wait.missing) == 1 and first is not None and first.fate == RETRIED

@@ -15,13 +15,13 @@ from quorate.cluster.state_machine.tasks import leases, steps, transitions
 
 
 def refuse_retry(state: State, task: Task) -> Refused | None:
-    """A refusal if *task* is archived, and there is no room for another unfinished task."""
+    """A refusal if *task* is archived, and there is no space for another unfinished task."""
     if not _is_archived(state, task):
         return None
     need, stored = sizes.task_bytes(task), disk_use.task_bytes(task)
     refused = quota.claim_bytes(state, need, what="the retried task needs", cause=(), stored=stored)
     if refused is None:
-        state.bytes_used -= need
+        state.bytes_used -= need  # This was only a check. `restore` counts the task.
     return refused
 
 

@@ -26,9 +26,7 @@ from quorate.cluster.state_machine.rule_versions import (
     RESUME_FROM,
     THIRD_REPLAY_FROM,
 )
-from quorate.cluster.state_machine.scope import (
-    of_task,
-)
+from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import CANCEL, advised
 from quorate.cluster.state_machine.tasks import (
@@ -51,10 +49,7 @@ from quorate.cluster.state_machine.tasks import (
     warning_texts,
 )
 from quorate.cluster.state_machine.tasks.child_retries import Path, Relatives
-from quorate.cluster.state_machine.tasks.commands import (
-    Accepted,
-    Retry,
-)
+from quorate.cluster.state_machine.tasks.commands import Accepted, Retry
 
 RETRYABLE: tuple[TaskStatus, ...] = (TaskStatus.FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED)
 _ALONE = "the child was retried alone, so its parent does not learn its outcome"
@@ -84,9 +79,10 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
 
 
 def check(state: State, relatives: Relatives, task: Task, command: Retry) -> Path | Refused:
-    """Decide whether *task* can be retried, room aside. This changes nothing."""
+    """Decide whether *task* can be retried, apart from the quotas. This changes nothing."""
     if task.status not in RETRYABLE:
-        own, advice = steps_of(task), ""
+        own = steps_of(task)
+        advice = ""
         if own is not None and own.failed and own.children:
             command_line = advised(state.machine_version, f"--parent {task.id}")
             advice = f". To retry its failed children: {command_line}"
@@ -140,8 +136,8 @@ def start_of(task: Task, command: Retry) -> Step | None:
 def carry_out(
     state: State, relatives: Relatives, task: Task, path: Path, command: Retry
 ) -> Refused | None:
-    """Retry a task that has passed `check`, unless the cluster has no room for it."""
-    line = [*path.ancestors[::-1], task]
+    """Retry a task that has passed `check`, unless the cluster has no space for it."""
+    line = [*path.ancestors[::-1], task]  # Each parent comes before its child.
     for each in line:
         if refused := restoring.refuse_retry(state, each):
             return refused
@@ -259,6 +255,7 @@ def _await_again(state: State, relatives: Relatives, parent: Task, child: Task) 
 
 
 def _detach(state: State, relatives: Relatives, child: Task) -> None:
+    """Let *child* run alone, so that its parent never learns the new outcome."""
     if child_retries.is_alone(child):
         return
     steps.of(state, child).is_alone = True

@@ -1,4 +1,4 @@
-"""Ends the backoff of a task, and of its steps, because the cause of their errors is mended.
+"""Ends the backoff of a task, and of its steps, once the cause of their errors is fixed.
 
 The next attempt counts as usual. Delays, sleeps and waits for a limit are not shortened.
 """
@@ -56,8 +56,10 @@ def end_backoff(state: State, task: Task) -> None:
 
 def _retrying_steps(task: Task) -> list[Step]:
     own = steps_of(task)
+    if own is None:
+        return []
     return [
         step
-        for step in (() if own is None else own.open_steps())
+        for step in own.open_steps()
         if step.attempts is not None and step.order and not step.attempts.waits_for_limit
     ]

@@ -32,7 +32,7 @@ def delay_ms(task: Task, attempts: Attempts, chosen_ms: int | None, salt: str = 
     """The backoff after the newest attempt. Steps with the same *salt* have the same jitter."""
     if chosen_ms is not None:
         return chosen_ms
-    attempt = attempts.failed + (not attempts.has_counted)
+    attempt = attempts.failed if attempts.has_counted else attempts.failed + 1
     backoff = attempts.backoff or task.spec.policy.backoff
     return backoff_ms(backoff, task_id=task.id + salt, attempt=attempt)
 
@@ -68,7 +68,7 @@ def cut_off(state: State, task: Task, run: Run, error: str, *, is_final: bool) -
         return []
     steps.spend(state, len(run.steps.by_name))
     begun = _begun(run.steps, run)
-    error = error[:EVENT_ERROR_MAX]  # Thousands of steps may get it, whatever room is left.
+    error = error[:EVENT_ERROR_MAX]  # Thousands of steps may get a copy, even beyond the quota.
     run.steps.was_cut_off = not begun
     for step in begun:
         before = step.attempts or NO_ATTEMPTS

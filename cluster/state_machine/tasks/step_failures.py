@@ -25,7 +25,7 @@ def failing_step(run: Run, name: str) -> Step | None:
 
 
 def revise(state: State, task: Task, step: Step, command: Fail) -> int:
-    """Let *command* decide anew about the newest attempt, whose exception middleware may replace.
+    """Let *command* override the newest attempt, whose exception middleware may have replaced.
 
     Returns the time until the task must run again.
     """
@@ -35,20 +35,21 @@ def revise(state: State, task: Task, step: Step, command: Fail) -> int:
         own.seen = own.ended
     if step.status is not OPEN:
         return 0
-    attempt = before.failed + (not before.has_counted)
+    attempt = before.failed if before.has_counted else before.failed + 1
     attempts = before.after(attempt, before.ended_ms, counts=command.counts)
     if command.retry and attempts.failed < step_attempts.attempts_max(task, attempts):
         wait_ms = step_attempts.delay_ms(task, attempts, command.retry_after_ms)
         step_attempts.back_off(state, task, step, attempts, command.error, wait_ms)
         return 0 if has_news else soonest_ms(state, [step])
-    step.attempts = before.after(attempt, before.ended_ms, counts=False)  # Its end counts.
+    # `Attempts.failed` does not include the attempt that ends the step.
+    step.attempts = before.after(attempt, before.ended_ms, counts=False)
     steps.end(state, task, step, StepStatus.FAILED, _final_outcome(state, own, command))
     steps.announce(state, task, step)
     return 0
 
 
 def soonest_ms(state: State, failed: list[Step]) -> int:
-    """The time until one of these functions must run again, or its failure must be shown."""
+    """The time until one of these functions must run again, or the handler must see its failure."""
     ends = [due_ms(step.order) if step.status is OPEN else 0 for step in failed]
     return max(0, min(ends) - state.now.wall_ms)
 
@@ -64,7 +65,7 @@ def wait(state: State, task: Task, run: Run, delay_ms: int) -> None:
 
 
 def _final_outcome(state: State, own: Steps, command: Fail) -> StepOutcome:
-    """A failure is never refused. Without room, only the start of its error is kept."""
+    """The outcome of a failed function. If space is short, it has only the start of the error."""
     error, exception = command.error, command.exception
     need = sizes.text_bytes(error) + sizes.new_blob_bytes(exception, state.machine_version)
     size = len(error) + step_space.of_body(state, exception)

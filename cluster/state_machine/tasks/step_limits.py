@@ -45,7 +45,7 @@ def objection(state: State, name: str, limits: Limits) -> str | None:
 
 
 def warnings(state: State, limits: Limits) -> tuple[str, ...]:
-    """What the task must show of a function's limits that do not exist."""
+    """A warning for each of a function's *limits* that does not exist."""
     unknown = [name for name, _ in limits if name not in state.flow.by_key]
     return tuple([_UNKNOWN.format(name) for name in unknown])
 
@@ -55,15 +55,18 @@ def ask(state: State, task: Task, attempts: Attempts, *, has_waited: bool) -> At
     now_ms = state.now.cluster_ms
     state.flow.note_unknown(task.id, task.spec, attempts.limits)
     limiters = _limiters(state, task, attempts)
-    closed = [each for each in limiters if _opens_ms(state, each[0]) > now_ms]
+    closed = [pair for pair in limiters if _opens_ms(state, pair[0]) > now_ms]
     starts_ms = now_ms
     if closed:
-        last, units = max(closed, key=lambda each: _opens_ms(state, each[0]))
+        # The limiter that opens last decides when the function can start.
+        last, units = max(closed, key=lambda pair: _opens_ms(state, pair[0]))
         starts_ms = _opens_ms(state, last)
         is_next = has_waited or last.line_ms() <= starts_ms
-        if not (is_next and starts_ms <= now_ms + _ahead_ms(limiters, last)):
+        is_admitted = is_next and starts_ms <= now_ms + _ahead_ms(limiters, last)
+        if not is_admitted:
             # If the function before it has merely begun late, it keeps its place.
-            if not (has_waited and 2 * (starts_ms - now_ms) <= last.duration_ms(units)):
+            keeps_place = has_waited and 2 * (starts_ms - now_ms) <= last.duration_ms(units)
+            if not keeps_place:
                 starts_ms = last.line_up(units, starts_ms)
                 usage.reopen(state, last)
             return attempts._replace(token=0, turn_ms=_wall_ms(state, starts_ms))
@@ -91,7 +94,7 @@ def leave_line(state: State, task: Task, attempts: Attempts) -> None:
 def next_order(state: State, task: Task, attempts: Attempts, *, has_waited: bool) -> int:
     """The `Step.order` of a function that waits for its turn."""
     wait_ms = _left_ms(state, task, attempts)
-    if has_waited and not wait_ms:  # It has come early in vain, and would ask again and again.
+    if has_waited and not wait_ms:  # It was too early. Without a delay, it would ask in a loop.
         wait_ms = attempts.turn_ms - state.now.wall_ms
     return due_key(state.now.wall_ms + min(wait_ms, REVIEW_MS), state.of(Workflows).next_order())
 
@@ -118,7 +121,7 @@ def _left_ms(state: State, task: Task, attempts: Attempts) -> int:
     """The time until a waiting function must ask again."""
     limiters = _limiters(state, task, attempts)
     # Lines that have ended must count as equal, because snapshots leave them out.
-    longest, _ = max(limiters, key=lambda each: max(each[0].line_ms(), state.now.cluster_ms))
+    longest, _ = max(limiters, key=lambda pair: max(pair[0].line_ms(), state.now.cluster_ms))
     return max(0, attempts.turn_ms - _ahead_ms(limiters, longest) // 2 - state.now.wall_ms)
 
 
@@ -142,8 +145,8 @@ def _opens_ms(state: State, limiter: Limiter) -> int:
 def _ahead_ms(limiters: Limiters, awaited: Limiter) -> int:
     """How early a function may take its units, if it waits for the limiter *awaited*.
 
-    That closes all its limiters until it starts. So it must wait for the quickest one, or one slow
-    tenant would keep a shared limit from being used.
+    Taking them closes all its limiters until it starts. So *awaited* must be the quickest one, or
+    one slow tenant would keep a shared limit from being used.
     """
     if any(limiter.paused_until_ms is not None for limiter, _ in limiters):
         return 0

@@ -1,7 +1,10 @@
 """Keeps the output of a task with steps from one run to the next.
 
 A saved step does not run again, so its values stay. Those of other steps are removed when the next
-run begins. The handler's own values stay too: its lease tells a replay how many of them to skip.
+run begins. The values that the handler emits outside of steps stay too: the lease tells a replay
+how many of them to skip.
+
+Each value has a *source*, which names its step and its run: see `records/sources.py`.
 """
 
 from __future__ import annotations
@@ -96,10 +99,14 @@ def _replace_copies(state: State, task: Task, sources: Sources, outdated: list[S
 
 def replace_children(state: State, task: Task, names: list[str]) -> None:
     """Remove the values that were forwarded under these steps, whose children start anew."""
-    output, wanted = transitions.run_of(state, task).output, dict.fromkeys(names)
+    output = transitions.run_of(state, task).output
     if output is not None and output.sources is not None:
-        recent = [e for at, e in output.sources.by_number.items() if at >= output.sources.settled]
-        outdated = [each for each in recent if each.step in wanted]
+        replaced = dict.fromkeys(names)
+        outdated = [
+            source
+            for number, source in output.sources.by_number.items()
+            if number >= output.sources.settled and source.step in replaced
+        ]
         _replace_copies(state, task, output.sources, outdated)
         state.of(Workflows).replaced.setdefault(task.id, []).extend(outdated)
 
@@ -134,8 +141,8 @@ def _remove(
 ) -> None:
     """Remove the values of *outdated* sources, move later ones up, and begin the epoch *token*."""
     memory, stored, end = sizes.stream_bytes(output), output.stored, output.end
-    cut = min([sources.firsts[number] for number in outdated])
-    begin = max(cut, output.dropped)
+    cut = min([sources.firsts[number] for number in outdated])  # The first outdated value.
+    begin = max(cut, output.dropped)  # The first value from there on that is still kept.
     numbers = sources.of_values[begin - output.dropped :]
     # Adjacent values of one source: (source number, first index in `numbers`, count).
     groups, at = [], 0
@@ -143,16 +150,20 @@ def _remove(
         count = len(list(group))
         groups.append((number, at, count))
         at += count
-    moved = [output.stretch(begin + at, n) for each, at, n in groups if each not in outdated]
+    moved = [
+        output.stretch(begin + at, count) for number, at, count in groups if number not in outdated
+    ]
     moved.reverse()
     # Readers go back to the cut. They must learn if valid values after it are no longer kept.
     firsts = {number: first for number, first in sources.firsts.items() if number not in outdated}
     kept = {number: None for number, _, _ in groups}
-    has_gap = any(first < begin and (first > cut or each in kept) for each, first in firsts.items())
+    earlier = [(number, first) for number, first in firsts.items() if first < begin]
+    has_gap = any(first > cut or number in kept for number, first in earlier)
     output.truncate(begin if has_gap and state.machine_version >= FORWARDING_FROM else cut)
     for number, at, count in groups:
         if number in outdated:
-            sources.emitted -= count if outdated[number].step is None else 0
+            if outdated[number].step is None:
+                sources.emitted -= count
             continue
         if sources.firsts.get(number, 0) > output.end:
             sources.firsts[number] = output.end

@@ -29,7 +29,7 @@ from quorate.cluster.state_machine.tasks import step_limits, step_output
 
 PAGE_BYTES_MAX: Final = 1 << 20  # A larger step gets a page of its own.
 LEASE_STEPS_MAX: Final = 100  # Few, because one command can grant a thousand leases.
-LEASES_STEPS_MAX: Final = 5_000  # For all leases of one answer. The others get empty first pages.
+LEASES_STEPS_MAX: Final = 5_000  # For all leases of one reply. Further ones get empty first pages.
 
 _NO_OUTCOME: Final = StepOutcome()
 _NO_RUN: Final = Run()
@@ -47,7 +47,7 @@ def page_after(state: State, task: Task, after: StepCursor | None, limit: int) -
     if following is None or following.epoch == own.epoch:
         change = _collect(state, own, 0 if after is None else after.change, limit, views)
         following = _new(StepCursor, (own.epoch, change))
-    values = (
+    values = (  # The fields of `StepPage`, in their order.
         task.spec.queue,
         task.status,
         None if run.progress is None else state.read(run.progress),
@@ -100,8 +100,9 @@ def _collect(state: State, own: Steps, change: int, limit: int, views: list[Step
 def _view(state: State, step: Step) -> StepView:
     offset_ms = state.calendar_offset_ms
     outcome = step.outcome or _NO_OUTCOME
-    attempts, until_ms = step.attempts or NO_ATTEMPTS, None
+    attempts = step.attempts or NO_ATTEMPTS
     limits: Limits = ()
+    until_ms = None
     starts_in_ms = None
     if step.kind is StepKind.SLEEP or (step.attempts is not None and step.owner is not None):
         until_ms = due_ms(step.order) + (0 if step.is_dated else offset_ms)
@@ -110,7 +111,7 @@ def _view(state: State, step: Step) -> StepView:
             starts_in_ms = max(0, attempts.turn_ms - state.now.wall_ms)
         elif attempts.waits_for_limit and until_ms is not None:
             limits, until_ms = attempts.limits, attempts.turn_ms + offset_ms
-    values = (
+    values = (  # The fields of `StepView`, in their order.
         step.name,
         step.kind,
         step.status,
@@ -126,7 +127,7 @@ def _view(state: State, step: Step) -> StepView:
         None if step.finished_ms is None else step.finished_ms + offset_ms,
         step.code_version,
         payloads.large_size(outcome.result),
-        # The digest of a trace is for `warn_of_kept_key`. A worker would hold a patch's path to it.
+        # A `begun:` trace has its digest only for `warn_of_kept_key`. A worker must not check it.
         None if step.outcome is None and step.name.startswith(BEGUN_PREFIX) else step.inputs,
         step.compensates,
         attempts.failed,

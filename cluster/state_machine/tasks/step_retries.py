@@ -1,4 +1,15 @@
-"""Decides which steps a task loses when it is retried."""
+"""Decides which steps a task loses when it is retried.
+
+A *plain* retry loses the steps that have not completed. But it keeps the failures up to
+`Steps.horizon`, because the handler has added a step after them, and may have compensated. A retry
+from the step *start* also loses that step and all later ones. `_is_lost` has the exceptions.
+
+A lost step can leave three things behind:
+
+- a count in `Steps.discarded`, which gives its next run a new `step_key`;
+- an entry in `Steps.resumable`, by which `workflows/resuming.py` resumes its child;
+- a *trace*: a completed step with the prefix `begun:`, which shows that the lost step had begun.
+"""
 
 from __future__ import annotations
 
@@ -52,10 +63,11 @@ from quorate.cluster.state_machine.tasks import step_output, steps, transitions,
 from quorate.cluster.state_machine.workflows.records import KeptChildren, Release
 
 _DISCARDED_NAMES_MAX: Final = 2 * STEPS_MAX
-# In a workflow without a patch, `_on_a_path` picks at most this many steps for a `begun:` marker.
-# One marker for each child could exceed `STEPS_MAX`.
+# In a workflow without a patch, `_on_a_path` picks at most this many steps for a trace.
+# One trace for each child could exceed `STEPS_MAX`.
 _TRACES_MAX: Final = 100
-_NAMED_MAX: Final = 10
+_NAMED_MAX: Final = 10  # The most steps that one message names.
+# The prefixes of the steps that Quorate adds for its own bookkeeping.
 _NOTES: Final = (BEGUN_PREFIX, DEPENDENCY_PREFIX, NOTE_PREFIX, PATCH_PREFIX, "skipped:")
 _WORK: Final = (StepKind.FUNCTION, StepKind.TASK)
 
@@ -65,8 +77,9 @@ def discard(state: State, task: Task, own: Steps, start: Step | None) -> dict[st
 
     Returns the dependencies to wait for again: see `dependencies.begin`.
     """
-    if start is not None and own.is_resume and own.keeps_keys:
-        lost, start = _give_up_compensations(state, task, own, start), None
+    if start is not None and own.is_resume and own.keeps_keys:  # See `Retry.goes_forward`.
+        lost = _give_up_compensations(state, task, own, start)
+        start = None
     else:
         lost = lost_steps(own, start, is_resume=own.is_resume)
         if own.is_resume and start is None and state.machine_version >= KEPT_CANCEL_FROM:
@@ -93,9 +106,12 @@ def lost_steps(own: Steps, start: Step | None, *, is_resume: bool = False) -> li
         return own.interrupted_steps()
     horizon = _horizon_of(own, start)
     lost = [step for step in own.by_name.values() if _is_lost(step, horizon, start)]
-    if is_resume:
-        return [e for e in lost if e.fate != WITHDRAWN or (start and e.added >= start.added)]
-    return lost
+    if not is_resume:
+        return lost
+    # Before *start*, a resume keeps the steps of children that somebody else has cancelled.
+    return [
+        step for step in lost if step.fate != WITHDRAWN or (start and step.added >= start.added)
+    ]
 
 
 def withdraws_cancel(own: Steps) -> bool:
@@ -109,23 +125,23 @@ def unfinished_steps(own: Steps, start: Step) -> list[Step]:
     These are the compensations, the failures from *start* on, and what a plain resume loses.
     """
     horizon = _horizon_of(own, start)
-    return [
-        step
-        for step in own.by_name.values()
-        if step.compensates not in (None, CLEANUP)
-        or (step.fate != WITHDRAWN and _is_lost(step, horizon * (step.added < start.added), None))
-    ]
+    lost = []
+    for step in own.by_name.values():
+        kept_until = horizon if step.added < start.added else 0
+        compensates = step.compensates not in (None, CLEANUP)
+        if compensates or (step.fate != WITHDRAWN and _is_lost(step, kept_until, None)):
+            lost.append(step)
+    return lost
 
 
 def discard_unseen(state: State, task: Task, own: Steps) -> None:
     """Discard the ended steps of children that wait to be resumed. No run may see those ends."""
     steps.spend(state, len(own.resumable or ()))
-    found = [(own.by_name.get(name), each) for name, each in (own.resumable or {}).items()]
-    lost = [
-        step
-        for step, each in found
-        if step is not None and step.task_id == each.task_id and step.status is not OPEN
-    ]
+    lost = []
+    for name, child in (own.resumable or {}).items():
+        step = own.by_name.get(name)
+        if step is not None and step.task_id == child.task_id and step.status is not OPEN:
+            lost.append(step)
     if lost:
         _keep_children(state, task, own, lost, None)
         _discard(state, task, own, lost, None)
@@ -180,7 +196,7 @@ def give_up_children(state: State, task: Task, own: Steps, names: list[str]) -> 
 
 
 def note_anew(state: State, task: Task, own: Steps, ids: tuple[str, ...]) -> None:
-    """Add to the descendants that start anew. Each stop of a retry may name others."""
+    """Add *ids* to the descendants that start anew. The earlier ones stay, up to `ANEW_MAX`."""
     before = sizes.names_bytes(own.anew)
     own.anew = tuple(dict.fromkeys([*own.anew, *ids]))[-ANEW_MAX:]
     steps.grow(state, task, own, sizes.names_bytes(own.anew) - before)
@@ -203,7 +219,7 @@ def completed_work(found: Iterable[Step]) -> int:
 
 
 def is_work(step: Step) -> bool:
-    """Whether *step* is a function or a child of the handler, and no note of Quorate's."""
+    """Whether *step* is a function or a child of the handler, not Quorate's own bookkeeping."""
     return step.kind in _WORK and not step.name.startswith(_NOTES)
 
 
@@ -220,13 +236,13 @@ def kept_before_compensation(own: Steps, start: Step) -> tuple[str, list[str]] |
 
 
 def format_names(names: list[str]) -> str:
-    """The first of these names of steps, for a message."""
-    more = f" and {len(names) - _NAMED_MAX:,} more" if names[_NAMED_MAX:] else ""
+    """List the first `_NAMED_MAX` of these step names, for a message."""
+    more = f" and {len(names) - _NAMED_MAX:,} more" if len(names) > _NAMED_MAX else ""
     return ", ".join([repr(name) for name in names[:_NAMED_MAX]]) + more
 
 
 def place_of(own: Steps, start: Step | None) -> int:
-    """Like `Resumable.place`, for *start*."""
+    """How many steps, without signals, were added before *start*: see `Resumable.place`."""
     others = [step for step in own.by_name.values() if step.kind is not StepKind.SIGNAL]
     return len([step for step in others if start is None or step.added < start.added])
 
@@ -243,9 +259,9 @@ def stake_of(child: Task) -> int:
 
 def needs_new_key(task: Task, step: Step, *, keeps_keys: bool) -> bool:
     """Whether a lost step gets another `step_key`. One that may have had its effect does not."""
-    if step.kind is not StepKind.FUNCTION or (
-        keeps_keys and not step.name.startswith(REJECTION_PREFIX)
-    ):
+    if step.kind is not StepKind.FUNCTION:
+        return False
+    if keeps_keys and not step.name.startswith(REJECTION_PREFIX):
         return False
     if task.spec.plain.replay == FIRST_REPLAY:
         return True
@@ -253,7 +269,7 @@ def needs_new_key(task: Task, step: Step, *, keeps_keys: bool) -> bool:
 
 
 def warn_of_kept_key(state: State, task: Task, own: Steps, step: Step) -> None:
-    """Say so if the new *step* has other inputs than the discarded function whose key it has."""
+    """Warn if the new *step* has other inputs than the discarded function whose key it has."""
     trace = own.beginning_of(step.name)
     if trace is None or trace.outcome is not None or None in (trace.inputs, step.inputs):
         return
@@ -267,7 +283,10 @@ def warn_of_kept_key(state: State, task: Task, own: Steps, step: Step) -> None:
 
 
 def _spare_cancel(lost: list[Step]) -> list[Step]:
-    """A resume that repeats a compensation does not go forward, so the request still holds."""
+    """Take the request to cancel out of *lost* if the resume repeats a compensation.
+
+    Such a resume does not go forward, so the request still holds.
+    """
     return [step for step in lost if step.name != CANCEL] if any(map(_undoes, lost)) else lost
 
 
@@ -300,7 +319,7 @@ def _stake_in(child: Task, own: Steps, step: Step) -> int:
 
 
 def _review_children(state: State, task: Task, own: Steps, start: Step | None) -> None:
-    """Of the children that an earlier retry has left waiting, those after *start* begin anew."""
+    """Update the entries of earlier retries in `Steps.resumable`. Drop those after *start*."""
     if not own.resumable:
         return
     last = place_of(own, start)
@@ -308,7 +327,7 @@ def _review_children(state: State, task: Task, own: Steps, start: Step | None) -
     for name, child in list(own.resumable.items()):
         step = own.by_name.get(name)
         if step is not None and step.task_id == child.task_id:
-            set_resumable(state, task, own, name, None)  # Its step decides.
+            set_resumable(state, task, own, name, None)  # Its step has been added again.
         elif start is not None and child.place > last:
             later.append(name)
         else:
@@ -320,7 +339,8 @@ def _keep_children(
     state: State, task: Task, own: Steps, lost: list[Step], start: Step | None
 ) -> None:
     """Note the children of the *lost* steps before *start* that may be resumed."""
-    names, place = {step.name: None for step in lost}, 0
+    names = {step.name: None for step in lost}
+    place = 0  # See `Resumable.place`.
     for step in own.by_name.values():
         if start is not None and step.added >= start.added:
             return
@@ -330,23 +350,20 @@ def _keep_children(
             continue
         elif step.task_id is not None and not step.is_dependency:
             before = (own.resumable or {}).get(step.name)
-            child = Resumable(
-                step.task_id,
-                step.inputs,
-                step.stake,
-                place,
-                None if before is None else before.stop,
-            )
+            stop = None if before is None else before.stop
+            child = Resumable(step.task_id, step.inputs, step.stake, place, stop)
             is_kept = step.stake != NO_STAKE or step.status is OPEN or own.visible is not None
             set_resumable(state, task, own, step.name, child if is_kept else None)
 
 
 def _discard(state: State, task: Task, own: Steps, lost: list[Step], start: Step | None) -> None:
-    # Discarding renumbers a *start* that stays, such as a signal.
+    """Remove the *lost* steps, raise their counts in `Steps.discarded`, and add their traces."""
+    # This comes first, because discarding renumbers a *start* that stays, such as a signal.
     earlier = [step for step in lost if start is None or step.added < start.added]
     if start is not None:
         begun = own.beginning_of(start.name)
-        lost += [begun] if begun is not None and begun not in lost else []
+        if begun is not None and begun not in lost:
+            lost.append(begun)
     is_third = task.spec.plain.replay >= THIRD_REPLAY
     if is_third and start is not None and start.name.startswith(PATCH_PREFIX):
         own.seen = None  # The patch is asked anew. No step may stand before it to retry from.
@@ -361,8 +378,9 @@ def _discard(state: State, task: Task, own: Steps, lost: list[Step], start: Step
         names.append(RETRIES_FROM)  # Also a function that was never saved may have been undone.
     _remember(state, task, own, names)
     on_path = _on_a_path(state, task, own, earlier)
-    for step in [each for each in earlier if each.name in on_path or _undoes(each)]:
-        _keep_beginning(state, task, own, step)
+    for step in earlier:
+        if step.name in on_path or _undoes(step):
+            _keep_beginning(state, task, own, step)
 
 
 def discard_replaced(state: State, task: Task, own: Steps, replaced: list[Step]) -> None:
@@ -393,7 +411,7 @@ def _is_counted(state: State, task: Task, own: Steps, step: Step) -> bool:
 
 
 def _on_a_path(state: State, task: Task, own: Steps, lost: list[Step]) -> dict[str, None]:
-    """The *lost* steps that leave a `begun:` marker, to show which branch of a patch has run.
+    """The *lost* steps that leave a trace, to show which branch of a patch has run.
 
     Code without the call of `context.patched` saves no `patch:` step, but code that still has the
     call may run next.
@@ -425,17 +443,16 @@ def _undoes(step: Step) -> bool:
 
 def _warn_of_undone_steps(state: State, task: Task, own: Steps, start: Step) -> None:
     if found := kept_before_compensation(own, start):
-        names = found[1] if state.machine_version >= FORWARD_RESUME_FROM else found[1][:1]
+        last_kept, undoing = found
+        names = undoing if state.machine_version >= FORWARD_RESUME_FROM else undoing[:1]
         what = f"compensation{'s' * (len(names) > 1)} {format_names(names)}"
         text = (
             f"the retry from {start.name!r} has discarded the {what}, and kept "
-            f"the steps up to {found[0]!r}: if one of these was undone, it does not run again"
+            f"the steps up to {last_kept!r}: if one of these was undone, it does not run again"
         )
         warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
-    later = [step for step in _work_of(own) if step.added >= start.added]
-    if unknown := [
-        step.name for step in later if step.is_uncertain and step.status is not StepStatus.COMPLETED
-    ]:
+    later = [step for step in _work_of(own) if step.added >= start.added and step.is_uncertain]
+    if unknown := [step.name for step in later if step.status is not StepStatus.COMPLETED]:
         text = (
             f"the step {unknown[0]!r} may have had its effect, and the retry from {start.name!r} "
             "runs it again with a new step_key: make sure that the first effect is undone"
@@ -449,7 +466,10 @@ def _work_of(own: Steps) -> list[Step]:
 
 
 def _seen_after(state: State, own: Steps, lost: list[Step], start: Step | None) -> int | None:
-    """How far the handler has come, up to *start*. The *lost* steps will no longer show that."""
+    """The new `Steps.seen`: the last position before *start* to which the handler has reacted.
+
+    The *lost* steps prove how far the handler has come, so this is recorded before they go.
+    """
     seen = own.seen
     last_added = -1
     for each in reversed(lost):
@@ -469,8 +489,12 @@ def _last_shown(own: Steps, lost: list[Step], last_added: int) -> int:
 
     These were still open at the change *last_added*, and at each failure among the *lost* steps.
     """
-    failures = [e for e in lost if e.status is StepStatus.FAILED or e.kind is StepKind.CANCEL]
-    limit = max([last_added, *[e.changed for e in failures]]) if failures else len(own.changes)
+    failures = [
+        step.changed
+        for step in lost
+        if step.status is StepStatus.FAILED or step.kind is StepKind.CANCEL
+    ]
+    limit = max([last_added, *failures]) if failures else len(own.changes)
     earlier = [step for step in own.by_name.values() if step.added < last_added]
     return max([0, *[step.position for step in earlier if step.changed <= limit]])
 
@@ -480,7 +504,7 @@ def _last_position(own: Steps, *, before: int) -> int:
 
 
 def _keep_beginning(state: State, task: Task, own: Steps, lost: Step) -> None:
-    """Keep runs from passing by a step that has not completed, and may have had its effect."""
+    """Add a trace, so that no run skips the *lost* step, which may have had its effect."""
     name = BEGUN_PREFIX + lost.name
     if name not in own.by_name:
         step = Step(name, StepKind.FUNCTION, state.now.wall_ms)
@@ -492,6 +516,7 @@ def _keep_beginning(state: State, task: Task, own: Steps, lost: Step) -> None:
 
 
 def _is_lost(step: Step, horizon: int, start: Step | None) -> bool:
+    """Whether a retry loses *step*. Failures up to the position *horizon* stay."""
     is_success = step.status is StepStatus.COMPLETED and step.kind is not StepKind.CANCEL
     if step.kind is StepKind.SIGNAL or (is_success and step.is_dependency):
         return False

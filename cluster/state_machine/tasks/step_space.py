@@ -1,4 +1,4 @@
-"""How much room the steps of a task take, and how much they get. It changes nothing."""
+"""How much space the steps of a task take, and how much they get. It changes nothing."""
 
 from __future__ import annotations
 
@@ -29,18 +29,15 @@ def used(state: State, own: Steps | None) -> int:
 
 
 def of_body(state: State, content: bytes | None) -> int:
-    """How much of it a command's body will take."""
+    """How much of `STEPS_BYTES_MAX` a result or an exception in a command will take."""
     size = payloads.size_of(content)
     return body_weight(size) if state.machine_version >= STEP_SPACE_FROM else size
 
 
 def of_outcome(state: State, outcome: StepOutcome) -> int:
-    """How much of it another task's outcome will take."""
-    return (
-        outcome_weight(outcome)
-        if state.machine_version >= STEP_SPACE_FROM
-        else outcome_size(outcome)
-    )
+    """How much of `STEPS_BYTES_MAX` a copy of another task's outcome will take."""
+    is_weighted = state.machine_version >= STEP_SPACE_FROM
+    return outcome_weight(outcome) if is_weighted else outcome_size(outcome)
 
 
 def disk_for_copies(state: State) -> int:
@@ -53,7 +50,7 @@ def disk_parts(state: State, task: Task) -> int:
     """How many parts of the disk quota new steps of *task* may fill.
 
     A task that may have to compensate gets all. If its own results fill the disk, it would
-    otherwise wait for room that only its end can free.
+    otherwise wait for space that only its end can free.
     """
     own = steps_of(task)
     may_undo = own is not None and (own.failed > 0 or CANCEL in own.by_name)
@@ -62,5 +59,5 @@ def disk_parts(state: State, task: Task) -> int:
 
 
 def survives_full_cluster(state: State, task: Task) -> bool:
-    """Whether only the step fails if the cluster has no room for a result."""
+    """Whether only the step fails if the cluster has no space for a result."""
     return task.spec.has_steps and state.machine_version >= STEP_SPACE_FROM

@@ -1,6 +1,10 @@
 """Adds, ends and discards steps, and blocks and wakes the tasks that wait for them.
 
 Every kind of step goes through these functions, which keep the indexes and the memory count right.
+To change a step, they subtract it from the counts, change it, and then add it again (`_count`).
+
+A *reader* is a worker or a client that reads `Steps.changes` with a `StepCursor`. A new *epoch*
+invalidates all cursors, so that readers start from the beginning.
 """
 
 from __future__ import annotations
@@ -27,8 +31,8 @@ from quorate.cluster.state_machine.tasks import step_limits, transitions, urgenc
 from quorate.cluster.state_machine.workflows.records import Workflows
 
 STEPS_A_UNIT: Final = 10  # Changing one task takes about as long as changing this many steps.
-SUPERSEDED_MAX: Final = 1_000  # Beyond this, `compact` takes effect.
-_FIRST_LIST: Final[tuple[int, ...]] = (0,)
+SUPERSEDED_MAX: Final = 1_000  # `compact` tolerates this many outdated items in `Steps.changes`.
+_FIRST_LIST: Final[tuple[int, ...]] = (0,)  # All waits share this tuple.
 _COMPLETED: Final = StepStatus.COMPLETED  # Looking up an enum member is slow in Python 3.11.
 
 
@@ -110,7 +114,8 @@ def reopen(state: State, task: Task, step: Step) -> None:
     step.outcome = step.finished_ms = None
     _count(state, task, own, step, 1)
     grow(state, task, own, -sizes.READER_BYTES * len(own.readers))
-    own.epoch, own.readers = max(state.now.index, own.epoch + 1), ()
+    own.epoch = max(state.now.index, own.epoch + 1)
+    own.readers = ()
 
 
 def change(
@@ -121,7 +126,7 @@ def change(
     outcome: StepOutcome | None,
     order: int,
 ) -> None:
-    """Change a function that stays open."""
+    """Change the step of a function that stays open, for example when an attempt has failed."""
     own = of(state, task)
     state.of(Workflows).unwatch(step)
     _count(state, task, own, step, -1)
@@ -132,7 +137,7 @@ def change(
 
 
 def compact(state: State, task: Task) -> None:
-    """Shorten the list of changes between two runs. A function may be tried again without end."""
+    """Shorten `Steps.changes`, which grows with each attempt. Call this only between two runs."""
     own = of(state, task)
     if len(own.changes) > 2 * len(own.by_name) + SUPERSEDED_MAX:
         discard(state, task, [])
@@ -146,27 +151,30 @@ def announce(state: State, task: Task, step: Step) -> None:
     if task.status in FINAL:
         return
     attempts = step.attempts if step.status is OPEN else None
-    state.emit_event(
-        "step", task, None, None if attempts is None else attempts.failed + 1, step.name
-    )
-    own, is_urgent = of(state, task), urgency.is_urgent(step)
+    next_attempt = None if attempts is None else attempts.failed + 1
+    state.emit_event("step", task, None, next_attempt, step.name)
+    own = of(state, task)
+    is_urgent = urgency.is_urgent(step)
     if is_urgent:  # The task may be pending already, because a child has ended.
         urgency.mark(state, task, is_urgent=True)
     if own.wait is not None and own.wait.is_ended_by(step.name):
         urgency.mark(state, task, is_urgent=is_urgent)
         wake(state, task)
-    elif (
-        task.status is RETRYING and own.failed_token == transitions.run_of(state, task).lease_token
-    ):
-        transitions.make_ready(state, task)
+    elif task.status is RETRYING:
+        # If the last run has failed because of a function, any change of a step ends the backoff.
+        last_token = transitions.run_of(state, task).lease_token
+        if own.failed_token == last_token:
+            transitions.make_ready(state, task)
 
 
 def discard(state: State, task: Task, discarded: list[Step]) -> None:
-    """Remove steps. Readers must then start from the beginning."""
+    """Remove the *discarded* steps, and begin a new epoch even if the list is empty."""
     own = of(state, task)
     spend(state, len(own.by_name) + len(own.former_children))
     resumable = own.resumable or {}
-    transitions.release_children(state, task, [e for e in discarded if e.name not in resumable])
+    released = [lost for lost in discarded if lost.name not in resumable]
+    transitions.release_children(state, task, released)
+    # If most steps go, it is quicker to count the rest than to subtract each of them.
     is_most = 2 * len(discarded) > len(own.by_name) and not own.shared
     for step in discarded:
         if step.owner is not None:
@@ -174,23 +182,28 @@ def discard(state: State, task: Task, discarded: list[Step]) -> None:
         if not is_most:
             _count(state, task, own, step, -1)
         del own.by_name[step.name]
-    if is_most:  # Counting the rest is quicker.
+    if is_most:
         _count_anew(state, task, own)
     before = sizes.READER_BYTES * len(own.readers) + sizes.names_bytes(own.former_children)
     ids = [*own.former_children, *children_of(discarded)]
     tasks = task.spec.tables.tasks
-    children = [tasks.get(each) for each in ids]
-    own.former_children = tuple([each.id for each in children if each and each.status not in FINAL])
+    children = [tasks.get(child_id) for child_id in ids]
+    unfinished = [child.id for child in children if child and child.status not in FINAL]
+    own.former_children = tuple(unfinished)
     own.renumber(state.now.index)
     grow(state, task, own, sizes.names_bytes(own.former_children) - before)
 
 
 def block(state: State, task: Task, until: Sequence[Sequence[str]]) -> None:
-    """Let a blocked task wait until all steps of one list have ended. That may be now."""
+    """Let a blocked task wait until all steps of one of the lists in *until* have ended.
+
+    The task is woken at once if that is already so, or if one of the steps needs a worker. A name
+    without a step stands for a signal that has not arrived yet.
+    """
     own = of(state, task)
     stop_waiting(state, task)
-    lists: dict[str, list[int]] = {}
-    missing = [0] * len(until)
+    lists: dict[str, list[int]] = {}  # For each awaited name, the numbers of its lists.
+    missing = [0] * len(until)  # For each list, how many of its steps have not ended.
     ended: list[Step] = []
     memory = 0
     for number, names in enumerate(until):
@@ -242,7 +255,7 @@ def wake(state: State, task: Task) -> None:
 
 
 def count_shared(state: State, task: Task, *, users: int, unfinished: int) -> None:
-    """Tell the shared outcomes of *task* that it has ended, is retried or is removed."""
+    """Add *users* and *unfinished* to the counts of each shared outcome in the steps of *task*."""
     own = of(state, task)
     if own.shared:
         spend(state, len(own.by_name))
@@ -252,7 +265,7 @@ def count_shared(state: State, task: Task, *, users: int, unfinished: int) -> No
 
 
 def spend(state: State, count: int) -> None:
-    """Charge the entry's work budget for *count* steps. A timer takes the last unit itself."""
+    """Charge the log entry's work budget for *count* steps, but leave a last unit for the timer."""
     state.units_left = max(state.units_left - count // STEPS_A_UNIT, min(state.units_left, 1))
 
 
@@ -312,6 +325,7 @@ def _count_anew(state: State, task: Task, own: Steps) -> None:
 
 
 def _share(state: State, step: Step, users: int, unfinished: int) -> None:
+    """Change the counts of the step's `SharedOutcome`, which exists only while it has users."""
     assert step.outcome is not None, "a step can only share an outcome that it has"
     table = state.of(Workflows).shared
     shared = table.get(step.shared)

@@ -300,7 +300,7 @@ def release_children(state: State, task: Task, steps: Iterable[Step]) -> None:
 
 
 def keep_children_until(state: State, task: Task, until_ms: int, *, is_retryable: bool) -> None:
-    """Tell all children of *task* for how long it keeps them now. 0 releases them."""
+    """Tell all children of *task* until when it keeps them now. 0 releases them."""
     own = steps_of(task)
     if own is None or (until_ms and state.machine_version < TREES_FROM):
         return

@@ -17,7 +17,10 @@ from quorate.cluster.state_machine.tasks import transitions
 
 
 def is_urgent(step: Step) -> bool:
-    """Whether *step* is a timer that has ended, a signal, a cancel, or the answer to a cancel."""
+    """Whether *step* is a sleep or backoff that has ended, a signal, or a cancel.
+
+    The end of a child is urgent only if the workflow itself has cancelled the child.
+    """
     if step.status is OPEN:
         return step.attempts is not None and step.needs_worker and not step.attempts.token
     if step.kind is StepKind.TASK:

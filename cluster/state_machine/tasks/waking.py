@@ -54,7 +54,7 @@ def request(state: State, task: Task, signal: str | None = None) -> None:
 def is_unexpected(state: State, task: Task, own: Steps, name: str) -> bool:
     """Whether the next signal of this *name* wakes the task, although it does not wait for that.
 
-    Further signals of the name do not, until the handler has got an outcome that is as new.
+    Further signals of the name do not, until the handler has reacted to a step at least as new.
     """
     if state.machine_version < WAKING_FROM or own.wait is None or not is_wakeable(task):
         return False

@@ -1,4 +1,4 @@
-"""Keeps what may break a workflow's promises, for its user. No rule depends on it."""
+"""Stores the warnings of a workflow, which its user can read. No rule depends on them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from quorate.cluster.state_machine.tasks import steps
 
 
 def keep(state: State, task: Task, texts: tuple[str, ...]) -> None:
-    """Add the warnings that are new, until the task has `WARNINGS_MAX`. They need spare room."""
+    """Add the warnings that are new, up to `WARNINGS_MAX`. None is added if memory is short."""
     if not quota.is_left_for_details(state, sizes.STEPS_BYTES + sizes.names_bytes(texts), 0):
         return
     own = steps.of(state, task)

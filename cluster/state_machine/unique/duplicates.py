@@ -19,20 +19,12 @@ from operator import attrgetter
 from typing import Final
 
 from quorate.cluster.state_machine.model import PROCESSING, TaskStatus
-from quorate.cluster.state_machine.new_task import (
-    NewTask,
-    TaskSpec,
-    Unique,
-    UniqueAmong,
-)
+from quorate.cluster.state_machine.new_task import NewTask, TaskSpec, Unique, UniqueAmong
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tables import by_number
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import (
-    CANCELLED_UNIQUE_FROM,
-    DUPLICATE_SCOPES_FROM,
-)
+from quorate.cluster.state_machine.rule_versions import CANCELLED_UNIQUE_FROM, DUPLICATE_SCOPES_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.unique.records import (
     RecentSubmission,

@@ -30,6 +30,7 @@ from quorate.cluster.state_machine.unique.records import (
 
 
 def _dump_submissions(state: State) -> Contents:
+    """A row has the record's fields. Its key begins with the namespace, which loading drops."""
     recent = state.of(UniqueTasks)
     return batches(((DEFAULT_NAMESPACE, *each.key), *each.plain[1:]) for each in recent)
 

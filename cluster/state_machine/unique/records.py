@@ -60,7 +60,8 @@ class UniqueTasks:
     __slots__ = ("expiring", "recent", "unfinished")
 
     def __init__(self) -> None:
-        # Each innermost dict maps task ids to tasks.
+        # No inner dict is empty. `unfinished` is indexed by key, scope and task id. `recent` is
+        # indexed by key and scope, and has the same records as `expiring`.
         self.unfinished: dict[UniqueKey, dict[str, dict[str, Task]]] = {}
         self.recent: dict[UniqueKey, dict[str | None, RecentSubmission]] = {}
         self.expiring: Ordered[RecentSubmission] = Ordered(_by_end)

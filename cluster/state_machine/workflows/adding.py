@@ -1,7 +1,8 @@
 """Adds the steps that a worker sends: saved functions, sleeps and children.
 
-`add_steps` leaves out the steps that are known already, checks the others against the limits, and
-adds all of them or none. In this file, *news* are those others, and *own* are the task's steps.
+A `NewStep` is what the worker sends, and a `Step` is what the cluster stores. `add_steps` leaves
+out each `NewStep` that changes nothing, checks the others against the limits, and adds all of them
+or none. After a retry, `resuming.py` decides what becomes of the task's earlier children.
 """
 
 from __future__ import annotations
@@ -114,7 +115,8 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
         news, plan = planned
     objection = _objection(state, news)
     siblings = resuming.siblings(state, plan, news) if plan.stops and not objection else {}
-    if plan.stops or objection:  # Nothing else may start, but what has happened is saved.
+    if plan.stops or objection:
+        # Only the siblings may start. Cancellations, results and errors are still saved.
         news = [
             new
             for new in news
@@ -138,7 +140,7 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
 def _plan_children(
     state: State, task: Task, own: Steps, command: AddSteps, news: list[NewStep]
 ) -> tuple[list[NewStep], resuming.Plan] | Refused:
-    """After a retry: the steps to add now, and what becomes of the children that they had."""
+    """Return the steps to add now, and the plan for the children that they had before a retry."""
     is_too_late = _has_missed_cancellation(own, command)
     wanted = [new for new in news if new.compensates or not is_too_late]
     plan = resuming.plan(state, task, own, wanted, command.tasks)
@@ -154,7 +156,7 @@ def _plan_children(
 def _save(
     state: State, task: Task, command: AddSteps, news: list[NewStep], resumed: dict[str, Task]
 ) -> Accepted | Refused | None:
-    """Add *news*. Returns the command's reply if they are refused, or fail the task."""
+    """Add *news* and return None. If they are refused or make the task fail, return the reply."""
     given = [command.tasks[new.task] for new in news if new.task is not None]
     added = [new for new in given if new.spec.type not in state.of(Maintenance).refused_types]
     if refused := _refusal(state, task, command, news, added):
@@ -196,7 +198,7 @@ def _changes(state: State, step: Step, new: NewStep, token: int) -> bool:
 
 
 def _objection(state: State, news: list[NewStep]) -> str | None:
-    """The task's error, if a function that begins cannot have its limits."""
+    """The error with which the task fails, if a function begins with a limit that it cannot use."""
     for new in news:
         limits = () if new.attempt is None or new.error is not None else new.attempt.limits
         if limits and (objection := step_limits.objection(state, new.name, limits)):
@@ -218,11 +220,12 @@ def _size(state: State, new: NewStep) -> int:
 def _refusal(
     state: State, task: Task, command: AddSteps, news: list[NewStep], given: list[NewTask]
 ) -> Refused | None:
-    """Check the steps' uploads, sizes and children, and that memory and disk have room."""
-    need, stored, version = 0, 0, state.machine_version
+    """Check the steps' uploads, sizes and children, and the memory and disk quotas."""
+    version = state.machine_version
+    need = stored = 0  # The bytes in memory, and those on disk.
     taken: dict[str, None] = {}
     for new in news:
-        if new.uploaded_by is not None:  # Its size counts already.
+        if new.uploaded_by is not None:  # The upload already counts towards the quotas.
             upload = _upload_of(state, new)
             if upload is None or upload.result_of not in (None, task.id) or upload.id in taken:
                 return uploads.unknown(payloads.read_ticket(new.result or b"")[0])
@@ -247,7 +250,7 @@ def _refusal(
 
 
 def _excess(state: State, own: Steps | None, news: list[NewStep], ancestors: int) -> str | None:
-    """The task's error, if *news* exceed a limit."""
+    """The error with which the task fails, if *news* exceed a limit of its steps."""
     known = {} if own is None else own.by_name
     count = len(known) + len([new for new in news if new.name not in known])
     if count > STEPS_MAX:
@@ -279,14 +282,15 @@ def _add(
         runs.reset_attempts(state, run)
     leases.restart_timeout(state, task, run, command.untimed_ms)
     is_too_late = _has_missed_cancellation(own, command)
-    if not (command.continues or all(new.cancel or new.name in own.by_name for new in news)):
+    known = own.by_name
+    if not (command.continues or all(new.cancel or new.name in known for new in news)):
         _keep_failures(own, command, is_too_late=is_too_late)
     adjacent_children: list[tuple[Step, NewTask]] = []  # They are added together.
     for new in news:
         if adjacent_children and new.task is None:
             children.add(state, ancestors, adjacent_children, resumed)
             adjacent_children = []
-        step = own.by_name.get(new.name) or _step(state, new)
+        step = known.get(new.name) or _step(state, new)
         step.code_version = run.code_version
         step.is_uncertain |= new.is_uncertain and task.spec.plain.replay >= THIRD_REPLAY
         is_unwanted = is_too_late and not new.compensates and step.kind is not StepKind.FUNCTION
@@ -303,7 +307,8 @@ def _add(
             _fail_attempt(state, task, step, new.attempt, new.error)
         else:
             _begin_attempt(state, task, step, new.attempt, command.lease_token)
-            # Without a first event, nothing would show that other rules apply from now on.
+            # A start gets an event only if it must wait, or has made the task a workflow. Nothing
+            # else would show that the rules for workflows apply from now on.
             if was_workflow and not step.order:
                 continue
         steps.announce(state, task, step)
@@ -330,13 +335,14 @@ def _end_function(state: State, task: Task, step: Step, new: NewStep, content_ty
     else:
         exception = None if new.exception is None else state.store(new.exception)
         status, outcome = StepStatus.FAILED, StepOutcome(None, None, new.error, exception)
-    if step.added:
+    if step.added:  # It is stored already, as an open step.
         steps.end(state, task, step, status, outcome)
     else:
         steps.add_ended(state, task, step, status, outcome)
 
 
 def _begin_attempt(state: State, task: Task, step: Step, new: NewAttempt, token: int) -> None:
+    """Store that the lease *token* begins an attempt, or that the attempt waits for its limits."""
     before = step.attempts or NO_ATTEMPTS
     has_counted, turn_ms = False, 0
     values = new.max_attempts, new.backoff, before.failed, token, before.ended_ms, has_counted
@@ -355,8 +361,8 @@ def _begin_attempt(state: State, task: Task, step: Step, new: NewAttempt, token:
         step.is_uncertain |= marks_uncertain and has_unended_attempt
         steps.change(state, task, step, attempts, step.outcome, order)
         return
-    # The functions that a run begins first are those that the last run has not saved. A
-    # compensation is none of them, because its beginning is always saved. Nor is one with limits.
+    # If the last run was cut off, the functions that this run begins first may have run unsaved.
+    # A compensation or a function with limits cannot have, because its start is always saved.
     has_run = steps.of(state, task).was_cut_off and not (step.compensates or new.limits)
     if has_run and step_attempts.attempts_max(task, attempts) > 1:
         attempts = attempts._replace(failed=1)
@@ -380,7 +386,10 @@ def _has_missed_cancellation(own: Steps, command: AddSteps) -> bool:
     if own.cancel_token != command.lease_token:
         return False
     cursor = command.cursor
-    return cursor is None or cursor[0] != own.epoch or cursor[1] < own.by_name[CANCEL].changed
+    if cursor is None:
+        return True
+    epoch, change = cursor
+    return epoch != own.epoch or change < own.by_name[CANCEL].changed
 
 
 def _step(state: State, new: NewStep) -> Step:
@@ -398,13 +407,14 @@ def _step(state: State, new: NewStep) -> Step:
 
 def _cancel(state: State, task: Task, names: list[str]) -> int:
     """Cancel those of the named steps that are open, and their children. Return how many."""
-    # A name is missing if the request has named it before, in an entry that was left out.
+    # A step is unknown if the request has listed its name twice, and the first item was left out.
     known = steps.of(state, task).by_name
     named = [known[name] for name in dict.fromkeys(names) if name in known]
     cancelled = [step for step in named if step.status is OPEN]
     awaits_children = task.spec.plain.replay >= THIRD_REPLAY
     for step in cancelled:
-        if not (awaits_children and step.task_id is not None and not step.is_dependency):
+        stays_open = awaits_children and step.task_id is not None and not step.is_dependency
+        if not stays_open:  # Otherwise the step ends when its child does.
             steps.end(state, task, step, StepStatus.CANCELLED)
             steps.announce(state, task, step)
     cancellation.abandon(state, task, cancelled)

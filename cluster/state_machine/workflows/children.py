@@ -1,4 +1,7 @@
-"""Creates the child tasks of steps."""
+"""Creates the child tasks of steps, or resumes the children from before a retry.
+
+If a child cannot be created, for example because it could never start, its step ends with an error.
+"""
 
 from __future__ import annotations
 
@@ -50,9 +53,8 @@ def check(state: State, given: list[NewTask], visible: Patterns) -> Refused | No
         if new.id in ids or lookups.known_task(state, new.id) is not None:
             return Refused(Refusal.ID_CONFLICT, f"the id {new.id} is in use: use another id")
         ids[new.id] = None
-    return uploads.check(state, given) or dependencies.check(
-        state, given, [True] * len(given), visible
-    )
+    are_new = [True] * len(given)
+    return uploads.check(state, given) or dependencies.check(state, given, are_new, visible)
 
 
 def with_proposed_ids(
@@ -64,7 +66,7 @@ def with_proposed_ids(
         NotLookedUp: the archive may have some of the ids.
     """
     lookups.require(state, filter(None, proposed))
-    taken = dict.fromkeys(["", *[new.id for new in given]])
+    taken = dict.fromkeys(["", *[new.id for new in given]])  # "" proposes no id.
     named = []
     for new, task_id in zip(given, proposed, strict=True):
         is_free = task_id not in taken and lookups.known_task(state, task_id) is None
@@ -79,7 +81,7 @@ def add(
     wanted: list[tuple[Step, NewTask]],
     resumed: dict[str, Task],
 ) -> None:
-    """Add each step with its child to the first of *ancestors*. No limit of a queue applies.
+    """Add each step with its child to the parent, `ancestors[0]`. No limit of a queue applies.
 
     The steps in *resumed* get those earlier children instead of new ones.
     """
@@ -133,7 +135,10 @@ def _resume(state: State, child: Task, options: Steps) -> None:
 
 
 def _end_erased(state: State, parent: Task, step: Step) -> bool:
-    """Add *step* as ended if its earlier child was erased. Return whether it was."""
+    """If the earlier child of *step* was erased, add the step as cancelled and return True.
+
+    If only a descendant of that child was erased, the step just inherits that stake.
+    """
     own = steps.of(state, parent)
     earlier = (own.resumable or {}).get(step.name)
     if earlier is None or earlier.stake < ERASURE_AT_STAKE:
@@ -141,7 +146,8 @@ def _end_erased(state: State, parent: Task, step: Step) -> bool:
     step.stake = earlier.stake
     if earlier.stake != ERASED:
         return False
-    step.task_id, outcome = earlier.task_id, erased_children.outcome_of(earlier.task_id)
+    step.task_id = earlier.task_id
+    outcome = erased_children.outcome_of(earlier.task_id)
     step_retries.set_resumable(state, parent, own, step.name, None)
     steps.add_ended(state, parent, step, StepStatus.CANCELLED, outcome)
     steps.announce(state, parent, step)
@@ -159,7 +165,10 @@ def _fail_refused(state: State, parent: Task, step: Step, new: NewTask) -> bool:
 
 
 def _erasure(state: State, ancestors: list[Task], step: Step, new: NewTask) -> str | None:
-    """A parent that is being erased itself gets its child, because a failure would compensate."""
+    """The error of a child whose tenant is being erased. The erasure is noted in the ancestors.
+
+    A parent of the same tenant still gets its child, because a failure would make it compensate.
+    """
     is_erased = bool(state.of(Maintenance).erasing) and origins.is_being_erased(state, new)
     if is_erased and tenant_of(new) != tenant_of(ancestors[0]):
         if state.machine_version >= CHILD_RETRIES_FROM:
@@ -180,7 +189,7 @@ def _too_many_copies(state: State, parent: Task, new: NewTask) -> str | None:
 def _inheriting(parent: Task, wanted: list[tuple[Step, NewTask]]) -> tuple[NewTask, ...]:
     """The children, with what they inherit and the names of their parent and their steps."""
     traceparent = (parent.extras or NO_EXTRAS).traceparent
-    given = spec = None
+    given = spec = None  # Adjacent children with the same spec share the derived one too.
     news = []
     for step, new in wanted:
         if spec is None or new.spec is not given:
@@ -203,10 +212,8 @@ def _deadlock(state: State, ancestors: list[Task], new: NewTask) -> str | None:
     """The error of a child that would wait for a task that waits for the child."""
     extras = new.extras or NO_EXTRAS
     for each in ancestors:
-        if extras.key is not None and (key_of(each), each.spec.queue) == (
-            extras.key,
-            new.spec.queue,
-        ):
+        is_same_queue = each.spec.queue == new.spec.queue
+        if extras.key is not None and key_of(each) == extras.key and is_same_queue:
             return _key_error(each.id, extras.key)
         if each.id in extras.depends_on:
             return f"the child could never start: it depends on its ancestor {each.id}"

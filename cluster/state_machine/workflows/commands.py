@@ -21,10 +21,10 @@ class NewAttempt(NamedTuple):
     """An attempt of a function whose step stays open. It begins now, or has failed."""
 
     number: int = 1
-    max_attempts: int = 0  # This and the next: if not set, the task's.
-    backoff: Backoff | None = None
-    retry_after_ms: int | None = None  # This and the next: as in `Fail`.
-    counts: bool = True
+    max_attempts: int = 0  # 0 means the task's `max_attempts`.
+    backoff: Backoff | None = None  # None means the task's backoff.
+    retry_after_ms: int | None = None  # As in `Fail`.
+    counts: bool = True  # As in `Fail`.
     limits: tuple[tuple[str, int], ...] = ()  # Since version 6.
 
 
@@ -42,7 +42,7 @@ class NewStep(NamedTuple):
     # The fields of state machine version 5. See `Step`.
     inputs: str | None = None
     compensates: str | None = None
-    attempt: NewAttempt | None = None  # With `error`, it has failed.
+    attempt: NewAttempt | None = None  # The attempt begins, or has failed if `error` is set.
     is_uncertain: bool = False  # With `error`, since version 6.
     uploaded_by: str | None = None  # Since version 6. As in `Complete`, `result` is then a ticket.
 
@@ -63,7 +63,8 @@ class NewStep(NamedTuple):
         values = without_defaults(self, _BLANK, keep=NEW_STEP_FIELDS_V4)
         if self.attempt is None or self.attempt.limits:
             return values
-        return (*values[:_ATTEMPT], self.attempt[:-1], *values[_ATTEMPT + 1 :])
+        without_limits = self.attempt[:-1]
+        return (*values[:_ATTEMPT], without_limits, *values[_ATTEMPT + 1 :])
 
 
 NEW_STEP_FIELDS_V4 = NewStep._fields.index("inputs")
@@ -91,10 +92,10 @@ class AddSteps(Command[Accepted | Refused]):
     continues: bool = False
     visible: tuple[str, ...] | None = None  # As in `Submit`.
     namespace: str = DEFAULT_NAMESPACE
-    # The version by which the run replays. The task keeps that of its first step or suspension.
+    # The worker's version of the replay rules. The task keeps that of its first step or suspension.
     replay: int = field(default=FIRST_REPLAY, metadata={"since": 5})
     warnings: tuple[str, ...] = field(default=(), metadata={"since": 5})
-    # How long the task's timeout does not count, because a function has one of its own.
+    # The task's timeout is suspended for this long, because a function has a timeout of its own.
     untimed_ms: int = field(default=0, metadata={"since": 5})
     # Whether further children follow. Those that would stop a retry are then left out, and the
     # worker sends them again at the end.

@@ -30,7 +30,7 @@ from quorate.cluster.state_machine.workflows.records import Deletions, Workflows
 
 
 def task_ended(state: State, task: Task) -> None:
-    """Close the task's own steps, and tell its parent, its dependants and its notification."""
+    """Close the task's steps, tell its parent and its dependants, and submit its notification."""
     spec, workflows = task.spec, state.of(Workflows)
     if task.run is not None and task.run.steps is not None:
         steps.stop_waiting(state, task)
@@ -57,6 +57,7 @@ def steps_removed(state: State, task: Task) -> None:
 
 
 def _tell_parent(state: State, child: Task) -> None:
+    """End the parent's step for *child* if it is open, and set for how long the child is kept."""
     parent = family.parent_of(state, child)
     step = None if parent is None else family.step_of(parent, child)
     was_open = step is not None and step.status is OPEN
@@ -82,7 +83,7 @@ def next_follow_up_ms(state: State) -> int | None:
 
 def follow_up(state: State) -> bool:
     """Revive or cancel one child, or end one step of a dependant. Return False if there is none."""
-    if state.of(Workflows).revivals:  # A cancellation would pass over a dormant child.
+    if state.of(Workflows).revivals:  # These come first: a cancellation skips dormant children.
         revivals.revive_next(state)
     elif state.of(Workflows).cancellations:
         _cancel_child(state)
@@ -95,6 +96,7 @@ def follow_up(state: State) -> bool:
 
 
 def _cancel_child(state: State) -> None:
+    """Cancel one child of the oldest `Cancellation`."""
     first = state.of(Workflows).cancellations[0]
     child = state.task(first.children.pop())
     if not first.children:
@@ -112,6 +114,7 @@ def _cancel_child(state: State) -> None:
 
 
 def _tell_dependant(state: State) -> None:
+    """End one step that waits for the oldest `Ending`. If there is none, drop the `Ending`."""
     ending = state.of(Workflows).endings[0]
     waiting = state.of(Workflows).dependants.get(ending.task_id)
     step = None if waiting is None else waiting.first

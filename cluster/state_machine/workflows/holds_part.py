@@ -51,7 +51,7 @@ def _load_members(loading: Loading, *rows: Row) -> None:
 
 
 def _check(state: State) -> Iterator[str]:
-    """Only active work is a member, and exactly the holds of ended tasks keep their keys."""
+    """Only unfinished tasks and overruns are members, and only ended tasks' holds lock keys."""
     by_member, by_number = state.of(Holds).by_member, state.of(Holds).by_number
     active = [task.number for task in state.all_tasks() if not task.status.is_final]
     active += [-token for token in state.flow.overruns.by_token]

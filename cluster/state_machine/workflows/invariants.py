@@ -34,6 +34,7 @@ def check(state: State) -> Iterator[str]:
 
 
 def _counts(task: Task, own: Steps) -> Iterator[str]:
+    """The counters and the list of changes match the steps."""
     expected = Steps(0)
     changes = dict.fromkeys(range(1, len(own.changes) + 1), SUPERSEDED)
     for step in own.by_name.values():
@@ -65,7 +66,8 @@ def _open_steps(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]
     indexes = (workflows.sleeps, workflows.dated, *workflows.dependants.values())
     indexed = {step: step.owner for index in indexes for step in index}
     ending = {each.task_id: each.order_max for each in workflows.endings}
-    expected, revivals = {}, dict.fromkeys(workflows.revivals)
+    revivals = dict.fromkeys(workflows.revivals)
+    expected = {}
     for task, own in owners:
         for step in own.open_steps():
             if (step.task_id is None and not step.needs_worker) or step.is_dependency:
@@ -83,6 +85,7 @@ def _open_steps(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]
 
 
 def _shared(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]:
+    """Each shared outcome counts the steps that use it, and those of unfinished tasks."""
     expected: dict[int, tuple[int, int]] = {}
     for task, own in owners:
         for step in (step for step in own.by_name.values() if step.shared):

@@ -1,7 +1,7 @@
 """Keeps a child for as long as its parent keeps its step, or may resume it.
 
-That holds for a child without a retention of its own or of its type. Any other is kept only if it
-has not completed, and only while its parent has not completed either, because a retry needs it.
+That holds if neither the child nor its type sets a retention. If one does, the parent keeps the
+child only while neither of them has completed, because a retry then needs the child.
 Before version 6, only a failed child is kept, while its parent is unfinished or a dead letter.
 
 This extends only the child's retention. It is archived, evicted and deleted like other tasks.
@@ -55,7 +55,7 @@ from quorate.cluster.state_machine.tasks import child_retries, family, restoring
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 from quorate.cluster.state_machine.workflows.records import KeptChildren, Release
 
-# For one command.
+# The most children that one `ReleaseChildren` handles, and the size of their rows.
 CHILDREN_MAX: Final = 64
 BYTES_MAX: Final = 400_000
 
@@ -66,7 +66,7 @@ _USUAL_RETENTION_MS: Final = Policy().retention_ms
 def keep(state: State, parent: Task | None, child: Task) -> None:
     """Set for how long a child is kept, if it has just ended.
 
-    The parent of one that ran alone may be archived. The time that it has told then stays.
+    If the child ran alone, its parent may be archived. The child then keeps its earlier time.
     """
     if child.status.is_final and not (parent is None and child_retries.is_alone(child)):
         _set(state, child, 0 if parent is None else _time_by_parent(state, parent, child))
@@ -87,8 +87,9 @@ def parent_ended(state: State, task: Task) -> None:
 
 
 def _time_by_parent(state: State, parent: Task, child: Task) -> int:
+    """The wall time until which *parent* keeps *child*: `NEVER` for no end, 0 if it does not."""
     own = steps_of(parent)
-    table = {} if own is None else own.resumable or {}
+    table = {} if own is None else (own.resumable or {})
     earlier = table.get((child.extras or NO_EXTRAS).step or "")
     if family.step_of(parent, child) is None and (earlier is None or earlier.task_id != child.id):
         return 0
@@ -97,6 +98,7 @@ def _time_by_parent(state: State, parent: Task, child: Task) -> int:
 
 
 def _time(state: State, child: Task, until_ms: int, *, is_retryable: bool) -> int:
+    """*until_ms*, or 0 if the child has a retention of its own and no retry needs it."""
     is_needed = is_retryable and child.status is not COMPLETED
     return until_ms if is_needed or not _has_own_retention(state, child.spec.plain) else 0
 
@@ -110,7 +112,8 @@ def _has_own_retention(state: State, spec: TaskSpec) -> bool:
 
 def _set(state: State, child: Task, until_ms: int) -> None:
     run = transitions.run_of(state, child)
-    run.is_kept, run.kept_until_ms = until_ms == NEVER, 0 if until_ms == NEVER else until_ms
+    run.is_kept = until_ms == NEVER
+    run.kept_until_ms = 0 if run.is_kept else until_ms
     transitions.set_timer(state, child)
 
 
@@ -136,7 +139,7 @@ class ReleaseChildren(Command[Noted]):
     describe=all_fields,
 )
 def release_children(state: State, _command: ReleaseChildren) -> Noted:
-    """Stop at the first child that must still be looked up."""
+    """Release the next children, up to the first one that must still be looked up."""
     if state.of(Maintenance).mode is not None:  # The leader proposed it before the mode began.
         return Noted(is_news=False)
     count = 0
@@ -154,7 +157,7 @@ class PlanReleases(Query[Command[Noted] | None]):
 
 @answers(PlanReleases, scope=all_queues, hides=Hides.NOTHING)
 def plan_releases(state: State, _query: PlanReleases) -> Command[Noted] | None:
-    """Read the children."""
+    """Read the rows of the next children from the archive."""
     found, size = [], 0
     for release in islice(state.of(KeptChildren).released, CHILDREN_MAX):
         found.append(lookups.read(state, release.child))
@@ -165,9 +168,8 @@ def plan_releases(state: State, _query: PlanReleases) -> Command[Noted] | None:
 
 
 def _next_ms(state: State) -> int | None:
-    return (
-        state.now.cluster_ms if state.of(KeptChildren).released and not needs_rows(state) else None
-    )
+    is_due = state.of(KeptChildren).released and not needs_rows(state)
+    return state.now.cluster_ms if is_due else None
 
 
 def _release_next(state: State) -> bool:
@@ -202,7 +204,8 @@ def _release(state: State, child: Task, release: Release) -> None:
 
 
 def _dump(state: State) -> Contents:
-    rows = (each if each.until_ms else each[:2] for each in state.of(KeptChildren).released)
+    released = state.of(KeptChildren).released
+    rows = (each if each.until_ms else (each.child, each.parent) for each in released)
     return batches((DEFAULT_NAMESPACE, *row) for row in rows)
 
 

@@ -35,11 +35,8 @@ _DAY_MS: Final = 86_400_000
 def submit(state: State, task: Task, notify: Notify) -> None:
     """Submit the notification for a task that has just ended. Only an operator can refuse it."""
     is_erased = origins.is_being_erased(state, task)
-    if (
-        refused := origins.BEING_ERASED
-        if is_erased
-        else state.of(Maintenance).refuse_type(notify.type)
-    ):
+    refused = origins.BEING_ERASED if is_erased else state.of(Maintenance).refuse_type(notify.type)
+    if refused:
         state.emit_event("notification_refused", task, error=refused.detail)
         return
     run, extras = transitions.run_of(state, task), task.extras or NO_EXTRAS
@@ -69,7 +66,7 @@ def submit(state: State, task: Task, notify: Notify) -> None:
     (new,) = state.of(OptionsByType).apply((new,))
     notification = adding.add_with_payload(state, new, payload)
     notification_room.note_submitted(state, notification)
-    steps.spend(state, 3 * steps.STEPS_A_UNIT)
+    steps.spend(state, 3 * steps.STEPS_A_UNIT)  # Three units of the entry's work budget.
 
 
 def _payload(state: State, members: dict[str, Any], run: Run) -> tuple[Payload, str]:
@@ -87,7 +84,9 @@ def _payload(state: State, members: dict[str, Any], run: Run) -> tuple[Payload, 
 def _timestamp(unix_ms: int) -> str:
     """The time in RFC 3339, like all times of the API. The state machine has no `datetime`."""
     days, ms = divmod(unix_ms, _DAY_MS)
-    # Years that begin in March end with their leap day, and repeat every 400 years.
+    # Count from March 1 of the year 0, so that each year ends with its leap day. That date is
+    # 719,468 days before 1970. 400 years have 146,097 days, and 4 years have 1,461. From March on,
+    # 5 months have 153.
     centuries, rest = divmod(4 * (days + 719_468) + 3, 146_097)
     years, rest = divmod(rest | 3, 1_461)
     months, rest = divmod(5 * (rest // 4) + 2, 153)

@@ -1,4 +1,4 @@
-"""The children of deleted tasks as a part of the state, and how archived ones are found.
+"""Orphans, the children of deleted tasks, as a part of the state, and the search for archived ones.
 
 No entry may read the archive. So the leader searches it, and proposes the next children with their
 rows. The state machine checks each of them again. `operations/deleting.py` has the rules.
@@ -38,15 +38,15 @@ from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.workflows.records import Deletion, Deletions, Orphans
 
-_PARENT_WORK: Final = 50  # Of beginning a search: see `Look.examined`.
+_PARENT_WORK: Final = 50  # The cost of beginning a search, in examined tasks.
 
 
 @dataclass(frozen=True, slots=True)
 class DeleteOrphans(Command[Noted]):
-    """Move the first `Orphans` on, and delete these children of theirs."""
+    """Delete the children *tasks*, and advance the first `Orphans` records past them."""
 
     op: ClassVar[str] = "delete_orphans"
-    searched: tuple[tuple[str, int, int], ...]  # The parent of each, and its old and new `after`.
+    searched: tuple[tuple[str, int, int], ...]  # Each record's parent, and old and new `after`.
     tasks: tuple[str, ...]
 
 
@@ -58,25 +58,29 @@ def _described(command: DeleteOrphans) -> dict[str, Any]:
     DeleteOrphans, code=77, since=TREES_FROM, traffic=UPKEEP, scope=all_queues, describe=_described
 )
 def delete_orphans(state: State, command: DeleteOrphans) -> Noted:
-    """Change nothing if the list has changed since the search."""
+    """Delete the children, unless `Deletions.orphans` has changed since the leader's search."""
     pending = state.of(Deletions).orphans
     searched = [*zip(pending, command.searched, strict=False)]
-    if [(each.parent, each.after) for each, _ in searched] != [at[:2] for at in command.searched]:
+    expected = [(parent, old_after) for parent, old_after, _ in command.searched]
+    if [(orphans.parent, orphans.after) for orphans, _ in searched] != expected:
         return Noted(is_news=False)
-    # One may have been archived since the search. The leader then searches again.
+    # A child may have been archived since the search. The leader then searches again.
     lookups.require(state, command.tasks)
     by_parent: dict[str | None, list[Orphans]] = {}
-    for orphans, (_, _, after) in searched:
+    unfinished = []
+    for orphans, (_, _, new_after) in searched:
         pending.popleft()
-        by_parent.setdefault(orphans.parent, []).append(
-            orphans._replace(until=min(after, orphans.until))
-        )
-    pending.extendleft([each._replace(after=at[2]) for each, at in searched if at[2] < each.until])
+        covered = orphans._replace(until=min(new_after, orphans.until))
+        by_parent.setdefault(orphans.parent, []).append(covered)
+        if new_after < orphans.until:
+            unfinished.append(orphans._replace(after=new_after))
+    pending.extendleft(unfinished)
     for task_id in command.tasks:
         if child := lookups.known_task(state, task_id):
-            parts = by_parent.get((child.extras or NO_EXTRAS).parent, [])
-            for orphans in [each for each in parts if each.after < child.number <= each.until][:1]:
-                deleting.delete_child(state, child, orphans.deletion)
+            for covered in by_parent.get((child.extras or NO_EXTRAS).parent, []):
+                if covered.after < child.number <= covered.until:
+                    deleting.delete_child(state, child, covered.deletion)
+                    break
     return Noted(is_news=True)
 
 
@@ -122,9 +126,8 @@ def _next_ms(state: State) -> int | None:
 
 
 def _dump_orphans(state: State) -> Contents:
-    return batches(
-        ((DEFAULT_NAMESPACE, *each) for each in state.of(Deletions).orphans), packed_size
-    )
+    rows = ((DEFAULT_NAMESPACE, *orphans) for orphans in state.of(Deletions).orphans)
+    return batches(rows, packed_size)
 
 
 def _load_orphans(loading: Loading, *rows: Row) -> None:
@@ -142,14 +145,13 @@ def _load_doomed(loading: Loading, *rows: Row) -> None:
 
 
 def _check(state: State) -> Iterator[str]:
-    """Only unfinished children are doomed, and the listing has the children of each parent."""
+    """Only unfinished children have deferred deletions, and the listing knows all children."""
     tasks = state.tables.listing
     unfinished = [each.number for each in tasks if each.spec.is_child and not each.status.is_final]
     if state.of(Deletions).doomed.keys() - unfinished:
         yield "a task is doomed, but it is no unfinished child"
-    tables = state.tables
     expected: dict[str, list[object]] = {}
-    for task in tables.listing:
+    for task in tasks:
         if task.spec.is_child:
             expected.setdefault((task.extras or NO_EXTRAS).parent or "", []).append(task)
     failed = {each.number: each for each in tasks if each.spec.is_child and each.status is FAILED}

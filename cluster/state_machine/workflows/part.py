@@ -33,7 +33,8 @@ from quorate.cluster.state_machine.tasks import steps, transitions
 from quorate.cluster.state_machine.workflows import endings, invariants
 from quorate.cluster.state_machine.workflows.records import Cancellation, Ending, Workflows
 
-_FREED_A_STEP: Final = 1_000
+_FREED_A_STEP: Final = 1_000  # `_free` pauses after this much work. A task or a step counts as 1.
+_RECORD_WORK: Final = 5  # The work of freeing a `Steps` record itself.
 
 
 def _dump_counter(state: State) -> Contents:
@@ -68,6 +69,7 @@ def _dump_steps(_state: State, tables: Tables) -> Contents:
 
 
 def _rows(tables: Tables) -> Iterator[tuple[Row, int]]:
+    """Yield each row with its size."""
     for task, own in _with_steps(tables):
         yield (None, task.id, *step_rows.head_of(own)), sizes.tables_bytes(own)
         for step in own.by_name.values():
@@ -88,8 +90,10 @@ def _load_steps(loading: Loading, *rows: Row) -> None:
         if row[0] is not None:
             _load_step(loading, current.task, current.steps, row)
             continue
-        task = current.task = loading.state.tables.tasks[row[1]]
-        current.steps = transitions.run_of(loading.state, task).steps = step_rows.of_head(row[2:])
+        task_id, head = row[1], row[2:]
+        current.task = loading.state.tables.tasks[task_id]
+        current.steps = step_rows.of_head(head)
+        transitions.run_of(loading.state, current.task).steps = current.steps
 
 
 def _load_step(loading: Loading, task: Task, own: Steps, row: Row) -> None:
@@ -117,10 +121,10 @@ def _load_endings(loading: Loading, *rows: Row) -> None:
 
 
 def _dump_cancellations(state: State) -> Contents:
-    for some in batches(
-        state.of(Workflows).cancellations, lambda each: sum(map(len, each.children))
-    ):
-        yield [(DEFAULT_NAMESPACE, *(each[:3] if each.queues is None else each)) for each in some]
+    """The last field, `queues`, is left out of a row if it is None."""
+    cancellations = state.of(Workflows).cancellations
+    for some in batches(cancellations, lambda row: sum(map(len, row.children))):
+        yield [(DEFAULT_NAMESPACE, *(row[:-1] if row.queues is None else row)) for row in some]
 
 
 def _load_cancellations(loading: Loading, *rows: Row) -> None:
@@ -138,12 +142,12 @@ def _load_revivals(loading: Loading, *rows: Row) -> None:
 
 
 def _free(state: State) -> Iterator[None]:
-    """Drop the steps, some of which refer to their task."""
+    """Drop all steps gradually. Those in an index form a reference cycle with their task."""
     work = 0
     for task in state.tables.listing:
         work += 1
         if task.run is not None and task.run.steps is not None:
-            work += 5 + len(task.run.steps.by_name)
+            work += _RECORD_WORK + len(task.run.steps.by_name)
             for step in task.run.steps.open_steps():
                 state.of(Workflows).unwatch(step)
             task.run.steps = None

@@ -72,9 +72,8 @@ def get_later_signals(state: State, query: GetLaterSignals) -> LaterSignals | No
     start = None if own is None else own.named(query.from_step)
     if own is None or start is None:
         return LaterSignals(task.spec.queue, refused=retries.unknown_step(task, query.from_step))
-    return LaterSignals(
-        task.spec.queue, tuple(each.name for each in later_signals.since(own, start))
-    )
+    signals = later_signals.since(own, start)
+    return LaterSignals(task.spec.queue, tuple(signal.name for signal in signals))
 
 
 class StepNames(NamedTuple):
@@ -84,14 +83,14 @@ class StepNames(NamedTuple):
     names: tuple[str, ...]
 
 
-NEW_KEYS_MAX: Final = 100  # The names in an answer, and the children that are examined for them.
+NEW_KEYS_MAX: Final = 100  # Limits the names in a result, and the tasks that are examined.
 
 
 @dataclass(frozen=True, slots=True)
 class GetNewKeys(Query[StepNames | None]):
     """The functions to which a plain retry gives new keys; None if the task does not exist.
 
-    One of a descendant is named by its path, such as `order#1/charge#1`.
+    A function of a descendant is named by its path, such as `order#1/charge#1`.
     """
 
     task_id: str
@@ -100,12 +99,13 @@ class GetNewKeys(Query[StepNames | None]):
 
 @answers(GetNewKeys, scope=no_queue, hides=Hides.ANSWER)
 def get_new_keys(state: State, query: GetNewKeys) -> StepNames | None:
-    """The first of those functions. Each level of descendants follows the one above it."""
+    """Search the task and its descendants breadth-first, for up to `NEW_KEYS_MAX` functions."""
     root = lookups.read_task(state, query.task_id)
     if root is None:
         return None
     names: list[str] = []
-    found, examined = [("", root.id)], 0
+    found = [("", root.id)]  # The path and the id of each task. The loop appends the children.
+    examined = 0
     for path, task_id in found:
         task = lookups.read_task(state, task_id)
         own = None if task is None else steps_of(task)
@@ -117,8 +117,10 @@ def get_new_keys(state: State, query: GetNewKeys) -> StepNames | None:
                 children.append((step.name, step.task_id or ""))
             elif step_retries.needs_new_key(task, step, keeps_keys=False):
                 is_note = step.name.startswith((REJECTION_PREFIX, NOTE_PREFIX))
-                names += [] if is_note else [path + step.name]
-        found += [(f"{path}{name}/", each) for name, each in children[: NEW_KEYS_MAX - len(found)]]
+                if not is_note:
+                    names.append(path + step.name)
+        for name, child_id in children[: NEW_KEYS_MAX - len(found)]:
+            found.append((f"{path}{name}/", child_id))
         examined += len(own.by_name)
         if examined >= STEPS_MAX:
             break
@@ -151,7 +153,7 @@ def get_strangers(state: State, query: GetStrangers) -> StepNames | None:
 
 def _descends(state: State, task_id: str, known: dict[str, None]) -> bool:
     """Whether the task is one of the *known* ones, or an uncompleted descendant of one."""
-    below = inf  # A younger task only reuses the id of a parent.
+    below = inf  # A parent is older than its child. A younger task has only reused the parent's id.
     while task_id not in known:
         task = lookups.read_task(state, task_id)
         if task is None or task.status is COMPLETED or task.number >= below:

@@ -38,11 +38,11 @@ class Cancellation(NamedTuple):
 
 
 class Release(NamedTuple):
-    """A child whose parent now keeps it for another time, or no longer: see `kept_children.py`."""
+    """A change of the time for which a parent keeps its child: see `kept_children.py`."""
 
     child: str
     parent: str
-    until_ms: int = 0  # Wall time.
+    until_ms: int = 0  # Wall time. 0 means that the parent no longer keeps the child.
     is_retryable: bool = False  # Whether the parent may still need a child that has not completed.
 
 
@@ -50,21 +50,21 @@ class Deletion(NamedTuple):
     """A request to delete descendants."""
 
     queues: tuple[str, ...]  # The patterns of the queues that it may reach.
-    by: str | None
-    operation_id: str | None  # The operation that counts them.
+    by: str | None  # The user who has requested it.
+    operation_id: str | None  # The operation that counts the deleted descendants.
 
 
 class Orphans(NamedTuple):
-    """The children of a deleted task that are still to follow, by the range of their numbers."""
+    """The children of a deleted task that must still be deleted, as a range of `Task.number`."""
 
     parent: str
-    after: int
-    until: int
+    after: int  # Exclusive.
+    until: int  # Inclusive.
     deletion: Deletion
 
 
 class Workflows:
-    """What the steps of all tasks have in common."""
+    """The indexes of the open steps of all tasks, and the queues of work that timers finish."""
 
     __slots__ = (
         "backoffs",
@@ -80,17 +80,25 @@ class Workflows:
     )
 
     def __init__(self) -> None:
-        self.newest = 0  # The counter for `Step.order`.
+        self.newest = 0  # The last value of `next_order`.
+
+        # The indexes have only open steps. A step is in exactly one of `sleeps`, `dated` and
+        # `dependants` if its `owner` is set, and otherwise in none. Meanwhile, its `order` must
+        # not change.
         self.sleeps: Ordered[Step] = Ordered(_by_order)  # Backoffs, and sleeps in wall time.
         self.dated: Ordered[Step] = Ordered(_by_order)  # Sleeps in calendar time.
-        self.backoffs: dict[Step, None] = {}  # The functions among them. Only queries read this.
-        # The open steps that stand for a dependency, by its id.
+        self.backoffs: dict[Step, None] = {}  # The functions in `sleeps`. Only queries read this.
+        # The steps that wait for a dependency, by the dependency's id. No value is empty.
         self.dependants: dict[str, Ordered[Step]] = {}
-        self.shared: dict[int, SharedOutcome] = {}  # By `Ending.key`.
-        # These can affect more tasks than one log entry may change.
-        self.endings: deque[Ending] = deque()
-        self.cancellations: deque[Cancellation] = deque()
-        self.revivals: deque[tuple[str, str]] = deque()  # The parents and steps of dormant tasks.
+
+        # By `Ending.key`. An outcome is removed with the last step that uses it.
+        self.shared: dict[int, SharedOutcome] = {}
+
+        # Work that can affect more tasks than one log entry may change, oldest first.
+        self.endings: deque[Ending] = deque()  # Dependants must still learn of these.
+        self.cancellations: deque[Cancellation] = deque()  # Each has at least one child left.
+        # The dormant children to revive, each as its parent's id and the name of its step.
+        self.revivals: deque[tuple[str, str]] = deque()
         # By a workflow's id: the sources of output that its children have replaced.
         # This is empty between log entries.
         self.replaced: dict[str, list[Source]] = {}
@@ -101,7 +109,10 @@ class Workflows:
         return self.newest
 
     def watch(self, task: Task, step: Step) -> None:
-        """Index an open step. A child needs no index, because it names its step."""
+        """Index an open step that a timer or a dependency ends.
+
+        The step of a child needs no index, because the child stores the name of its step.
+        """
         if step.needs_worker:
             return
         if step.task_id is None:
@@ -144,7 +155,8 @@ class Deletions:
 
     def __init__(self) -> None:
         self.orphans: deque[Orphans] = deque()
-        self.doomed: dict[int, Deletion] = {}  # By the child's number.
+        # The children that are deleted once they have ended, by `Task.number`. All are unfinished.
+        self.doomed: dict[int, Deletion] = {}
 
 
 @dataclass(slots=True, eq=False)
@@ -156,7 +168,7 @@ class Hold:
     task_id: str
     key: str | None
     has_ended: bool = False  # Whether the task has ended. Only then does the hold exclude others.
-    members: int = 0
+    members: int = 0  # Its unfinished descendants and their overruns. At 0, the hold is removed.
 
 
 class Holds:

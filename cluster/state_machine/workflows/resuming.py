@@ -4,7 +4,10 @@ A retry discards the step of a child, and notes the child in `Steps.resumable`. 
 that step again, the child is retried itself, which does the same for its own children.
 
 A handler never sees that a child cannot go on, because it might compensate for that. Its task is
-*stopped* instead, and so is each ancestor in turn. The error names the child to start anew.
+*stopped* instead, and so is each ancestor in turn. The error names the child that the next retry
+can start *anew*, which means that a new task replaces the child.
+
+A child's *stake* says what would be lost by such a replacement: see `records/steps.py`.
 """
 
 from __future__ import annotations
@@ -70,14 +73,14 @@ from quorate.cluster.state_machine.workflows.commands import NewStep
 RESUMED_MAX: Final = 500  # For one command. That takes about as long as adding 1,000 new children.
 _REPEATS: Final = "; `anew` would repeat "
 _HIDDEN: Final = "is in a queue that the retry's token may not use: retry with another token"
-_NAMED_MAX: Final = 10  # The children in one error.
+_NAMED_MAX: Final = 10  # The most children that one error names.
 
 
 class Stop(NamedTuple):
     """A step whose child, or a descendant of it, cannot go on."""
 
     step: NewStep
-    task_id: str  # The one to start anew.
+    task_id: str  # The child or descendant that cannot go on.
     reason: str
 
 
@@ -114,11 +117,11 @@ class AnewOptions(NamedTuple):
 
 
 class Plan(NamedTuple):
-    """What becomes of the earlier children of new steps. Those that it lacks start anew."""
+    """What becomes of the earlier children of new steps. A child that is not listed starts anew."""
 
     resumed: dict[str, Task]  # By the names of their steps.
     stops: list[Stop]
-    replaced: list[str]  # The steps of children that have run, but have no steps to lose.
+    replaced: list[str]  # Steps that get a new child, although the earlier one may have run.
 
 
 NO_PLAN: Final = Plan({}, [], [])
@@ -132,13 +135,15 @@ def plan(
     Raises:
         NotLookedUp: the archive may have some of them.
     """
-    lineage, table = family.lineage(state, task), own.resumable or {}
+    lineage = family.lineage(state, task)
+    table = own.resumable or {}
     anew = {id_: None for each in lineage for id_ in steps.of(state, each).anew}
     keeps_keys = step_retries.options_of(state, lineage).keeps_keys
     wanted = [
         (new, given[new.task], table[new.name])
         for new in news
         if new.task is not None and new.name in table and table[new.name].stake != ERASED
+        # A retry that may use only some queues must also check the children that start anew.
         if own.visible or not _starts_anew(table[new.name], anew)
     ]
     if len(wanted) > RESUMED_MAX:
@@ -151,7 +156,7 @@ def plan(
     for new, submitted, earlier in wanted:
         child = lookups.known_task(state, earlier.task_id)
         if child is not None and (child.extras or NO_EXTRAS).parent != task.id:
-            child = None
+            child = None  # Another task has reused the id.
         may_be_replaced = earlier.stake < STEPS_AT_STAKE and not keeps_keys
         if own.visible and not matches(own.visible, _queue_of(state, child, submitted)):
             found.stops.append(Stop(new, earlier.task_id, _HIDDEN))
@@ -163,7 +168,7 @@ def plan(
             reason = _explained(state, None, earlier.stake, "is gone, with its saved steps")
             found.stops.append(Stop(new, earlier.task_id, reason))
         elif earlier.stop is not None:
-            found.stops.append(Stop(new, earlier.stop[0], earlier.stop[1]))
+            found.stops.append(Stop(new, *earlier.stop))
         elif change := _difference(child, earlier, new, submitted):
             found.stops.append(Stop(new, child.id, _explained(state, child, earlier.stake, change)))
         else:
@@ -195,18 +200,22 @@ def follow_up(state: State, task: Task, planned: Plan, *, has_siblings: bool) ->
 
 def stop(state: State, task: Task, stops: list[Stop]) -> None:
     """Fail a running task. Its end would cancel its other children, so it waits for them first."""
-    own, lineage = steps.of(state, task), family.lineage(state, task)
+    own = steps.of(state, task)
+    lineage = family.lineage(state, task)
     shows_all = state.machine_version >= CHILD_RETRIES_FROM
+    # The task that the user must retry. A child that runs alone counts as a root.
     root = next(filter(child_retries.is_alone, lineage), lineage[-1])
     error = _error(state, root, stops) if shows_all else _former_error(root, stops)
     steps.spend(state, len(own.by_name))
     if others := [step.name for step in own.open_steps() if step.kind is StepKind.TASK]:
         warning_texts.keep(state, task, (_warning(stops) if shows_all else error,))
-        for each in stops if shows_all else []:  # Their entries hide them from the next run.
-            _show(state, task, own, each)
+        if shows_all:
+            for each in stops:  # They stay in `Steps.resumable`, so the next run does not see them.
+                _show(state, task, own, each)
         cancellation.let_overrun(state, task)
         run = transitions.run_of(state, task)
-        worker, run.worker_id = leases.take_back(state, task), None
+        worker = leases.take_back(state, task)
+        run.worker_id = None
         transitions.move(state, task, BLOCKED)
         state.emit_event(BLOCKED, task, worker.id, run.attempts + 1, STOPPED)
         steps.block(state, task, [others])
@@ -214,7 +223,7 @@ def stop(state: State, task: Task, stops: list[Stop]) -> None:
     for each in stops if shows_all else stops[:_NAMED_MAX]:
         _show(state, task, own, each)
         step_retries.set_resumable(state, task, own, each.step.name, None)
-    if lineage[1:]:
+    if len(lineage) > 1:
         _pass_up(state, lineage[1], task, stops[0].task_id, stops[0].reason)
     cancellation.abort(state, task, FAILED, error)
 
@@ -229,7 +238,11 @@ def warn_of_replaced(state: State, task: Task, names: list[str]) -> None:
 
 
 def child_ended(state: State, parent: Task, step: Step, child: Task) -> None:
-    """Note what is at stake in a child whose *step* has just ended. Hide an end that must be."""
+    """Record the stake of a child whose *step* has just ended.
+
+    If the child cannot go on or waits to be resumed, the parent's handler must not see that end.
+    A running parent therefore loses its lease.
+    """
     if parent.spec.plain.replay < THIRD_REPLAY:
         return
     own = steps.of(state, parent)
@@ -262,29 +275,35 @@ def _queue_of(state: State, child: Task | None, submitted: NewTask) -> str:
 
 
 def _note_withdrawal(state: State, step: Step, child: Task) -> None:
-    error = "" if child.run is None else child.run.error or ""
-    is_stranded = BY_DEPENDENCY.matches(error) and state.machine_version >= RESUME_FROM
-    if step.fate != ABANDONED and is_stranded:
+    """Record why *child* was cancelled, unless its parent has cancelled it."""
+    if step.fate == ABANDONED:
+        return
+    error = "" if child.run is None else (child.run.error or "")
+    if BY_DEPENDENCY.matches(error) and state.machine_version >= RESUME_FROM:
         step.fate = STRANDED
-    elif step.fate != ABANDONED:
-        step.fate, own = WITHDRAWN, steps_of(child)
-        if own is not None and not _has_compensated(child):  # Otherwise the request is an old one.
-            own.is_withdrawn = True
+        return
+    step.fate = WITHDRAWN
+    own = steps_of(child)
+    # If the child has compensated, its request to cancel is an old one.
+    if own is not None and not _has_compensated(child):
+        own.is_withdrawn = True
 
 
 def _explained(state: State, child: Task | None, stake: int, reason: str) -> str:
-    """Add what `anew` would do. This names no tenant, because the text outlasts an erasure."""
+    """Add to *reason* what `anew` would do. The text outlasts an erasure, so it names no tenant."""
     if state.machine_version < CHILD_RETRIES_FROM:
         return reason
     if stake == ERASURE_AT_STAKE:
         return f"{reason}; it cannot start anew, because one of its descendants was erased"
     if child is None:
         return AnewAdvice(reason, "all that it has done").to_reason()
-    own, told = steps_of(child) or Steps(0), f"({child.spec.type}, {child.status}) {reason}"
+    own = steps_of(child) or Steps(0)
+    told = f"({child.spec.type}, {child.status}) {reason}"
     if own.is_withdrawn:
         told += "; it was not its parent that cancelled it, so it may not be meant to run"
-        is_kept = CANCEL in own.by_name and own.by_name[CANCEL].position <= own.horizon
-        return told + is_kept * ". To go on without it, retry it by its id: it stays cancelled"
+        if CANCEL in own.by_name and own.by_name[CANCEL].position <= own.horizon:
+            told += ". To go on without it, retry it by its id: it stays cancelled"
+        return told
     count = step_retries.completed_work(own.by_name.values())
     below = ", and those of its children" if own.children else ""
     work = f"{count:,} completed {'step' if count == 1 else 'steps'}{below}"
@@ -292,19 +311,20 @@ def _explained(state: State, child: Task | None, stake: int, reason: str) -> str
 
 
 def _is_alike(child: Task, earlier: Resumable, new: NewStep, submitted: NewTask) -> bool:
-    """Whether *child* is the task that the replay wants. New options may be the cure."""
+    """Whether *child* equals the *submitted* task, also in the options, which may be the fix."""
     _, _, queue, _, policy, requires, *_ = spec_as_submitted(child.spec.plain)
-    wanted = spec_as_submitted(submitted.spec)
-    has_same_options = (queue, policy, requires) == (wanted[2], wanted[4], wanted[5])
+    _, _, new_queue, _, new_policy, new_requires, *_ = spec_as_submitted(submitted.spec)
+    has_same_options = (queue, policy, requires) == (new_queue, new_policy, new_requires)
     return has_same_options and _difference(child, earlier, new, submitted) is None
 
 
 def _difference(child: Task, earlier: Resumable, new: NewStep, submitted: NewTask) -> str | None:
-    """Encrypted data have other bytes each time, but the same digest of inputs."""
+    """Why *child* cannot stand for the *submitted* task; None if it can."""
     if child.status is COMPLETED:
         return "has completed, but its result did not fit"
     if child.spec.type != submitted.spec.type:
         return f"has saved steps, but its type has changed to {submitted.spec.type}"
+    # Encrypted data have other bytes each time, but the same digest of inputs.
     if new.inputs is not None and new.inputs == earlier.inputs:
         return None
     is_same = payloads.is_same(child.payload, submitted.payload)
@@ -337,10 +357,12 @@ def _has_compensated(child: Task) -> bool:
     newer = [step.name for step in own.by_name.values() if step.position > own.resumed_at]
     if not all(name.startswith((TIMER_PREFIX, PATCH_PREFIX)) for name in newer):
         return False
-    if CANCEL in own.by_name or child.status is not FAILED:
-        return CANCEL in own.by_name
-    marks = [step.compensates for step in own.by_name.values()]
-    return own.failed > 0 or any(each is not None and each != CLEANUP for each in marks)
+    if CANCEL in own.by_name:
+        return True
+    if child.status is not FAILED:
+        return False
+    has_compensation = any(step.compensates not in (None, CLEANUP) for step in own.by_name.values())
+    return own.failed > 0 or has_compensation
 
 
 def _told(stops: list[Stop], named_max: int) -> str:
@@ -348,7 +370,7 @@ def _told(stops: list[Stop], named_max: int) -> str:
         f"the child {each.task_id}, under the step {each.step.name!r}, {each.reason}."
         for each in stops[:named_max]
     ]
-    if stops[named_max:]:
+    if len(stops) > named_max:
         lines.append(f"{len(stops) - named_max:,} more cannot go on either.")
     return f"{STOPPED}: " + "\n".join(lines)
 
@@ -381,6 +403,7 @@ def _error(state: State, root: Task, stops: list[Stop]) -> str:
 
 
 def _former_error(root: Task, stops: list[Stop]) -> str:
+    """Like `_error`, before the version `CHILD_RETRIES_FROM`."""
     first, count = stops[0], len(stops) - 1
     others = f" {count:,} more cannot go on either." if count else ""
     options = AnewOptions([stop.task_id for stop in stops[:_NAMED_MAX]]).to_text()
@@ -392,9 +415,10 @@ def _former_error(root: Task, stops: list[Stop]) -> str:
 
 
 def _show(state: State, task: Task, own: Steps, stopped: Stop) -> None:
-    """Give the child its step back, for those who read the steps. The next retry discards it."""
+    """Add the child's step as failed, so that users see the reason. The next retry discards it."""
     name = stopped.step.name
-    earlier, step = (own.resumable or {})[name], Step(name, StepKind.TASK, state.now.wall_ms)
+    earlier = (own.resumable or {})[name]
+    step = Step(name, StepKind.TASK, state.now.wall_ms)
     step.task_id, step.inputs, step.stake = earlier.task_id, earlier.inputs, earlier.stake
     step.compensates = stopped.step.compensates
     outcome = StepOutcome(None, None, StopReason(stopped.task_id, stopped.reason).to_error())
@@ -403,6 +427,7 @@ def _show(state: State, task: Task, own: Steps, stopped: Stop) -> None:
 
 
 def _pass_up(state: State, parent: Task, child: Task, task_id: str, reason: str) -> None:
+    """Make *parent* stop too, if it still waits for the stopped *child*."""
     step = steps.of(state, parent).by_name.get((child.extras or NO_EXTRAS).step or "")
     if step is not None and step.task_id == child.id and step.status is OPEN:
         _note_stop(state, parent, step, task_id, reason)

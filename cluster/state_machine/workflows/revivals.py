@@ -1,4 +1,7 @@
-"""Revives the children of a revived task: see `tasks/dormancy.py`."""
+"""Lets the children of a workflow from a backup go on, after the workflow itself was retried.
+
+Until it is *revived* here, such a child is *dormant*: see `tasks/dormancy.py`.
+"""
 
 from __future__ import annotations
 
@@ -24,14 +27,15 @@ _WITHOUT_KEY: Final = "its children from the backup have gone on while this task
 
 
 def revive_next(state: State) -> None:
-    """Go on by one child."""
+    """Revive the next child in `Workflows.revivals`. If it is gone, cancel its step."""
     parent_id, name = state.of(Workflows).revivals.popleft()
     parent = state.task(parent_id)
     own = None if parent is None else steps_of(parent)
     step = None if own is None else own.by_name.get(name)
     if parent is None or step is None or step.status is not OPEN or step.task_id is None:
         return
-    child, state.last_task = state.task(step.task_id), step.task_id
+    state.last_task = step.task_id
+    child = state.task(step.task_id)
     if child is not None and _waits_for(state, child, parent, step):
         retries.begin_anew(state, child)
         _join_holds(state, parent, child)
@@ -40,6 +44,7 @@ def revive_next(state: State) -> None:
 
 
 def _waits_for(state: State, child: Task, parent: Task, step: Step) -> bool:
+    """Whether *child* belongs to *step* of *parent*, is dormant, and was imported completely."""
     is_own = family.parent_of(state, child) is parent and family.step_of(parent, child) is step
     return is_own and dormancy.is_dormant(child) and not steps.of(state, child).source
 

@@ -1,4 +1,4 @@
-"""The runs of tasks with steps: how a task becomes one, and how it is suspended and restarted."""
+"""How a task becomes a workflow, and how its handler ends a run by `Suspend` or `Restart`."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def find(state: State, task_id: str) -> Task | Refused:
 
 
 def begin(state: State, task: Task, run: Run, replay: int) -> Steps:
-    """Note that the handler of a running task uses steps. Return them."""
+    """Make a running task a workflow, unless it is one already. Return its steps."""
     if not task.spec.has_steps:
         size = sizes.task_bytes(task)
         task.expires_at_ms = None
@@ -59,7 +59,7 @@ def begin(state: State, task: Task, run: Run, replay: int) -> Steps:
 
 
 def advance(state: State, task: Task, run: Run) -> None:
-    """Note that the handler has come further, so it neither crashes its worker nor misfits it."""
+    """Record progress of the handler: it is no longer suspected of crashes or failed starts."""
     suspects.acquit(state, task, run)
     run.other_code_was_cut_off = False
     if run.unstarted_by:
@@ -111,7 +111,8 @@ def suspend(state: State, command: Suspend) -> Accepted | Refused:
                 return Refused(Refusal.STEP_UNKNOWN, field.to_text())
 
     own = begin(state, task, run, command.replay)
-    if not (run.losses and _waits_for_limit(own)):  # The function that crashes may not have run.
+    # If a function waits for a limit, the code that has crashed workers may not have run yet.
+    if not (run.losses and _waits_for_limit(own)):
         advance(state, task, run)
     if command.seen is not None:  # Other code, or a worker that stops, may not come as far.
         own.seen = max(own.seen or 0, command.seen)
@@ -123,7 +124,8 @@ def suspend(state: State, command: Suspend) -> Accepted | Refused:
     state.emit_event(BLOCKED, task, worker_id, run.attempts + 1)
     _note_reader(state, task, own, worker_id or "", command.cursor)
     if own.cancel_token == command.lease_token and own.horizon < own.by_name[CANCEL].position:
-        cancellation.wait_for_children(state, task)  # The handler has not reacted to it yet.
+        # The task was cancelled during this run, and the handler has not reacted to that yet.
+        cancellation.wait_for_children(state, task)
     else:
         steps.block(state, task, command.until)
     return Accepted(task.id, task.status)
@@ -180,7 +182,7 @@ def _waits_for_limit(own: Steps) -> bool:
 
 
 def _ending_run(state: State, task_id: str, token: int) -> Task | Accepted | Refused:
-    """The task that runs under *token*, or else the reply."""
+    """The task, if it is running under *token*. Otherwise the reply to the command."""
     task = find(state, task_id)
     overruns.reported(state, task_id, token)
     if not isinstance(task, Task) or leases.is_current(task, token):
@@ -193,15 +195,21 @@ def _ending_run(state: State, task_id: str, token: int) -> Task | Accepted | Ref
 def _note_reader(
     state: State, task: Task, own: Steps, worker_id: str, cursor: tuple[int, int] | None
 ) -> None:
-    readers = [each for each in own.readers if each[0] != worker_id]
-    if cursor is not None and cursor[0] == own.epoch and 0 < cursor[1] <= len(own.changes):
-        readers = [*readers[1 - READERS_MAX :], (worker_id, cursor[1])]
+    """Remember up to which *cursor* a worker keeps the steps. Its next leases omit those steps."""
+    readers = [(reader, position) for reader, position in own.readers if reader != worker_id]
+    if cursor is not None:
+        epoch, change = cursor
+        if epoch == own.epoch and 0 < change <= len(own.changes):
+            readers = [*readers[1 - READERS_MAX :], (worker_id, change)]
     steps.grow(state, task, own, sizes.READER_BYTES * (len(readers) - len(own.readers)))
     own.readers = tuple(readers)
 
 
 def _start_over(state: State, task: Task, own: Steps, read: dict[str, int]) -> None:
-    """Keep the dependencies, a cancellation and the unread signals, which get new numbers."""
+    """Discard all steps but the dependencies, a cancellation and the unread signals.
+
+    *read* counts the signals of each name that the handler has read. The others are renumbered.
+    """
     cancellation.cancel_children(state, task, children_of(own.open_steps()), force=False)
     lost, unread = [], []
     for step in own.by_name.values():
@@ -219,7 +227,8 @@ def _start_over(state: State, task: Task, own: Steps, read: dict[str, int]) -> N
         step.name, step.order = signal_step(name, counts[name]), 0
         own.count(step, 1)
     own.by_name = {step.name: step for step in own.by_name.values()}
-    own.signal_counts, own.discarded = counts or None, None
+    own.signal_counts = counts or None
     own.restarts += 1
-    own.seen, own.was_cut_off, own.resumed_at = None, False, None
+    own.discarded = own.seen = own.resumed_at = None
+    own.was_cut_off = False
     steps.grow(state, task, own, sizes.steps_bytes(own) - own.memory)

@@ -1,4 +1,4 @@
-"""Signals: steps that clients add."""
+"""Signals: values that clients send to a task. Each is stored as a completed step."""
 
 from __future__ import annotations
 
@@ -29,7 +29,8 @@ from quorate.cluster.state_machine.tasks import outcomes, step_space, steps, wak
 from quorate.cluster.state_machine.workflows import runs
 from quorate.cluster.state_machine.workflows.commands import Signal, Signalled
 
-SHARE_PERCENT: Final = 90  # Of a task's limits. The rest lets its handler reach a restart.
+# Signals are refused beyond this share of a task's limits, so that its handler can still restart.
+SHARE_PERCENT: Final = 90
 
 
 @handles(Signal, code=47, since=STEPS_FROM, traffic=SUBMISSION, scope=of_task, describe=all_fields)
@@ -75,7 +76,7 @@ def store(
 
 
 def lack_of_room(state: State, task_id: str, own: Steps, content: bytes) -> Refused | None:
-    """A refusal unless the task and the cluster have room for a signal with this *content*."""
+    """A refusal unless the task and the cluster have space for a signal with this *content*."""
     size = len(content)
     if size > PAYLOAD_BYTES_MAX:
         return outcomes.too_large("signal", task_id, size)
