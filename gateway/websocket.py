@@ -55,9 +55,8 @@ async def connect(request: web.Request, service: Service) -> web.WebSocketRespon
         autoping=False,
     )
     offered = request.headers.get("Sec-WebSocket-Protocol", "").split(",")
-    if not any(protocol.strip() in PROTOCOLS for protocol in offered) or not (
-        can_upgrade(request, socket)
-    ):
+    has_protocol = any(protocol.strip() in PROTOCOLS for protocol in offered)
+    if not has_protocol or not can_upgrade(request, socket):
         raise Problem(
             "upgrade_required",
             f"/connect accepts only WebSocket connections with the subprotocol {PROTOCOL}",
@@ -107,7 +106,8 @@ class ServedConnection:
         if frames.WATCH_LEADER not in self._request.headers:
             yield
             return
-        replica, is_welcome = self._service.replica, has_room(self._request)
+        replica = self._service.replica
+        is_welcome = has_room(self._request)
 
         def tell() -> None:
             known = frames.Leadership(
@@ -159,7 +159,8 @@ class ServedConnection:
 
         Without a *reason*, the node is stopping.
         """
-        self._calls.is_leaving, self._calls.why_leaving = True, reason or STOPPING
+        self._calls.is_leaving = True
+        self._calls.why_leaving = reason or STOPPING
         self._buffer.put(frames.packed_push("leaving", frames.packed(reason) if reason else None))
         answering = asyncio.create_task(self._answer_all())
         ended = asyncio.create_task(self._ended.wait())  # The peer may close first.
@@ -209,7 +210,7 @@ class ServedConnection:
         transport = self._request.transport
         unsent = len(message) + (0 if transport is None else transport.get_write_buffer_size())
         if unsent < BUFFERED_BYTES_MIN and not self._request.protocol.writing_paused:
-            # The buffer has room, so sending cannot block and needs no timeout.
+            # The buffer has space, so sending cannot block and needs no timeout.
             await self._socket.send_bytes(message)
             return
         async with streams.unless_stalled(self._request, STALL_SECONDS):

@@ -1,7 +1,8 @@
 """Runs the calls that arrive on one WebSocket connection. It does not use the socket itself.
 
 A call runs the handler of the route with the same name. The submissions of one message share a
-command. So do the *lone* ones of many connections: those of callers that make one call at a time.
+command. A *lone* submission is the only call in flight on its connection. The lone submissions of
+different connections also share a command, if they have the same token.
 """
 
 from __future__ import annotations
@@ -43,13 +44,14 @@ _TOO_MANY = Problem(
     "overloaded", f"this connection has {CALLS_MAX:,} calls in flight, which is the limit"
 )
 _TOO_MANY_PACKED = frames.packed(_TOO_MANY.body())  # Packed once, because it is sent often.
-# The calls that can run in groups: which of them fit into one, and what runs it.
+# By call name: a function that says whether a call may join a group, and one that runs a group.
 _GROUPED = {
     "submit": (submit_groups.fits, submit_groups.submit),
     "add_steps": (step_groups.fits, step_groups.save),
 }
 
-_Lone = tuple["CallsInFlight", Called, asyncio.Future[None]]  # The future stands for its task.
+# A lone call: its connection, its frame, and the future that represents it in `_in_flight`.
+_Lone = tuple["CallsInFlight", Called, asyncio.Future[None]]
 
 _log = logging.getLogger(__name__)
 
@@ -67,7 +69,7 @@ class CallsInFlight:
         self._token = None if self._permit is None else token or self._permit
         self._variables = copy_context()
         self._loop = asyncio.get_running_loop()
-        self._in_flight: dict[int, asyncio.Future[None]] = {}
+        self._in_flight: dict[int, asyncio.Future[None]] = {}  # By call number.
         self._gathered: Group[_Lone] | None = None  # The group of an unanswered lone call.
         self._cancelled: set[asyncio.Future[None]] = set()  # Cancelled, but not ended yet.
         # The asyncio tasks that each handle a group of calls.
@@ -91,7 +93,7 @@ class CallsInFlight:
         Raises:
             Misframed: the message breaks the protocol.
         """
-        if self._gathered is not None:  # No call may overtake that one.
+        if self._gathered is not None:  # No call may overtake the lone call that waits.
             self._service.lone_calls.start(self._gathered)
         if len(message) <= INLINE_BYTES_MAX:
             calls = frames.read_calls(message)
@@ -272,9 +274,8 @@ class CallsInFlight:
         if problem.code == "unauthorized" and self._is_revoked():
             return  # The connection is about to close. The peer may repeat this with a new token.
         value = frames.packed(problem.body())
-        self._buffer.put(
-            frames.packed_reply(number, problem.status, value, int(problem.headers.get(INDEX, 0)))
-        )
+        index = int(problem.headers.get(INDEX, 0))
+        self._buffer.put(frames.packed_reply(number, problem.status, value, index))
 
 
 def _parts(split: list[bytes]) -> Iterator[list[bytes]]:
@@ -286,7 +287,8 @@ def _parts(split: list[bytes]) -> Iterator[list[bytes]]:
         if size > room:
             if part:
                 yield part
-            part, room = [], PART_BYTES_MAX
+            part = []
+            room = PART_BYTES_MAX
         part.append(frame)
         room -= size
     yield part

@@ -1,4 +1,4 @@
-"""Decides whether and when a request may start, before its route is looked at.
+"""Decides whether and when a request may start, before it is routed.
 
 `ConnectionLimit` limits how many clients are connected, so that the node has enough file
 descriptors and memory for its own work. A client beyond the limit gets an error response, and is
@@ -65,8 +65,7 @@ class ConnectionLimit:
         self._surplus[connection] = None
         if len(self._surplus) > REFUSALS_MAX:
             oldest = next(iter(self._surplus))
-            # Send the error before closing, because a request may have arrived that is still
-            # unread.
+            # Send the error before closing, because an unread request may have arrived.
             if oldest.transport is not None:
                 oldest.transport.write(_packed(self._problem()))
             oldest.force_close()
@@ -80,7 +79,7 @@ class ConnectionLimit:
 
     @property
     def has_room(self) -> bool:
-        """Whether to attract more clients. Half of the limit is kept for those without a choice."""
+        """Whether to invite clients to move here. Half of the limit is kept for other clients."""
         return 2 * self._accepted <= self.connections_max
 
     def is_surplus(self, request: web.Request) -> bool:

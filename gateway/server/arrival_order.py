@@ -10,8 +10,9 @@ class ArrivalOrder:
     """While `waiting` is not 0, each new request must call `wait` too, or it would overtake."""
 
     def __init__(self) -> None:
-        self.waiting = 0
-        self._preparing = 0
+        self.waiting = 0  # The callers that are inside `wait`.
+        self._preparing = 0  # Those of them whose preparation has not ended.
+        # One future for each caller, in order. All are resolved when no preparation is running.
         self._turns: dict[asyncio.Future[None], None] = {}
 
     async def wait(self, preparation: Awaitable[None] | None) -> None:
@@ -20,7 +21,8 @@ class ArrivalOrder:
         Unlike under a lock, preparations run side by side, so each fails within its own time limit.
         """
         loop = asyncio.get_running_loop()
-        self._turns[turn := loop.create_future()] = None
+        turn = loop.create_future()
+        self._turns[turn] = None
         self.waiting += 1
         self._preparing += 1
         try:

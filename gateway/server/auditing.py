@@ -41,7 +41,7 @@ KEPT_FIELDS = frozenset({
     "raft", "to", "reason", "days",
 })  # fmt: skip
 _OF_THE_REQUEST = ("id", "dry_run", "wait")  # These say nothing about the action.
-_TARGETS = ("tenant", "queue", "type", "to", "id")  # The first given, unless the path has one.
+_TARGETS = ("tenant", "queue", "type", "to", "id")  # The first one set, if the path has no target.
 _MENTIONS = ("tenant", "queue", "type", "parent", "origin", "schedule", "worker")
 
 
@@ -53,7 +53,7 @@ class Action(NamedTuple):
     fields: Mapping[str, Any]  # Those of the query or the body, as they were sent.
 
 
-# Callbacks and tasks inherit a context, and may outlive its request. So the list is emptied then.
+# Callbacks and tasks inherit this context and may outlive the request, whose end empties the list.
 _current: ContextVar[Sequence[Action]] = ContextVar("actions", default=())
 current_actions = _current.get
 
@@ -71,8 +71,10 @@ def performing(action: Action) -> Iterator[None]:
 
 
 def audited(command: Command[R], *, rules: int) -> Command[R]:
-    """Add the record of the current action to *command*, unless it is a worker's own."""
-    actions, caller, inner = current_actions(), current_caller(), innermost(command)
+    """Add the current action's audit record to *command*, if commands of its type are signed."""
+    actions = current_actions()
+    caller = current_caller()
+    inner = innermost(command)
     declared = COMMANDS[type(inner)]
     if not actions or rules < AUDIT_FROM or not declared.is_signed:
         return command
@@ -88,7 +90,7 @@ def subject_of(fields: Mapping[str, Any], path_parameter: str | None = None) -> 
 
 
 def mentions_of(target: str) -> tuple[str, ...]:
-    """The texts with which details can name *target*. A record has only one target of its own."""
+    """The JSON fragments by which a record's details can mention *target*, for searches."""
     return tuple(f'"{field}":{_json(target)}' for field in _MENTIONS)
 
 

@@ -22,7 +22,7 @@ B = TypeVar("B", bytes, bytearray)
 
 BODY_BYTES_MAX = 16 << 20
 HEAD_BYTES = PAYLOAD_BYTES_MAX  # A longer body may have a large value, and is read as a stream.
-STREAMED_BYTES_MAX = 4 * LARGE_BYTES_MAX  # This leaves room for whitespace and escapes.
+STREAMED_BYTES_MAX = 4 * LARGE_BYTES_MAX  # This allows for whitespace and escapes.
 BODY_SILENCE_SECONDS = 30.0
 BODY_SECONDS_MAX = 300.0  # Limits how long a slow body holds memory.
 # Time between two pongs while a large message arrives on a WebSocket. The client's ping waits
@@ -31,6 +31,7 @@ PONG_SECONDS = 2.0
 # The limit for the total size of all large bodies. Small bodies are exempt, so they are accepted
 # even when the limit is reached.
 HELD_BYTES_MAX = 128 << 20
+_CLOSE = {"Connection": "close"}  # For errors after which the rest of the body is not read.
 
 
 class Bodies:
@@ -61,7 +62,7 @@ class Bodies:
 
 
 class Reader:
-    """One body."""
+    """Reads the body of one request, within the limits on size, time and memory."""
 
     def __init__(self, bodies: Bodies, request: web.Request) -> None:
         self._bodies = bodies
@@ -117,7 +118,8 @@ class Reader:
             return content
         if size > BODY_BYTES_MAX:
             raise too_large(BODY_BYTES_MAX)
-        more, self.bytes_held = size - self.bytes_held, size
+        more = size - self.bytes_held
+        self.bytes_held = size
         self._bodies.hold(more)
         return content
 
@@ -177,7 +179,8 @@ class Arriving:
         self.refused.cancel()
 
     def _hold(self, size: int) -> None:
-        more, self.bytes_held = size - self.bytes_held, size
+        more = size - self.bytes_held
+        self.bytes_held = size
         try:
             self._bodies.hold(more)
         except Problem as problem:
@@ -187,8 +190,6 @@ class Arriving:
         if not self.refused.done():
             self.refused.set_result(problem)
 
-
-_CLOSE = {"Connection": "close"}  # The rest of the body is not read.
 
 bodies = Bodies()  # The memory limit applies to all servers in this process together.
 

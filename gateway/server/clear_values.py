@@ -1,6 +1,7 @@
 """Refuses clear data for the task types that require encryption, before it gets into the log.
 
-It has no key, so it only checks that each place has the form of an encrypted value.
+A *place* is a path into a task's data, such as `.user.cards[]`. The node has no key, so it only
+checks that each place has the form of an encrypted value, unless the rule allows it in clear.
 """
 
 from __future__ import annotations
@@ -74,7 +75,7 @@ def _by_name(rule: EncryptionRule, data: Any, argument: str | None) -> Any:
         if list(data) != [argument]:
             return data
         data = data[argument]
-    name = None if argument == _BY_NAME else rule.parameter or argument
+    name = None if argument == _BY_NAME else (rule.parameter or argument)
     return data if name is None else {name: data}
 
 
@@ -87,6 +88,7 @@ def _places_of(rule: EncryptionRule) -> tuple[Set[str], Set[str]]:
 
 
 def _first_in_clear(value: Any, place: str, clear: Set[str], around: Set[str]) -> str | None:
+    """The first place at or below *place* that is not encrypted although it must be."""
     if value is None or place in clear:
         return None
     if is_envelope(value):
@@ -99,6 +101,7 @@ def _first_in_clear(value: Any, place: str, clear: Set[str], around: Set[str]) -
         parts = ((anywhere, item) for item in value.values())
     else:
         parts = ((f"{place}.{key}", item) for key, item in value.items())
-    found = next(filter(None, (_first_in_clear(v, at, clear, around) for at, v in parts)), None)
+    results = (_first_in_clear(item, path, clear, around) for path, item in parts)
+    found = next(filter(None, results), None)
     # Inside a place that has nothing in clear, the keys may be secret too.
     return found if found is None or place in around else place

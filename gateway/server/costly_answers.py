@@ -1,4 +1,4 @@
-"""Reuses answers that took long to compute, so that polling them costs a node little."""
+"""Reuses results that took long to compute, so that polling them costs a node little."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from typing import Any, TypeVar, cast
 
 T = TypeVar("T")
 
-REUSE_FACTOR = 500  # An answer is reused for this many times as long as it took to compute.
+REUSE_FACTOR = 500  # A result is reused for this many times as long as it took to compute.
 SECONDS_MAX = 30.0
 ANSWERS_MAX = 16
 
 
 class CostlyAnswers:
-    """The newest answers, each with the time until which it may be reused."""
+    """The newest results, each with the time until which it may be reused."""
 
     def __init__(self) -> None:
         self._answers: dict[Hashable, tuple[float, Any]] = {}
@@ -23,7 +23,7 @@ class CostlyAnswers:
     async def get(
         self, key: Hashable, compute: Callable[[], Awaitable[T]], *, may_reuse: bool
     ) -> T:
-        """The result of *compute*. *key* must include all that it depends on, but for time."""
+        """The result of *compute*. *key* must include all that it depends on, except the time."""
         now = asyncio.get_running_loop().time
         async with self._computing:
             started = now()

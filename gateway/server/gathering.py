@@ -1,6 +1,7 @@
 """Decides which submissions of different connections are committed together, and when.
 
-It does not look into them: HTTP and WebSocket each bring a function that answers a group.
+Requests with the same access token join a group. This module does not inspect them: the HTTP code
+and the WebSocket code each supply a function that commits a group and responds to its requests.
 """
 
 from __future__ import annotations
@@ -14,11 +15,11 @@ from msgspec import Struct
 
 from quorate.gateway.server.admission import STARTS_MAX
 
-GROUP_BYTES_MAX = 128 << 10  # A group with more gets no further request.
-# A log entry costs the nodes as much as twenty submissions. So a group waits for up to this long
-# while others are being committed, or for the next requests of many callers just answered.
+GROUP_BYTES_MAX = 128 << 10  # A larger group accepts no further request.
+# A log entry costs the nodes as much as twenty submissions. So a group waits up to this long for
+# more requests: while other groups are being committed, or if many callers just got a response.
 GROWING_SECONDS = 0.005
-CALLERS_MANY = 8
+CALLERS_MANY = 8  # After a group of this size, its callers are expected to send more requests.
 
 T = TypeVar("T")
 
@@ -42,7 +43,7 @@ class Gathering(Generic[T]):
         self.running: dict[Group[T], asyncio.Task[None]] = {}
         self._loop = asyncio.get_running_loop()
         self._growing: dict[Hashable, Group[T]] = {}  # By token.
-        self._closed: set[Group[T]] = set()
+        self._closed: set[Group[T]] = set()  # The groups that are being committed.
         self._expected = 0  # How many more requests the callers of the last group may send.
         self._expected_until = 0.0
 

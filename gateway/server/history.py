@@ -31,7 +31,7 @@ from quorate.protocol.wire.ids import wall_ms
 STEP_MS = 10_000
 STEPS_MAX = 360
 MARKS_MAX = 200
-LOOK_SECONDS = 1.0
+LOOK_SECONDS = 1.0  # How often the recorder checks the cluster's status.
 RATE_STEPS = 6  # A queue's rate is averaged over this many ten-second steps (one minute).
 # After its start, a node asks the others for their history once a second, at most this many times.
 ADOPT_TRIES = 20
@@ -86,8 +86,7 @@ class History:
         """Add another node's history for the time before this node's first step.
 
         Raises:
-            KeyError, TypeError, ValueError: the argument is not in the format that the method
-                `shown` returns.
+            KeyError, TypeError, ValueError: the argument is not in the format of `serialize`.
         """
         end = _unix_ms(shown["until"]) // STEP_MS
         rows = list(zip(*(shown["steps"][name] for name in Step._fields), strict=True))[-STEPS_MAX:]
@@ -96,7 +95,10 @@ class History:
             for number, row in enumerate(rows, start=end - len(rows))
             if None not in row
         }
-        marks = [Mark(_unix_ms(m["time"]), str(m["kind"]), str(m["node"])) for m in shown["marks"]]
+        marks = [
+            Mark(_unix_ms(mark["time"]), str(mark["kind"]), str(mark["node"]))
+            for mark in shown["marks"]
+        ]
         started_ms = self._marks[0].time_ms
         if not any(mark.kind == "leader_changed" for mark in self._marks):
             self.leader_since_ms = min(self.leader_since_ms, _unix_ms(shown["leader_since"]))
@@ -142,8 +144,8 @@ class Recorder:
         self._replica = replica
         self._notifier = notifier
         self._clock_ms = clock_ms
-        self._number = clock_ms() // STEP_MS
-        self._counted = self._counts()
+        self._number = clock_ms() // STEP_MS  # Of the step in progress.
+        self._counted = self._counts()  # The event counters at the start of that step.
         # Copies of the histogram of disk syncs, one from the start of each recent step.
         self._syncs = deque([replica.sync_seconds.copy()], maxlen=RATE_STEPS)
         self._flows: deque[Counter[tuple[str | None, str]]] = deque(maxlen=RATE_STEPS)
@@ -216,7 +218,8 @@ class Recorder:
         answered = await self._replica.read(
             ListQueues(LIST_LIMIT_MAX), consistency=STALE.consistency
         )
-        queues, cluster_ms = answered.value.queues, self._replica.cluster_now_ms()
+        queues = answered.value.queues
+        cluster_ms = self._replica.cluster_now_ms()
         waiting = {queue.name: dict(queue.by_status)[TaskStatus.PENDING] for queue in queues}
         self.history.queues.add(now_ms - 1, waiting)
         since_ms = [q.pending_since_ms for q in queues if q.pending_since_ms is not None]

@@ -35,8 +35,17 @@ from quorate.tracing.active import attached
 # The time limit for the headers of a request. For the first request, it starts when the connection
 # opens. For later requests, it starts with their first byte.
 HEADERS_SECONDS = 10.0
+IDLE_SECONDS = 75.0  # How long a connection may be idle between two requests.
+SHUTDOWN_SECONDS = 10.0  # How long open requests may take at shutdown; proposals take 5 s at most.
+LINGER_SECONDS = 0.5  # How long a stopping server still answers requests of connected clients.
+LINGER_LOOK_SECONDS = 0.02  # Pause between two checks for open connections.
 _DETAIL_CHARACTERS_MAX = 200
 _CONTROL_HEADER_BYTES = 6  # Includes the mask of frames from clients (RFC 6455, §5.2).
+
+HttpHandler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+
+_log = logging.getLogger(__name__)
+_http_log = logging.getLogger("quorate.gateway.http")
 
 
 @contextmanager
@@ -52,7 +61,7 @@ def arriving(request: web.Request) -> Iterator[Arriving]:
 
 
 def has_room(request: web.Request) -> bool:
-    """`ConnectionLimit.has_room` of the server that got *request*."""
+    """`ConnectionLimit.has_capacity` of the server that got *request*."""
     return _connection_of(request).limit.has_room
 
 
@@ -164,18 +173,6 @@ def _connection_of(request: web.Request) -> _Connection:
     connection = request.protocol
     assert isinstance(connection, _Connection), "the application is not served by `serve`"
     return connection
-
-
-_log = logging.getLogger(__name__)
-
-_http_log = logging.getLogger("quorate.gateway.http")
-
-IDLE_SECONDS = 75.0  # How long a connection may be idle between two requests.
-SHUTDOWN_SECONDS = 10.0  # How long open requests may take at shutdown; proposals take 5 s at most.
-LINGER_SECONDS = 0.5  # How long a stopping server still answers requests of connected clients.
-LINGER_LOOK_SECONDS = 0.02  # Pause between two checks for open connections.
-
-HttpHandler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 @dataclass(slots=True, kw_only=True)

@@ -25,7 +25,7 @@ ANY_HOSTS = ("0.0.0.0", "::")  # noqa: S104 - Nodes that listen on all addresses
 
 
 class MemberView(NamedTuple):
-    """One member, and what it answered; either `answer` or `error` is None."""
+    """One member, and its response; either `response` or `error` is None."""
 
     id: str
     url: str | None
@@ -58,7 +58,7 @@ class MemberViews:
             await self._http.close()
 
     async def read(self, path: str) -> list[dict[str, Any]]:
-        """Send `GET path` to the other members, and return the answers of those that answer."""
+        """Send `GET path` to the other members, and return the successful responses."""
         return [view.answer for view in await self._ask_all(path) if view.answer is not None]
 
     async def committed(self, index: int) -> tuple[str, float] | None:
@@ -140,7 +140,7 @@ async def _ask(
 
 
 def _checked(view: MemberView, cluster_id: str) -> MemberView:
-    """Return *view*, with an error instead of its answer if the wrong node answered."""
+    """Return *view*, with an error instead of its response if the wrong node answered."""
     theirs = (view.answer or {}).get("cluster_id")
     if theirs and cluster_id and theirs != cluster_id:
         return view._replace(answer=None, error=f"it belongs to the cluster {theirs}")

@@ -1,6 +1,7 @@
 """Sends clients and workers to other nodes when this node goes out of service.
 
-The replica refuses all new reads and writes by itself. This ends what was only waiting.
+The replica refuses all new reads and writes by itself. This module wakes the waiting requests
+and closes the WebSockets.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from quorate.gateway.server.service import Service
 
 
 async def send_away_when_out(service: Service) -> None:
-    """Run until cancelled."""
+    """Send clients away each time the node goes out of service, until cancelled."""
     went_out = asyncio.Event()
     service.replica.out_listeners.append(went_out.set)
     while True:

@@ -36,8 +36,7 @@ class QueueHistory:
         """Fill the gaps in this node's history from another node's history.
 
         Raises:
-            KeyError, TypeError, ValueError: the argument is not in the format that the method
-                `shown` returns.
+            KeyError, TypeError, ValueError: the argument is not in the format of `serialize`.
         """
         end = timestamps.parse(shown["until"])
         if end is None:

@@ -17,8 +17,7 @@ from quorate.gateway.delivery.notifier import Notifier
 CHECK_SECONDS = 2.0  # Pause between two checks.
 # The time limit for each of a check's two steps: reaching a leader, and catching up.
 ANSWER_SECONDS = 30.0
-# A node is ready only if it knows that it has applied all entries committed more than this long
-# ago.
+# A node is ready only if it knows that it has applied all commits that are older than this.
 BEHIND_SECONDS = 10.0
 CATCHING_UP = "this node is catching up"
 

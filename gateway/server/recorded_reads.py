@@ -24,8 +24,9 @@ from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.auditing import subject_of
 from quorate.protocol.wire.ids import wall_ms
 
-REPEAT_MS = 3_600_000  # For this long, a record also stands for the caller's equal reads.
-READ_TASK, LIST_TASKS, READ_LOG = READ_ACTIONS = ("read_task", "list_tasks", "read_log")
+REPEAT_MS = 3_600_000  # For this long, the same read by the same caller is not recorded again.
+READ_ACTIONS = ("read_task", "list_tasks", "read_log")
+READ_TASK, LIST_TASKS, READ_LOG = READ_ACTIONS
 
 
 class Read(NamedTuple):
@@ -44,7 +45,7 @@ def of_task(task_id: str) -> Read:
 
 
 def of_query(query: Query[Any], answer: Any) -> Read | None:
-    """The read that *answer* is; None if it has no content of tasks."""
+    """The read to record for this query; None if its *result* has no content of tasks."""
     if isinstance(query, GetTask | GetSteps | GetOutput | GetLogs | GetChunk):
         return None if answer is None else of_task(query.task_id)
     if isinstance(query, ListTasks) and answer.tasks:
@@ -55,14 +56,14 @@ def of_query(query: Query[Any], answer: Any) -> Read | None:
 
 
 def queues_in(query: Query[Any], answer: Any) -> set[str]:
-    """The queues of the whole tasks in *answer*."""
+    """The queues of the whole tasks in *result*."""
     if isinstance(query, ListTasks | ListDead):
         return {task.queue for task in answer.tasks}
     return {answer.queue} if isinstance(query, GetTask) and answer is not None else set()
 
 
 def _of_list(filters: Mapping[str, object]) -> Read:
-    """Times are left out, because the dashboard moves them with each poll."""
+    """The read of a list. Times are left out, because the dashboard moves them with each poll."""
     named = {name: filters[name] for name in filters if not name.endswith(("_ms", "_id"))}
     return Read(LIST_TASKS, subject_of({name: named[name] or None for name in sorted(named)}))
 
@@ -91,7 +92,8 @@ class RecordedReads:
 
     def _is_recorded(self, by: str, read: Read) -> bool:
         room = self._replica.machine.state.of(Trail).by_action.get(read.action)
-        own, now_ms = () if room is None else room.by_caller.get(by, ()), wall_ms()
+        own = () if room is None else room.by_caller.get(by, ())
+        now_ms = wall_ms()
         recent = takewhile(lambda each: abs(now_ms - each.date_ms) < REPEAT_MS, reversed(own))
         return any((each.target, each.details) == read.subject for each in recent)
 

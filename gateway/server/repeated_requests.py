@@ -1,9 +1,9 @@
 """Lets an application answer a connection's repeated requests without an asyncio task for each.
 
 For a small request, the task, the router, the middleware and the objects for request and response
-cost more than all other work. So after a request has passed all guards, its handler may open a
-*shortcut*. That gets the connection's later requests if the guards could not tell them from the
-first, and if they are small and complete.
+cost more than all other work. So after a request has passed all checks, its handler may open a
+*shortcut*: a plain function that gets the connection's later requests. They must be small and
+complete, and have the same method, path and `DECIDING` headers as the first.
 
 A request stays in aiohttp's queue until it is answered. So responses keep their order, and a
 shortcut can leave any request to the usual handler.
@@ -22,13 +22,14 @@ from aiohttp.http import SERVER_SOFTWARE, RawRequestMessage
 BODY_BYTES_MAX = 32 << 10
 BODY_SECONDS = 0.05  # How long to wait for a body, which many clients send after the headers.
 
-# Every header that a guard reads, or that selects the form of the request or the response. A test
+# Every header that a check reads, or that selects the form of the request or the response. A test
 # records which headers are read, and fails if one is missing here.
 DECIDING = frozenset({
     b"accept", b"authorization", b"connection", b"content-encoding", b"content-type", b"expect",
     b"host", b"origin", b"prefer", b"transfer-encoding", b"upgrade",
 })  # fmt: skip
 _UNSUITABLE = ("Expect", "Transfer-Encoding", "Upgrade")
+# Private attributes of aiohttp's `RequestHandler` that this module uses.
 _PRIVATE = ("_waiter", "_keepalive_timeout", "_next_keepalive_close_time")
 _STATUS_LINES = {each.value: f"HTTP/1.1 {each.value} {each.phrase}\r\n" for each in HTTPStatus}
 
@@ -54,14 +55,16 @@ class ShortcutConnection(web.RequestHandler):
         self._unparsed = b""
 
     def connection_lost(self, exc: BaseException | None) -> None:
-        self._shortcut, self._unparsed = None, b""
+        self._shortcut = None
+        self._unparsed = b""
         super().connection_lost(exc)
 
     def open_shortcut(self, request: web.Request, shortcut: Shortcut) -> None:
         """Pass later requests like *request* to *shortcut*."""
         is_suitable = not any(name in request.headers for name in _UNSUITABLE)
         if is_suitable and request.version == HttpVersion11 and self._is_supported(request):
-            self._shortcut, self._pattern = shortcut, _pattern_of(request._message)
+            self._pattern = _pattern_of(request._message)
+            self._shortcut = shortcut
 
     def data_received(self, data: bytes) -> None:
         shortcut, waiter = self._shortcut, self._waiter
@@ -95,7 +98,8 @@ class ShortcutConnection(web.RequestHandler):
         return not self._unparsed and self._current_request is None and not self._messages
 
     def _parse(self, data: bytes) -> None:
-        data, self._unparsed = self._unparsed + data, b""
+        data = self._unparsed + data
+        self._unparsed = b""
         super().data_received(data)
 
     def _send(self, response: bytes, *, is_last: bool) -> None:
@@ -167,5 +171,5 @@ def header_lines(headers: Mapping[str, str]) -> str:
 
 
 def _pattern_of(message: RawRequestMessage) -> object:
-    deciding = [line for line in message.raw_headers if line[0].lower() in DECIDING]
+    deciding = [(name, value) for name, value in message.raw_headers if name.lower() in DECIDING]
     return message.method, message.path, message.version, message.should_close, deciding

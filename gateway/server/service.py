@@ -126,7 +126,7 @@ class Service:
     measures: Measures = field(default_factory=Measures)
     notifier: Notifier = field(default_factory=Notifier)
     # Caches for `resources/statistics.py`, `work_problems.py` and `waits.py`, in this order. They
-    # are separate because the second kind of answer may take seconds, and the third even longer.
+    # are separate because the second kind of result may take seconds, and the third even longer.
     costly_answers: CostlyAnswers = field(default_factory=CostlyAnswers)
     costly_counts: CostlyAnswers = field(default_factory=CostlyAnswers)
     counted_waits: CostlyAnswers = field(default_factory=CostlyAnswers)
@@ -223,7 +223,7 @@ class Service:
         await self.first_writes.wait(None if self.knows_rules else self.learn_rules())
 
     async def deletable_queues(self) -> tuple[str, ...] | None:
-        """The value of `descendants_in` for a deletion by the current caller."""
+        """The queues in which the caller may delete descendants, for `descendants_in`."""
         if self.rules < TREES_FROM:
             await self.learn_rules()
         caller = renewed_caller()
@@ -231,7 +231,7 @@ class Service:
         return queues if self.rules >= TREES_FROM else None
 
     async def retryable_queues(self) -> tuple[str, ...] | None:
-        """The value of `visible` for a retry by the current caller."""
+        """The queues to which the caller's retry is limited, for the command's field `visible`."""
         caller = renewed_caller()
         if caller is None or caller.queues is None:
             return None
@@ -287,7 +287,7 @@ class Service:
         committed = await self.replica.propose_nowait(
             command, timeout_seconds=_seconds_allowed.get(), may_linger=may_linger
         )
-        if not may_linger:  # Its wait says nothing about the disks or the network.
+        if not may_linger:  # A deliberate delay says nothing about the disks or the network.
             self.measures.commit_seconds.add(self.now() - started)
         return accepted(committed)
 
@@ -296,7 +296,8 @@ class Service:
 
         Unlike `propose`, it checks neither version nor token, signs nothing, and returns refusals.
         """
-        started, seconds = self.now(), _seconds_allowed.get()
+        started = self.now()
+        seconds = _seconds_allowed.get()
         proposed: list[asyncio.Future[Committed[R]]] = []
         for command in commands:
             try:
@@ -435,7 +436,8 @@ class Service:
         """Keep a submission out of the log if an operator's maintenance settings refuse it."""
         if not isinstance(command, Submit | SubmitEach):
             return
-        machine, types = self.replica.machine, [new.spec.type for new in command.tasks]
+        machine = self.replica.machine
+        types = [new.spec.type for new in command.tasks]
         if machine.state.of(Maintenance).refuse_submission(types):
             await self._answer(GetEventSpan(), FRESH)  # The operator may just have allowed it.
             if refused := machine.state.of(Maintenance).refuse_submission(types):

@@ -1,4 +1,4 @@
-"""Lets equal requests that wait at the same time share one long read. It keeps no answer."""
+"""Lets equal requests that wait at the same time share one long read. It caches nothing."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ class _Line:
     """The requests with one key."""
 
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
-    newest: int = 0  # The highest log index that one of them needs.
-    index: int = -1  # The node had applied this one when it began to compute the answer.
+    newest: int = 0  # The highest log index that one of the requests needs.
+    index: int = -1  # `result` includes the log up to this index.
     answer: Any = None
 
 
 class SharedReads:
-    """The lines of the requests in progress."""
+    """The requests in progress, by key. An entry disappears with its last request."""
 
     def __init__(self) -> None:
         self._lines: WeakValueDictionary[Hashable, _Line] = WeakValueDictionary()
@@ -33,5 +33,7 @@ class SharedReads:
         line.newest = max(line.newest, index)
         async with line.lock:
             if line.index < index:
-                line.index, line.answer = line.newest, await compute()
+                newest = line.newest  # Requests that arrive during `compute` may raise it.
+                line.answer = await compute()
+                line.index = newest
             return cast("T", line.answer)

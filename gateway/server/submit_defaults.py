@@ -41,29 +41,18 @@ class SubmitDefaults(NamedTuple):
             ConfigurationError: a value is invalid. The message names the variable and its limits.
         """
         built_in = cls()
-        retries = _read(
-            environment,
-            "MAX_RETRIES",
-            integer_text(integer(0, ATTEMPTS_MAX - 1)),
-            built_in.max_attempts - 1,
-        )
+        default = built_in.backoff
+        count = integer_text(integer(0, ATTEMPTS_MAX - 1))
+        seconds = decimal_text(check_seconds)
+        factor = decimal_text(check_multiplier)
+        retries = _read(environment, "MAX_RETRIES", count, built_in.max_attempts - 1)
         backoff = Backoff(
-            initial_ms=_read(
-                environment,
-                "INITIAL_RETRY_DELAY",
-                decimal_text(check_seconds),
-                built_in.backoff.initial_ms,
-            ),
+            initial_ms=_read(environment, "INITIAL_RETRY_DELAY", seconds, default.initial_ms),
             multiplier_thousandths=_read(
-                environment,
-                "RETRY_BACKOFF_MULTIPLIER",
-                decimal_text(check_multiplier),
-                built_in.backoff.multiplier_thousandths,
+                environment, "RETRY_BACKOFF_MULTIPLIER", factor, default.multiplier_thousandths
             ),
-            max_ms=_read(
-                environment, "MAX_RETRY_DELAY", decimal_text(check_seconds), built_in.backoff.max_ms
-            ),
-            jitter_thousandths=built_in.backoff.jitter_thousandths,
+            max_ms=_read(environment, "MAX_RETRY_DELAY", seconds, default.max_ms),
+            jitter_thousandths=default.jitter_thousandths,
         )
         return cls(max_attempts=retries + 1, backoff=backoff)
 
@@ -75,5 +64,5 @@ def _read(environment: Mapping[str, str], variable: str, check: Check[T], defaul
     try:
         return check(written)
     except Invalid as error:
-        message = error.errors[0][1]
+        _, message = error.errors[0]
         raise ConfigurationError(f"{variable} {message}") from None

@@ -1,7 +1,7 @@
-"""Keeps the transfers of large bodies below all other traffic, and limits their memory.
+"""Gives transfers of large values a lower priority than other traffic, and limits their memory.
 
-On a node, one chunk at a time is written, one is read, and one window is parsed. While the cluster
-has other work, a rest follows each of these steps.
+A transfer consists of steps: writing a chunk, reading a chunk, or parsing a piece of input. A node
+runs one step of each kind at a time. While the cluster has other work, a rest follows each step.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class Places:
 
 
 class Lane:
-    """Lets steps take turns, in the order of their arrival."""
+    """Runs the steps of one kind one at a time, in the order of their arrival."""
 
     def __init__(self, is_busy: Callable[[], bool], rest_seconds_max: float) -> None:
         self._rest_seconds_max = rest_seconds_max
@@ -96,10 +96,13 @@ class Transfers:
         self.parsing = Lane(self._is_busy, PARSE_REST_SECONDS)
         self._machine = machine
         self._loop = asyncio.get_running_loop()
-        self._sampled_at, self._count, self._per_second = 0.0, 0, 0.0
+        self._sampled_at = 0.0
+        self._count = 0  # The cluster's submissions and leases up to `_sampled_at`.
+        self._per_second = 0.0
 
     def _is_busy(self) -> bool:
-        now, state = self._loop.time(), self._machine.state
+        now = self._loop.time()
+        state = self._machine.state
         if now - self._sampled_at >= SAMPLE_SECONDS:
             count = state.newest_number + state.newest_token
             self._per_second = (count - self._count) / (now - self._sampled_at)

@@ -21,7 +21,7 @@ class UnknownLimits:
         self._warned: set[str] = set()
 
     async def run(self) -> None:
-        """Look for unknown limits until cancelled."""
+        """Check for unknown limits until cancelled."""
         while True:
             await asyncio.sleep(LOOK_SECONDS)
             if not self._replica.is_out:

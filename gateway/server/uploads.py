@@ -34,17 +34,18 @@ async def commit_chunk(
 
 
 class RequestUpload:
-    """Takes one *member* out of a request's body, if it is large. Call `close` in the end."""
+    """Takes one *field* out of a request's body, if it is large. Call `close` in the end."""
 
     def __init__(
         self, service: Service, member: str, written_in: Format, *, result_of: str | None
     ) -> None:
-        self.ticket: str | None = None
+        self.ticket: str | None = None  # Names the upload, once a large value is complete.
         self._service = service
         self._member = member
         self._written_in = written_in
         self._result_of = result_of
-        self._name = owner(), new_id()
+        self._owner = owner()
+        self._id = new_id()
         self._unsent = bytearray()
         self._size = self._chunks = 0
 
@@ -75,7 +76,8 @@ class RequestUpload:
         """Drop the upload, unless a task has taken it. If that fails, the upload expires."""
         if self._chunks:
             with suppress(QuorateError):
-                dropping = self._service.replica.propose_nowait(DropUpload(*self._name))
+                dropping = self._service.replica.propose_nowait(DropUpload(self._owner, self._id))
+                # Retrieve any exception, so that asyncio does not log it.
                 dropping.add_done_callback(lambda done: done.cancelled() or done.exception())
 
     async def _write(self, piece: bytes) -> None:
@@ -90,14 +92,15 @@ class RequestUpload:
     async def _end(self) -> bytes:
         if not self._chunks:
             return bytes(self._unsent)
-        self.ticket = tickets.format_ticket(self._name[1], (await self._send()).reply.digest)
+        committed = await self._send()
+        self.ticket = tickets.format_ticket(self._id, committed.reply.digest)
         return encode(None, self._written_in)
 
     async def _send(self) -> Committed[Uploaded]:
         if self._service.is_stopping:
             raise Problem("stopping", "the node is stopping: use another node")
         content = bytes(self._unsent[:CHUNK_BYTES])
-        command = AddChunk(*self._name, self._chunks, content, self._result_of)
+        command = AddChunk(self._owner, self._id, self._chunks, content, self._result_of)
         del self._unsent[:CHUNK_BYTES]
         self._chunks += 1
         for _ in range(TRIES_MAX - 1):

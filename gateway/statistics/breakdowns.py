@@ -28,7 +28,7 @@ class _Group:
         self.versions: defaultdict[str, Figures] = defaultdict(Figures)
         self._steps: defaultdict[int, Figures] = defaultdict(Figures)
         self._window = window
-        self._kept = slice(names_max)
+        self._kept = slice(names_max)  # Cuts a list of names to its limit, if there is one.
 
     def add(self, step: int, key: Key, plain: list[Any]) -> None:
         self.queues.add(key[_QUEUE])
@@ -51,6 +51,7 @@ class _Group:
         return {"queue": self.name, **self._row()}
 
     def _shown_versions(self) -> list[str]:
+        """The versions that have run, and then those without attempts, each newest first."""
         refusing = [name for name, row in self.versions.items() if row.last_ms and not row.attempts]
         refusing.sort(key=lambda name: -self.versions[name].last_ms)
         return newest_first(self.versions)[self._kept] + refusing[self._kept]

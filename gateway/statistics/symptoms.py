@@ -19,7 +19,7 @@ from quorate.protocol import types
 
 GROUPS_MAX = 10  # Of one kind in a response.
 TYPES_MAX = 100  # Of one kind in the metric.
-# Lapses may be intended, and many teams keep their dead letters.
+# Expired tasks and skipped or missed runs may be intended, and many teams keep their dead letters.
 LEVELS: Mapping[types.SymptomKind, Literal["notice", "warning"]] = {
     FAILED_CHILDREN: "warning",
     DEAD_LETTERS: "notice",
@@ -41,14 +41,16 @@ def summarize(found: Symptoms) -> types.Symptoms:
 
 
 def metric(found: Symptoms) -> Metric:
-    """The counts by kind and type. An unchecked kind has no series, because 0 would reassure."""
+    """The counts by kind and type. An unchecked kind has no series, because a 0 would mislead."""
     family = GaugeMetricFamily(
         "quorate_symptoms",
         "Work that was not done: the failed_children and dead_letters that remain, and the "
         "expired_tasks, skipped_occurrences and missed_occurrences of the last hour.",
         labels=["kind", "type"],
     )
-    for kind in (each for each in LEVELS if each not in found.unchecked):
+    for kind in LEVELS:
+        if kind in found.unchecked:
+            continue
         counts = Counter({OTHER: 0})
         for group, count in _largest_first(found, kind):
             has_room = group.type in counts or len(counts) <= TYPES_MAX
@@ -59,8 +61,8 @@ def metric(found: Symptoms) -> Metric:
 
 
 def _largest_first(found: Symptoms, kind: str) -> list[tuple[Group, int]]:
-    groups = [each for each in found.counts.items() if each[0].kind == kind]
-    return sorted(groups, key=lambda each: (-each[1], each[0]))
+    groups = [(group, count) for group, count in found.counts.items() if group.kind == kind]
+    return sorted(groups, key=lambda pair: (-pair[1], pair[0]))
 
 
 def _shown(group: Group, count: int) -> types.SymptomGroup:

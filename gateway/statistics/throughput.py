@@ -114,23 +114,26 @@ class _Chart:
         )
 
     def _filled(self, sampled: dict[int, float]) -> list[float | None]:
-        """A step without samples had no log entries, so the last sample before it still held.
+        """The value of each step, also of the steps that have no samples.
 
-        That sample is known if its step had only one, or if all were 0.
+        Such a step had no log entries, so the last sample before it still held. That sample is
+        known only if its step had a single sample, or if all its samples were 0.
         """
         values: list[float | None] = []
         held = sampled.get(max((step for step in sampled if step < 0), default=-1))
         for step in range(self._window.steps):
-            held = sampled.get(
-                step, held if self._window.step_ms == SAMPLE_MS or not held else None
-            )
+            if step in sampled:
+                held = sampled[step]
+            elif held and self._window.step_ms != SAMPLE_MS:
+                held = None
             values.append(held)
         return values
 
 
 def _previous(series: _Series, window: Window) -> types.Totals:
-    """The earlier window ends within the first step of this one, so a part of that step counts."""
-    whole, first = _totals(series, range(1 - window.steps, 0)), series.steps[0]
+    """The totals of the previous window, which includes a part of this window's first step."""
+    whole = _totals(series, range(1 - window.steps, 0))
+    first = series.steps[0]
     share = window.now_ms % window.step_ms / window.step_ms
     return {
         "submitted": whole["submitted"] + round(first.submitted * share),

@@ -26,7 +26,7 @@ def newest_first(versions: Mapping[str, Figures]) -> list[str]:
 
 
 def change_of(versions: Mapping[str, Figures], window: Window) -> types.VersionChange | None:
-    """The newest version against the one before it, if two have run."""
+    """Compare the newest version with the one before it; None unless two have run."""
     names = newest_first(versions)
     if len(names) < 2:
         return None
@@ -70,7 +70,8 @@ def _is_slower(one: Figures, other: Figures, percent: int) -> bool:
 
 def _is_more_often(hits: int, count: int, other_hits: int, other_count: int) -> bool:
     """The two-proportion z-test, with Yates's correction for small numbers."""
-    share, scale = (hits + other_hits) / (count + other_count), 1 / count + 1 / other_count
+    share = (hits + other_hits) / (count + other_count)
+    scale = 1 / count + 1 / other_count
     difference = hits / count - other_hits / other_count - scale / 2
     return hits > 1 and difference > STANDARD_ERRORS * sqrt(share * (1 - share) * scale)
 

@@ -1,4 +1,4 @@
-"""The steps of time that a response covers."""
+"""The time range that a response of `/statistics` covers, divided into steps of equal length."""
 
 from __future__ import annotations
 
