@@ -81,7 +81,9 @@ def create_app(
     header, such as the public name of a reverse proxy. *reports* is the directory with the
     fault-injection reports that the dashboard lists. *authenticator* checks access tokens.
     """
-    app = web.Application(middlewares=[_measured, answer_problems], client_max_size=BODY_BYTES_MAX)
+    app = web.Application(
+        middlewares=[_measure_duration, answer_problems], client_max_size=BODY_BYTES_MAX
+    )
     state = app[_STATE] = _State(
         defaults=defaults,
         lease_seconds=lease_seconds,
@@ -93,21 +95,21 @@ def create_app(
         allowed_hosts=allowed_hosts if state.authenticator.is_open else None,
     )
     for route in ROUTES:
-        path = _without_words(route.path)
-        handler = _bound(route)
+        path = _path_pattern(route.path)
+        handler = _route_handler(route)
         if route.events is not None:
-            handler = _negotiated(handler, _streamed(route.events, route.roles))
+            handler = _negotiating_handler(handler, _stream_handler(route.events, route.roles))
         app.router.add_route(route.method, path, handler)
         if route.method == "GET":
             app.router.add_route("HEAD", path, handler)
     for stream in STREAMS:
-        app.router.add_get(stream.path, _streamed(stream.handler, stream.roles))
-    app.router.add_get("/connect", _streamed(connect, ALL), allow_head=False)
+        app.router.add_get(stream.path, _stream_handler(stream.handler, stream.roles))
+    app.router.add_get("/connect", _stream_handler(connect, ALL), allow_head=False)
     app.router.add_get("/openapi.json", docs.description)
     app.router.add_get("/docs", docs.html)
     add_reports(app, reports, state.authenticator)
     add_dashboard(app, lambda: _node_urls(state.service))
-    app.on_response_prepare.append(_name_cluster)
+    app.on_response_prepare.append(_add_cluster_id)
     app.on_cleanup.append(_close)
     return app
 
@@ -164,11 +166,11 @@ def _log_failure(task: asyncio.Task[None]) -> None:
 def _node_urls(service: Service | None) -> Iterable[str]:
     """The known URLs of all nodes."""
     members = service.replica.status().members if service else ()
-    return filter(None, (url_of(each, members) for each in members))
+    return filter(None, (url_of(member, members) for member in members))
 
 
 @cache  # It compares all paths with each other, and tests create many applications.
-def _without_words(path: str) -> str:
+def _path_pattern(path: str) -> str:
     """Return *path* with a pattern for its parameter that does not match fixed paths.
 
     Otherwise a 405 response for `/tasks/batch` would also list the methods of `/tasks/{id}` in its
@@ -177,20 +179,20 @@ def _without_words(path: str) -> str:
     prefix, _, rest = path.partition("{")
     name, _, suffix = rest.partition("}")
     suffix = suffix.replace("}", ":[^/]+}")  # By default, a name could not contain braces.
-    ends = dict.fromkeys(each.path.removeprefix(prefix) for each in ROUTES)
+    ends = dict.fromkeys(route.path.removeprefix(prefix) for route in ROUTES)
     words = "|".join(end for end in ends if re.fullmatch(r"[\w-]+", end))
     pattern = f":(?!(?:{words})$)[^{{}}/]+" if words else ""
     return f"{prefix}{{{name}{pattern}}}{suffix}" if name else path
 
 
-def _bound(route: Route) -> HttpHandler:
+def _route_handler(route: Route) -> HttpHandler:
     """The aiohttp handler that authenticates a request and calls *route*."""
 
-    async def answer(request: web.Request) -> web.StreamResponse:
+    async def handle(request: web.Request) -> web.StreamResponse:
         state = request.app[_STATE]
         service = state.service
         if service is None or service.is_stopping:
-            return _while_closed(request, service)
+            return _respond_while_closed(request, service)
         permit = await service.authenticator.admit(request, route.roles)
         if permit is None:
             response = await exchange(request, route.handler, service)
@@ -201,33 +203,35 @@ def _bound(route: Route) -> HttpHandler:
             state.submissions.invite(request, permit)
         return response
 
-    return answer
+    return handle
 
 
-def _streamed(handler: StreamHandler, roles: Roles) -> HttpHandler:
-    async def answer(request: web.Request) -> web.StreamResponse:
+def _stream_handler(handler: StreamHandler, roles: Roles) -> HttpHandler:
+    async def handle(request: web.Request) -> web.StreamResponse:
         service = request.app[_STATE].service
         if service is None or service.is_stopping:
-            return _while_closed(request, service)
+            return _respond_while_closed(request, service)
         with acting_with(await service.authenticator.admit(request, roles)):
             return await handler(request, service)
 
-    return answer
+    return handle
 
 
-def _negotiated(answer_once: HttpHandler, stream_events: HttpHandler) -> HttpHandler:
+def _negotiating_handler(respond_once: HttpHandler, stream_events: HttpHandler) -> HttpHandler:
     """A handler that chooses between the two by the `Accept` header."""
 
-    async def answer(request: web.Request) -> web.StreamResponse:
+    async def handle(request: web.Request) -> web.StreamResponse:
         header = header_of(request)
-        prefers_events = weight(header, EVENT_STREAM) > max(weight(header, each) for each in Format)
-        return await (stream_events if prefers_events else answer_once)(request)
+        prefers_events = weight(header, EVENT_STREAM) > max(
+            weight(header, media) for media in Format
+        )
+        return await (stream_events if prefers_events else respond_once)(request)
 
-    return answer
+    return handle
 
 
 @web.middleware
-async def _measured(request: web.Request, handler: HttpHandler) -> web.StreamResponse:
+async def _measure_duration(request: web.Request, handler: HttpHandler) -> web.StreamResponse:
     """Record how long each response took. Streams do not count: they last until a client leaves."""
     loop = asyncio.get_running_loop()
     started = loop.time()
@@ -240,7 +244,7 @@ async def _measured(request: web.Request, handler: HttpHandler) -> web.StreamRes
     return response
 
 
-async def _name_cluster(request: web.Request, response: web.StreamResponse) -> None:
+async def _add_cluster_id(request: web.Request, response: web.StreamResponse) -> None:
     """Add the cluster's id to the responses to GETs and heartbeats.
 
     Clients check the id before they write. The only write that may come first is a heartbeat.
@@ -251,7 +255,7 @@ async def _name_cluster(request: web.Request, response: web.StreamResponse) -> N
         response.headers[CLUSTER_ID] = cluster_id
 
 
-def _while_closed(request: web.Request, service: Service | None) -> web.Response:
+def _respond_while_closed(request: web.Request, service: Service | None) -> web.Response:
     """Answer `/livez`, which needs no replica, and refuse everything else."""
     if request.path == "/livez":
         return web.json_response({"status": "alive"})

@@ -278,7 +278,7 @@ def _endpoint_url(source: Source, description: Object, field: str) -> str:
     """The URL in *field*. If it is on the issuer's host, it is rewritten to `internal_url`."""
     public, internal = source.url, source.internal_url or source.url
     url = description.get(field)
-    for start_of in (lambda each: f"{each.rstrip('/')}/", _root_of):
+    for start_of in (lambda base: f"{base.rstrip('/')}/", _root_of):
         if isinstance(url, str) and url.startswith(start_of(public)):
             url = start_of(internal) + url.removeprefix(start_of(public))
             break

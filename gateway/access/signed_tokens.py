@@ -134,8 +134,10 @@ class SignedTokens:
 
     async def refetch_keys(self, unknown: KeyUnknown) -> None:
         """Fetch the keys of the issuers that may have the *unknown* key."""
-        concerned = (each for each in self.providers if each.issuer.source.url == unknown.url)
-        await asyncio.gather(*(each.refetch_keys() for each in concerned))
+        providers = (
+            provider for provider in self.providers if provider.issuer.source.url == unknown.url
+        )
+        await asyncio.gather(*(provider.refetch_keys() for provider in providers))
 
     def describe(self, caller: Caller) -> types.SignedToken | None:
         """The claims of the caller's token and the rules that they match, if it is a signed one."""

@@ -22,19 +22,19 @@ from quorate.cluster.state_machine.tasks.commands import Fail
 
 # How long to wait for bodies, as a share of the heartbeat interval. After a whole interval, a lease
 # that has not arrived is revoked, and its task would be the next to be leased again.
-WAITED_SHARE = 0.5
+BODY_WAIT_SHARE = 0.5
 
 _log = logging.getLogger(__name__)
 
 
 async def read_leases(replica: Replica, query: WorkerLeases) -> tuple[Lease, ...]:
     """Answer *query* from the state as it is on return, without the leases that cannot be read."""
-    seconds = WAITED_SHARE * replica.machine.heartbeat_ms / 1000
+    seconds = BODY_WAIT_SHARE * replica.machine.heartbeat_ms / 1000
     while True:
         try:
             return await replica.reads.answer(query, seconds)
         except BodyUnavailable as error:
-            unreadable = list(_needing(replica.machine, query, frozenset(error.bodies)))
+            unreadable = list(_leases_needing(replica.machine, query, frozenset(error.bodies)))
             await asyncio.gather(*[_put_back(replica, lease, error) for lease in unreadable])
         query = _without(query, frozenset(lease.token for lease in unreadable))
 
@@ -53,7 +53,7 @@ def with_arriving(
     return tuple(dict.fromkeys((*tokens, *(lease.token for lease in arriving))))
 
 
-def _needing(
+def _leases_needing(
     machine: StateMachine, query: WorkerLeases, bodies: frozenset[Stored]
 ) -> Iterator[HeldLease]:
     """The leases of *query* that need one of *bodies*."""

@@ -29,72 +29,82 @@ def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
 
 # Copying this template is much faster than building so large a dict for each task. The deleted keys
 # are sent only if they have a value.
-_EMPTY = cast("types.LeasedTask", dict.fromkeys(types.LeasedTask.__annotations__))
-del _EMPTY["data_bytes"], _EMPTY["batch"], _EMPTY["other_code_was_cut_off"], _EMPTY["origin_tenant"]
-del _EMPTY["holds_units"], _EMPTY["first_attempt"], _EMPTY["baggage"], _EMPTY["created_at"]
+_TEMPLATE = cast("types.LeasedTask", dict.fromkeys(types.LeasedTask.__annotations__))
+del (
+    _TEMPLATE["data_bytes"],
+    _TEMPLATE["batch"],
+    _TEMPLATE["other_code_was_cut_off"],
+    _TEMPLATE["origin_tenant"],
+)
+del (
+    _TEMPLATE["holds_units"],
+    _TEMPLATE["first_attempt"],
+    _TEMPLATE["baggage"],
+    _TEMPLATE["created_at"],
+)
 
 
-def serialize_lease(given: Lease) -> types.LeasedTask:
+def serialize_lease(lease: Lease) -> types.LeasedTask:
     """The leased task as its worker gets it, by a long poll or by a push."""
-    shown = _EMPTY.copy()
-    shown["id"] = given.task_id
-    shown["lease_token"] = given.token
-    shown["attempt"] = given.attempt
-    shown["type"] = given.type
-    shown["data"] = Stored(given.payload, given.content_type)
-    shown["queue"] = given.queue
-    shown["priority"] = given.priority
-    shown["timeout"] = number(given.timeout_ms)
-    shown["meta"] = dict(given.meta) if given.meta else {}
-    shown["cancel_requested"] = given.cancel_requested
-    shown["argument"] = given.argument
-    shown["failed_starts"] = given.failed_starts
-    shown["deliveries"] = given.deliveries
-    shown["max_attempts"] = given.max_attempts
-    shown["tenant"] = given.tenant
-    shown["key"] = given.key
-    shown["parent"] = given.parent
-    shown["replay"] = given.replay
-    if given.first_attempt is not None:
-        shown["first_attempt"] = _shown_first_attempt(*given.first_attempt)
-    if given.created_at_ms is not None:
-        shown["created_at"] = timestamps.format_ms(given.created_at_ms)
-    if given.payload_bytes:
-        shown["data"] = None
-        shown["data_bytes"] = given.payload_bytes
-    if given.batch is not None:
-        batch_id, has_more = given.batch
-        shown["batch"] = {"id": batch_id, "more": has_more}
-    if given.other_code_was_cut_off:
-        shown["other_code_was_cut_off"] = True
-    if given.holds_units:
-        shown["holds_units"] = True
-    if given.origin_tenant is not None:
-        shown["origin_tenant"] = given.origin_tenant
-    if given.traceparent:
-        _add_trace(shown, given.traceparent, given.waited_ms)
-    if given.progress is not None:
-        shown["progress"] = stored(given.progress, given.progress_content_type)
-    if given.scheduled_for_ms is not None or SCHEDULED_FOR_META in shown["meta"]:
+    task = _TEMPLATE.copy()
+    task["id"] = lease.task_id
+    task["lease_token"] = lease.token
+    task["attempt"] = lease.attempt
+    task["type"] = lease.type
+    task["data"] = Stored(lease.payload, lease.content_type)
+    task["queue"] = lease.queue
+    task["priority"] = lease.priority
+    task["timeout"] = number(lease.timeout_ms)
+    task["meta"] = dict(lease.meta) if lease.meta else {}
+    task["cancel_requested"] = lease.cancel_requested
+    task["argument"] = lease.argument
+    task["failed_starts"] = lease.failed_starts
+    task["deliveries"] = lease.deliveries
+    task["max_attempts"] = lease.max_attempts
+    task["tenant"] = lease.tenant
+    task["key"] = lease.key
+    task["parent"] = lease.parent
+    task["replay"] = lease.replay
+    if lease.first_attempt is not None:
+        task["first_attempt"] = _serialize_first_attempt(*lease.first_attempt)
+    if lease.created_at_ms is not None:
+        task["created_at"] = timestamps.format_ms(lease.created_at_ms)
+    if lease.payload_bytes:
+        task["data"] = None
+        task["data_bytes"] = lease.payload_bytes
+    if lease.batch is not None:
+        batch_id, has_more = lease.batch
+        task["batch"] = {"id": batch_id, "more": has_more}
+    if lease.other_code_was_cut_off:
+        task["other_code_was_cut_off"] = True
+    if lease.holds_units:
+        task["holds_units"] = True
+    if lease.origin_tenant is not None:
+        task["origin_tenant"] = lease.origin_tenant
+    if lease.traceparent:
+        _add_trace(task, lease.traceparent, lease.waited_ms)
+    if lease.progress is not None:
+        task["progress"] = stored(lease.progress, lease.progress_content_type)
+    if lease.scheduled_for_ms is not None or SCHEDULED_FOR_META in task["meta"]:
         # A copied task has its original's time in `meta`. An invalid time is left out.
-        due_ms = given.scheduled_for_ms
-        due_ms = timestamps.parse(shown["meta"][SCHEDULED_FOR_META]) if due_ms is None else due_ms
-        shown["scheduled_for"] = timestamps.format_ms(due_ms)
-    if given.steps is not None:
-        shown["steps"] = serialize_page(given.steps)
-        shown["depends_on"] = list(given.depends_on) or None
-    return shown
+        due_ms = lease.scheduled_for_ms
+        due_ms = timestamps.parse(task["meta"][SCHEDULED_FOR_META]) if due_ms is None else due_ms
+        task["scheduled_for"] = timestamps.format_ms(due_ms)
+    if lease.steps is not None:
+        task["steps"] = serialize_page(lease.steps)
+        task["depends_on"] = list(lease.depends_on) or None
+    return task
 
 
-def _add_trace(shown: types.LeasedTask, traceparent: str, waited_ms: int | None) -> None:
-    shown["traceparent"], shown["tracestate"] = trace_context.parts(traceparent)
+def _add_trace(task: types.LeasedTask, traceparent: str, waited_ms: int | None) -> None:
+    task["traceparent"], task["tracestate"] = trace_context.parts(traceparent)
     if baggage := trace_context.baggage_of(traceparent):
-        shown["baggage"] = baggage
-    shown["waited"] = number(waited_ms)
+        task["baggage"] = baggage
+    task["waited"] = number(waited_ms)
 
 
 @lru_cache(maxsize=64)  # The tasks of one log entry have the same times.
-def _shown_first_attempt(
+def _serialize_first_attempt(
     worker_id: str, created_at_ms: int, run_at_ms: int | None, started_at_ms: int
 ) -> types.FirstAttempt:
     return {

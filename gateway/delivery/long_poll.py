@@ -53,12 +53,12 @@ SIGNS_OF_LIFE_FROM = 3  # From this state machine version on, a heartbeat need n
 REMEMBERED_MAX = 10_000
 # The number of random bits in an epoch. They keep the epochs distinct if two nodes start polls for
 # the same worker at the same log index.
-_DRAWN_BITS = 15
+_RANDOM_BITS = 15
 
 
 _Leases = tuple[HeldLease | Lease, ...]
 Granted = Committed[_Leases]  # The leases of a poll, before their bodies are read.
-Given = Committed[tuple[Lease, ...]]  # The leases of the response, with their bodies.
+Delivered = Committed[tuple[Lease, ...]]  # The leases of the response, with their bodies.
 
 
 class PollRequest(NamedTuple):
@@ -91,7 +91,7 @@ class Poll:
         return Offer(self.worker_id, self.epoch + 1, 0, is_standing=False)
 
 
-class Known(NamedTuple):
+class LastRequest(NamedTuple):
     """A worker's latest answered request, kept so that a retry gets the same response."""
 
     request_id: str | None
@@ -107,12 +107,12 @@ class Polls:
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         # By worker id: the request id of its running poll, and the wakeup that ends its wait.
         self._running: dict[str, tuple[str | None, Wakeup]] = {}
-        self._remembered: OrderedDict[str, Known] = OrderedDict()
+        self._remembered: OrderedDict[str, LastRequest] = OrderedDict()
         self._cleanups = Cleanups()
 
     async def lease(
-        self, worker_id: str, wanted: PollRequest, timeout_seconds: float = PROPOSE_TIMEOUT_SECONDS
-    ) -> Given:
+        self, worker_id: str, request: PollRequest, timeout_seconds: float = PROPOSE_TIMEOUT_SECONDS
+    ) -> Delivered:
         """Lease tasks to the worker.
 
         If no task is available, wait for one. If the wait times out, return no leases.
@@ -122,8 +122,8 @@ class Polls:
             NotCommitted: no task was or will be leased.
             OutcomeUnknown: tasks may have been leased. This node releases them as soon as it can.
         """
-        until = asyncio.get_running_loop().time() + wanted.wait_seconds
-        is_repeat = self._end_repeated(worker_id, wanted.request_id)
+        until = asyncio.get_running_loop().time() + request.wait_seconds
+        is_repeat = self._end_repeated(worker_id, request.request_id)
         turn = self._turns.setdefault(worker_id, asyncio.Lock())
         try:
             async with asyncio.timeout_at(None if is_repeat else until):
@@ -132,7 +132,7 @@ class Polls:
             status = self._replica.status()
             return Committed((), status.applied_index, status.term)
         try:
-            return await self._in_turn(worker_id, wanted, until, timeout_seconds)
+            return await self._in_turn(worker_id, request, until, timeout_seconds)
         finally:
             turn.release()
 
@@ -141,30 +141,30 @@ class Polls:
         await self._cleanups.close(timeout_seconds=PROPOSE_TIMEOUT_SECONDS)
 
     async def _in_turn(
-        self, worker_id: str, wanted: PollRequest, until: float, seconds: float
-    ) -> Given:
+        self, worker_id: str, request: PollRequest, until: float, seconds: float
+    ) -> Delivered:
         # After a new offer, the leases of an abandoned poll could no longer be identified.
         if not await self._cleanups.finished(worker_id, timeout_seconds=seconds):
             raise NoQuorum("the worker's previous lease request could not be closed in time")
-        if again := await self._answered_before(worker_id, wanted.request_id, seconds):
-            return await self._fitting(worker_id, again)
-        if unseen := await self._unseen(worker_id, wanted, seconds):
-            return await self._fitting(worker_id, unseen)
-        poll = await self._next_poll(worker_id, wanted.slots, seconds)
+        if repeated := await self._earlier_leases(worker_id, request.request_id, seconds):
+            return await self._read_fitting(worker_id, repeated)
+        if unseen := await self._unlisted_leases(worker_id, request, seconds):
+            return await self._read_fitting(worker_id, unseen)
+        poll = await self._next_poll(worker_id, request.slots, seconds)
         with self._notifier.worker_leasing(worker_id) as wakeup:
-            self._running[worker_id] = (wanted.request_id, wakeup)
+            self._running[worker_id] = (request.request_id, wakeup)
             try:
                 granted = await self._run(poll, wakeup, until)
             finally:
                 del self._running[worker_id]
         try:
-            given = await self._fitting(worker_id, granted)
+            delivered = await self._read_fitting(worker_id, granted)
         except asyncio.CancelledError:  # The client has gone while the bodies were loading.
             self._cleanups.start(worker_id, self._release_all(worker_id, granted.reply))
             raise
-        tokens = frozenset(lease.token for lease in given.reply)
-        self._remember(worker_id, Known(wanted.request_id, tokens))
-        return given
+        tokens = frozenset(lease.token for lease in delivered.reply)
+        self._remember(worker_id, LastRequest(request.request_id, tokens))
+        return delivered
 
     async def _run(self, poll: Poll, wakeup: Wakeup, until: float) -> Granted:
         closing: asyncio.Task[Granted] | None = None
@@ -234,40 +234,42 @@ class Polls:
         return Committed(offered.reply.leases, offered.index, offered.term)
 
     async def _next_poll(self, worker_id: str, slots: int, seconds: float) -> Poll:
-        answered = await self._replica.read(GetWorker(worker_id), timeout_seconds=seconds)
-        if answered.value is None:
+        result = await self._replica.read(GetWorker(worker_id), timeout_seconds=seconds)
+        if result.value is None:
             raise Problem("worker_unknown", f"worker {worker_id} is not registered: register it")
-        if answered.value.status is WorkerStatus.LOST:
+        if result.value.status is WorkerStatus.LOST:
             raise Problem(
                 "worker_lost", f"the session of worker {worker_id} has ended: register again"
             )
-        epoch = (answered.index << _DRAWN_BITS | random_bits(_DRAWN_BITS)) << 1
+        epoch = (result.index << _RANDOM_BITS | random_bits(_RANDOM_BITS)) << 1
         held = self._replica.machine.answer(HeldLeases(worker_id))
         held_token = held[-1].token if held else 0
         return Poll(worker_id, epoch, slots, held_token, seconds)
 
-    async def _answered_before(
+    async def _earlier_leases(
         self, worker_id: str, request_id: str | None, seconds: float
     ) -> Granted | None:
         """Return the leases of an earlier request with this id that are still valid, or None."""
-        known = self._remembered.get(worker_id)
-        if known is None or request_id is None or known.request_id != request_id:
+        last = self._remembered.get(worker_id)
+        if last is None or request_id is None or last.request_id != request_id:
             return None
-        answered = await self._replica.read(HeldLeases(worker_id), timeout_seconds=seconds)
-        leases = tuple(lease for lease in answered.value if lease.token in known.tokens)
-        return Committed(leases, answered.index, answered.term) if leases else None
+        result = await self._replica.read(HeldLeases(worker_id), timeout_seconds=seconds)
+        leases = tuple(lease for lease in result.value if lease.token in last.tokens)
+        return Committed(leases, result.index, result.term) if leases else None
 
-    async def _unseen(self, worker_id: str, wanted: PollRequest, seconds: float) -> Granted | None:
+    async def _unlisted_leases(
+        self, worker_id: str, request: PollRequest, seconds: float
+    ) -> Granted | None:
         """Return the leases that the worker has but did not list in its request, or None."""
-        if wanted.lease_tokens is None:
+        if request.lease_tokens is None:
             return None
-        named = frozenset(wanted.lease_tokens)
+        listed = frozenset(request.lease_tokens)
 
         def unseen() -> _Leases:
             held = self._replica.machine.answer(HeldLeases(worker_id))
-            return tuple(lease for lease in held if lease.token not in named)[: wanted.slots]
+            return tuple(lease for lease in held if lease.token not in listed)[: request.slots]
 
-        heartbeat = Heartbeat(worker_id, wanted.lease_tokens, self._replica.node_id)
+        heartbeat = Heartbeat(worker_id, request.lease_tokens, self._replica.node_id)
         accepted(await self._replica.propose(heartbeat, timeout_seconds=seconds))
         if not unseen():
             return None
@@ -278,7 +280,7 @@ class Polls:
         leases = unseen()
         return replace(ended, reply=leases) if leases else None
 
-    async def _fitting(self, worker_id: str, granted: Granted) -> Given:
+    async def _read_fitting(self, worker_id: str, granted: Granted) -> Delivered:
         """The leases that fit into one response, with their bodies; the others are released."""
         left = {lease.token: lease for lease in granted.reply}
         leases: tuple[Lease, ...] = ()
@@ -292,8 +294,8 @@ class Polls:
             self._cleanups.start(worker_id, self._release_all(worker_id, tuple(left.values())))
         return Committed(leases, granted.index, granted.term)
 
-    def _remember(self, worker_id: str, known: Known) -> None:
-        self._remembered[worker_id] = known
+    def _remember(self, worker_id: str, last: LastRequest) -> None:
+        self._remembered[worker_id] = last
         self._remembered.move_to_end(worker_id)
         if len(self._remembered) > REMEMBERED_MAX:
             self._remembered.popitem(last=False)

@@ -31,12 +31,12 @@ from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions, Get
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY, newest_replay
 from quorate.gateway.schema.outcomes import after_step
 
-LOOK_SECONDS = 0.25  # How often to check whether the cluster was upgraded.
+POLL_SECONDS = 0.25  # How often to check whether the cluster was upgraded.
 WAITING_MAX = 1_000  # For each kind of waiting command. If there are more, the oldest is dropped.
 
 _log = logging.getLogger(__name__)
 
-_Make = Callable[[], Command[Any] | None]  # Returns None if the command is no longer needed.
+_MakeCommand = Callable[[], Command[Any] | None]  # Returns None if the command is no longer needed.
 
 
 class Abilities(NamedTuple):
@@ -46,7 +46,7 @@ class Abilities(NamedTuple):
     takes_large: bool = False
     replay: int = FIRST_REPLAY
 
-    def are_known_of(self, worker: WorkerView | Register) -> bool:
+    def are_set_on(self, worker: WorkerView | Register) -> bool:
         """Whether *worker* has all of them."""
         return all(getattr(worker, name) >= value for name, value in self._asdict().items())
 
@@ -61,7 +61,7 @@ class _Waiting(NamedTuple):
     """Commands of one kind that wait for a state machine *version*, keyed by what they change."""
 
     version: int
-    commands: dict[Hashable, _Make]
+    commands: dict[Hashable, _MakeCommand]
 
 
 class Registrations:
@@ -71,7 +71,7 @@ class Registrations:
         self._replica = replica
         self._options = _Waiting(OPTIONS_KEPT_FROM, {})
         self._later = {name: _Waiting(version, {}) for name, version in _LATER_OPTIONS.items()}
-        self._abilities = [_Waiting(each, {}) for each in _ABILITIES_FROM]
+        self._abilities = [_Waiting(version, {}) for version in _ABILITIES_FROM]
         self._task: asyncio.Task[None] | None = None  # Waits for the cluster upgrade.
 
     @asynccontextmanager
@@ -94,14 +94,14 @@ class Registrations:
         if command is None or (worker is not None and worker.status is WorkerStatus.LOST):
             yield
             return
-        known = self._without_later_options(command)
+        supported = self._without_later_options(command)
         if machine.version >= OPTIONS_KEPT_FROM:
-            await self._replica.propose(audited(known))
+            await self._replica.propose(audited(supported))
             with after_step("the options of the task types were stored"):
                 yield
         else:
             yield
-            self._keep(self._options, known.types, lambda: known)
+            self._defer(self._options, supported.types, lambda: supported)
 
     def enable(self, worker_id: str, abilities: Abilities) -> None:
         """Store the abilities of a worker, if it has registered without them."""
@@ -109,10 +109,14 @@ class Registrations:
             return
         worker = self._replica.machine.answer(GetWorker(worker_id))
         for waiting in self._abilities:
-            some = abilities._replace(replay=min(abilities.replay, newest_replay(waiting.version)))
+            supported = abilities._replace(
+                replay=min(abilities.replay, newest_replay(waiting.version))
+            )
             # This node may not know the worker yet.
-            if worker is None or not some.are_known_of(worker):
-                self._keep(waiting, worker_id, partial(self._enabled, worker_id, some))
+            if worker is None or not supported.are_set_on(worker):
+                self._defer(
+                    waiting, worker_id, partial(self._abilities_command, worker_id, supported)
+                )
 
     async def close(self) -> None:
         """Stop waiting for the cluster upgrade."""
@@ -123,34 +127,36 @@ class Registrations:
     def _without_later_options(self, command: SetTypeOptions) -> SetTypeOptions:
         """Return *command* as the cluster's version allows it, and keep the rest for later."""
         for name, waiting in self._later.items():
-            for type_ in (*command.types, *(each.type for each in command.options)):
+            for type_ in (*command.types, *(entry.type for entry in command.options)):
                 waiting.commands.pop(type_, None)
             if self._replica.machine.version >= waiting.version:
                 continue
             unset: dict[str, Any] = {name: None}
-            options = tuple(each._replace(**unset) for each in command.options)
-            for each, known in zip(command.options, options, strict=True):
-                if each != known:
-                    self._keep(waiting, each.type, partial(self._completed, known, each))
+            options = tuple(entry._replace(**unset) for entry in command.options)
+            for full, supported in zip(command.options, options, strict=True):
+                if full != supported:
+                    self._defer(waiting, full.type, partial(self._options_command, supported, full))
             command = replace(command, options=options)
         return command
 
-    def _completed(self, known: TypeOptions, options: TypeOptions) -> SetTypeOptions | None:
+    def _options_command(
+        self, supported: TypeOptions, options: TypeOptions
+    ) -> SetTypeOptions | None:
         """The command that stores the full *options*, unless other ones were stored meanwhile."""
-        is_replaced = known not in self._replica.machine.answer(GetTypeOptions((options.type,)))
+        is_replaced = supported not in self._replica.machine.answer(GetTypeOptions((options.type,)))
         return None if is_replaced else SetTypeOptions((options.type,), (options,))
 
-    def _enabled(self, worker_id: str, abilities: Abilities) -> Register | None:
+    def _abilities_command(self, worker_id: str, abilities: Abilities) -> Register | None:
         """The command that registers the worker again with *abilities*, if it still lacks them."""
         worker = self._replica.machine.answer(GetWorker(worker_id))
-        if worker is None or abilities.are_known_of(worker) or worker.status is WorkerStatus.LOST:
+        if worker is None or abilities.are_set_on(worker) or worker.status is WorkerStatus.LOST:
             return None
         served = (worker.queues, worker.types, worker.tags)
         return Register(
             worker_id, worker.name, *served, worker.slots, worker.node, **abilities._asdict()
         )
 
-    def _keep(self, waiting: _Waiting, key: Hashable, make: _Make) -> None:
+    def _defer(self, waiting: _Waiting, key: Hashable, make: _MakeCommand) -> None:
         commands = waiting.commands
         commands.pop(key, None)
         commands[key] = make
@@ -162,7 +168,7 @@ class Registrations:
     async def _store_later(self) -> None:
         kinds = (self._options, *reversed(self._later.values()), *self._abilities)
         while any(kind.commands for kind in kinds):
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
             try:
                 for kind in kinds:
                     await self._store(kind)

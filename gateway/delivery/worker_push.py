@@ -139,7 +139,7 @@ class Pusher:
                 await self._woken.wait()
                 self._woken.clear()
                 await self._buffer.wait_writable(UNSENT_BYTES_MAX)
-                await self._send_news()
+                await self._send_changes()
             self._buffer.put(frames.packed_push("gone", frames.packed(str(self._gone))))
 
     def _end(self, event: Event) -> None:
@@ -148,11 +148,11 @@ class Pusher:
         if token not in self._known:
             return
         del self._known[token]
-        is_own = event.kind == "released" and event.error is None
-        if not is_own:
+        is_released_by_worker = event.kind == "released" and event.error is None
+        if not is_released_by_worker:
             self._lost.append(token)
 
-    async def _send_news(self) -> None:
+    async def _send_changes(self) -> None:
         if self._replica.is_out:
             return  # The connection is being closed.
         if self._is_behind:
@@ -289,7 +289,9 @@ class Sessions:
 
     def end(self, buffer: SendBuffer) -> None:
         """Withdraw the offers of a connection that has ended."""
-        for session in [each for each in self._by_worker.values() if each.buffer is buffer]:
+        for session in [
+            session for session in self._by_worker.values() if session.buffer is buffer
+        ]:
             self._end(session)
 
     async def close(self) -> None:
@@ -298,14 +300,14 @@ class Sessions:
 
     def _session(self, worker_id: str, epoch: int, buffer: SendBuffer) -> Session:
         """Return the worker's session on this connection, and end any on another connection."""
-        known = self._by_worker.get(worker_id)
-        if known is not None and known.epoch > epoch:
+        existing = self._by_worker.get(worker_id)
+        if existing is not None and existing.epoch > epoch:
             raise _superseded(worker_id)
-        if known is not None and known.buffer is buffer:
-            known.epoch = epoch
-            return known
-        if known is not None:
-            self._forget(known)
+        if existing is not None and existing.buffer is buffer:
+            existing.epoch = epoch
+            return existing
+        if existing is not None:
+            self._forget(existing)
         session = self._by_worker[worker_id] = Session(worker_id, buffer, epoch)
         return session
 
@@ -314,13 +316,13 @@ class Sessions:
     ) -> int:
         """Assign the worker to this node and commit its offer, in one batch."""
         epoch = offering.epoch << 1
-        ahead = offering.ahead if self._replica.machine.version >= AHEAD_FROM else ()
+        prefetch = offering.ahead if self._replica.machine.version >= AHEAD_FROM else ()
         offer = Offer(
             worker_id,
             epoch,
             offering.slots,
             is_standing=True,
-            ahead=ahead,
+            ahead=prefetch,
             batching=offering.batching,
             ahead_timeouts=offering.ahead_timeouts,
         )
@@ -350,7 +352,7 @@ class Sessions:
         if session.pusher is None:
             session.pusher = Pusher(self._replica, session.worker_id, session.buffer)
             session.task = asyncio.create_task(session.pusher.run(self._notifier))
-            session.task.add_done_callback(_note_failure)
+            session.task.add_done_callback(_log_failure)
         return session.pusher
 
     def _end(self, session: Session) -> None:
@@ -382,7 +384,7 @@ class Sessions:
             del self._withdrawing[worker_id]
 
 
-def _note_failure(pusher: asyncio.Task[None]) -> None:
+def _log_failure(pusher: asyncio.Task[None]) -> None:
     if not pusher.cancelled() and (error := pusher.exception()):
         _log.error("pushing tasks to a worker failed", exc_info=error)
 

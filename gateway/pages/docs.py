@@ -58,13 +58,13 @@ def document() -> Mapping[str, Any]:
 @cache
 def page() -> str:
     """The HTML of `/docs`."""
-    described = document()
-    info = described["info"]
-    schemas = described["components"]["schemas"]
-    operations = list(_operations(described["paths"]))
+    openapi = document()
+    info = openapi["info"]
+    schemas = openapi["components"]["schemas"]
+    operations = list(_operations(openapi["paths"]))
     links = "".join(
-        f'<a href="#{escape(each["operationId"])}">{method} {escape(path)}</a>'
-        for method, path, each in operations
+        f'<a href="#{escape(operation["operationId"])}">{method} {escape(path)}</a>'
+        for method, path, operation in operations
     )
     return (
         '<!doctype html><html lang="en"><head><meta charset="utf-8">'
@@ -76,9 +76,9 @@ def page() -> str:
         '<p><a href="/">Dashboard</a>. For programs: <a href="/openapi.json">/openapi.json</a>.</p>'
         f'<nav aria-label="Contents">{links}<a href="#objects">Objects</a>'
         '<a href="#problems">Problems</a></nav>'
-        f"<h2>Endpoints</h2>{''.join(_call(*each) for each in operations)}"
-        f'<h2 id="objects">Objects</h2>{"".join(_object(*each) for each in schemas.items())}'
-        f'<h2 id="problems">Problems</h2>{_problems()}</main></body></html>'
+        f"<h2>Endpoints</h2>{''.join(_format_operation(*entry) for entry in operations)}"
+        f'<h2 id="objects">Objects</h2>{"".join(_format_object(*entry) for entry in schemas.items())}'
+        f'<h2 id="problems">Problems</h2>{_format_problems()}</main></body></html>'
     )
 
 
@@ -88,45 +88,57 @@ def _operations(paths: Mapping[str, Any]) -> Iterable[tuple[str, str, Mapping[st
             yield method.upper(), path, operation
 
 
-def _call(method: str, path: str, operation: Mapping[str, Any]) -> str:
+def _format_operation(method: str, path: str, operation: Mapping[str, Any]) -> str:
     anchor, summary = escape(operation["operationId"]), escape(operation["summary"])
     title = f'<h3 id="{anchor}"><b>{method}</b> <code>{escape(path)}</code></h3>'
     parts = [f"{title}<p>{summary}</p>"]
     if operation["parameters"]:
         rows = [
-            (each["name"], each["in"], _limits(each["schema"]), each.get("description", ""))
-            for each in operation["parameters"]
+            (
+                param["name"],
+                param["in"],
+                _describe_type(param["schema"]),
+                param.get("description", ""),
+            )
+            for param in operation["parameters"]
         ]
         parts.append(_table(("parameter", "in", "type", "description"), rows))
     if "requestBody" in operation:
         body = operation["requestBody"]
-        media = ", ".join(f"<code>{escape(each)}</code>" for each in body["content"])
-        name = _name_in(next(iter(body["content"].values()))["schema"])
+        media = ", ".join(f"<code>{escape(media_type)}</code>" for media_type in body["content"])
+        name = _schema_link(next(iter(body["content"].values()))["schema"])
         need = "Body" if body["required"] else "Optional body"
         parts.append(f"<p>{need}: {name} as {media}. {escape(body['description'])}</p>")
     if operation.get("security"):
-        listed = [role for each in operation["security"] for role in each.get("token", ())]
+        listed = [
+            role for requirement in operation["security"] for role in requirement.get("token", ())
+        ]
         roles = " or ".join(listed)
         parts.append(f"<p>Role: {escape(roles)}.</p>")
-    answers = sorted(operation["responses"].items())
-    responses = [(status, _answer(response)) for status, response in answers]
+    by_status = sorted(operation["responses"].items())
+    responses = [(status, _format_response(response)) for status, response in by_status]
     parts.append(_table(("status", "response"), responses, is_html=True))
     return "".join(parts)
 
 
-def _answer(response: Mapping[str, Any]) -> str:
-    names = {_name_in(content["schema"]) for content in response.get("content", {}).values()}
+def _format_response(response: Mapping[str, Any]) -> str:
+    names = {_schema_link(content["schema"]) for content in response.get("content", {}).values()}
     if names == {_link("Problem")}:
         codes = response["description"].split("`")[1::2]  # The texts between backquotes.
         return ", ".join(f'<a href="#{code}">{code}</a>' for code in codes)
     return ", ".join(sorted(name for name in names if name)) or escape(response["description"])
 
 
-def _object(name: str, schema: Mapping[str, Any]) -> str:
+def _format_object(name: str, schema: Mapping[str, Any]) -> str:
     required = schema.get("required", ())
     rows = [
-        (field, "yes" if field in required else "", _limits(each), each.get("description", ""))
-        for field, each in schema["properties"].items()
+        (
+            field,
+            "yes" if field in required else "",
+            _describe_type(spec),
+            spec.get("description", ""),
+        )
+        for field, spec in schema["properties"].items()
     ]
     title = f'<h3 id="object-{escape(name)}"><code>{escape(name)}</code></h3>'
     if not rows:
@@ -134,7 +146,7 @@ def _object(name: str, schema: Mapping[str, Any]) -> str:
     return title + _table(("field", "required", "type", "description"), rows)
 
 
-def _problems() -> str:
+def _format_problems() -> str:
     rows = "".join(
         f'<tr id="{code}"><td>{kind.status}</td><td><code>{code}</code></td>'
         f"<td>{escape(kind.title)}.</td></tr>"
@@ -143,21 +155,21 @@ def _problems() -> str:
     return f'<div class="table"><table><tr><th>status<th>code<th>meaning</tr>{rows}</table></div>'
 
 
-def _limits(schema: Mapping[str, Any]) -> str:
+def _describe_type(schema: Mapping[str, Any]) -> str:
     """Describe in a few words which values *schema* allows."""
     if "$ref" in schema:
-        return _referred(schema)
+        return _ref_name(schema)
     if "anyOf" in schema:
-        return " or ".join(_limits(each) for each in schema["anyOf"])
+        return " or ".join(_describe_type(option) for option in schema["anyOf"])
     if "const" in schema:
         return json.dumps(schema["const"])
     if "enum" in schema:
-        return ", ".join("null" if each is None else str(each) for each in schema["enum"])
+        return ", ".join("null" if value is None else str(value) for value in schema["enum"])
     kind = schema.get("type") or "any value"
     if kind == "string":
         kind = schema.get("format", kind)
     if kind == "array":
-        kind = f"list of {_limits(schema['items'])}"
+        kind = f"list of {_describe_type(schema['items'])}"
     bounds = [schema.get(name) for name in _BOUNDS if name in schema]
     limits = f" ({' to '.join(f'{bound:,}' for bound in bounds)})" if bounds else ""
     default = f"; default: {json.dumps(schema['default'])}" if "default" in schema else ""
@@ -165,24 +177,24 @@ def _limits(schema: Mapping[str, Any]) -> str:
 
 
 def _table(heads: Iterable[str], rows: Iterable[Iterable[str]], *, is_html: bool = False) -> str:
-    head = "".join(f"<th>{each}</th>" for each in heads)
+    head = "".join(f"<th>{heading}</th>" for heading in heads)
     body = "".join(
-        f"<tr>{''.join(f'<td>{each if is_html else _text(each)}</td>' for each in row)}</tr>"
+        f"<tr>{''.join(f'<td>{cell if is_html else _text(cell)}</td>' for cell in row)}</tr>"
         for row in rows
     )
     return f'<div class="table"><table><tr>{head}</tr>{body}</table></div>'
 
 
-def _text(written: str) -> str:
+def _text(text: str) -> str:
     """Escape a description and mark up the names between backquotes."""
-    return re.sub(r"`([^`]+)`", r"<code>\1</code>", escape(written))
+    return re.sub(r"`([^`]+)`", r"<code>\1</code>", escape(text))
 
 
-def _name_in(schema: Mapping[str, Any]) -> str:
-    return _link(_referred(schema)) if "$ref" in schema else ""
+def _schema_link(schema: Mapping[str, Any]) -> str:
+    return _link(_ref_name(schema)) if "$ref" in schema else ""
 
 
-def _referred(schema: Mapping[str, Any]) -> str:
+def _ref_name(schema: Mapping[str, Any]) -> str:
     return str(schema["$ref"]).rpartition("/")[2]
 
 
@@ -192,7 +204,7 @@ def _link(name: str) -> str:
 
 async def description(_request: web.Request) -> web.Response:
     """`GET /openapi.json`."""
-    return web.json_response(document(), dumps=_written)
+    return web.json_response(document(), dumps=_dump_json)
 
 
 async def html(_request: web.Request) -> web.Response:
@@ -201,5 +213,5 @@ async def html(_request: web.Request) -> web.Response:
     return web.Response(text=page(), content_type="text/html", headers=headers)
 
 
-def _written(value: object) -> str:
+def _dump_json(value: object) -> str:
     return json.dumps(value, ensure_ascii=False, separators=(",", ":"))

@@ -73,15 +73,15 @@ class EventFilter(NamedTuple):
 
 @lru_cache(maxsize=FRAMES_REMEMBERED_MAX)
 def frame(
-    happened: Event, cluster_prefix: str, date_ms: int | None, *, is_redacted: bool = False
+    event: Event, cluster_prefix: str, date_ms: int | None, *, is_redacted: bool = False
 ) -> bytes:
     """Encode *event* as a server-sent event."""
-    members = serialize_event(happened, cluster_prefix, date_ms)
+    fields = serialize_event(event, cluster_prefix, date_ms)
     if is_redacted:
-        members = redactor(types.Event)(members)
-    content = json.dumps(members, ensure_ascii=False, separators=(",", ":"))
-    written = f"id: {members['position']}\nevent: {happened.kind}\ndata: {content}\n\n"
-    return written.encode("utf-8", "replace")
+        fields = redactor(types.Event)(fields)
+    content = json.dumps(fields, ensure_ascii=False, separators=(",", ":"))
+    text = f"id: {fields['position']}\nevent: {event.kind}\ndata: {content}\n\n"
+    return text.encode("utf-8", "replace")
 
 
 def position_frame(position: Position, cluster_prefix: str) -> bytes:
@@ -128,7 +128,7 @@ LAST_EVENT_ID = Field(
 EVENTS = query_shape(*_FILTERS.values(), KIND, FROM, LAST_EVENT_ID)
 
 
-def asked(
+def parse_request(
     query: Mapping[str, object], headers: Mapping[str, str]
 ) -> tuple[ClusterPosition | From, EventFilter]:
     """Read the starting point and the filters.
@@ -136,8 +136,8 @@ def asked(
     Raises:
         Problem: 422, naming each invalid parameter.
     """
-    members = EVENTS.read(query)
-    after: ClusterPosition | From = members.get(LAST_EVENT_ID, members[FROM])
+    fields = EVENTS.read(query)
+    after: ClusterPosition | From = fields.get(LAST_EVENT_ID, fields[FROM])
     # The header takes precedence over the query. When a browser reconnects, it reuses the original
     # URL with its outdated position, and sends the current position in the header.
     seen = headers.get(LAST_SEEN, "")
@@ -146,10 +146,10 @@ def asked(
             after = positions.check(seen)
         except field_types.Invalid as error:
             _, message = error.errors[0]
-            members.refuse(LAST_SEEN, message)
-    problems.raise_errors(members)
-    values = {name: members[field] for name, field in _FILTERS.items() if members.has(field)}
-    return after, EventFilter(values, members.get(KIND, None))
+            fields.refuse(LAST_SEEN, message)
+    problems.raise_errors(fields)
+    values = {name: fields[field] for name, field in _FILTERS.items() if fields.has(field)}
+    return after, EventFilter(values, fields.get(KIND, None))
 
 
 @stream(
@@ -166,12 +166,12 @@ async def follow(request: web.Request, service: Service) -> web.StreamResponse:
 
     The stream ends when the client disconnects, its token changes, or the node stops.
     """
-    after, wanted = asked(HttpCall(service, request).query, request.headers)
+    after, event_filter = parse_request(HttpCall(service, request).query, request.headers)
     caller = current_caller()
     if caller is not None and caller.is_limited:
-        if "queue" in wanted.values:
-            caller.check_queue(wanted.values["queue"])
-        wanted = wanted._replace(caller=caller)
+        if "queue" in event_filter.values:
+            caller.check_queue(event_filter.values["queue"])
+        event_filter = event_filter._replace(caller=caller)
     header = header_of(request)
     if header.strip() and not weight(header, EVENT_STREAM):
         raise Problem("not_acceptable", f"Accept: {header[:100]!r} does not match {EVENT_STREAM}")
@@ -181,13 +181,13 @@ async def follow(request: web.Request, service: Service) -> web.StreamResponse:
             f"{READERS_MAX} clients are already reading this node's events, which is the limit: "
             "use another node",
         )
-    with service.readers.reading(await _opened(service, after)) as watch:
+    with service.readers.reading(await _open_watch(service, after)) as watch:
         response = web.StreamResponse(headers=EVENT_HEADERS)
         await response.prepare(request)
         if request.method != "HEAD":
             with suppress(Problem):  # The client learns of a refusal when it reconnects.
                 async with while_allowed(unchanged(caller)):
-                    await _EventStream(request, response, watch, wanted, service).run()
+                    await _EventStream(request, response, watch, event_filter, service).run()
         async with streams.unless_stalled(request, streams.STALLED_SECONDS):
             await response.write_eof()
     return response
@@ -201,13 +201,13 @@ class _EventStream:
         request: web.Request,
         response: web.StreamResponse,
         watch: Watch,
-        wanted: EventFilter,
+        event_filter: EventFilter,
         service: Service,
     ) -> None:
         self._request = request
         self._response = response
         self._watch = watch
-        self._wanted = wanted
+        self._filter = event_filter
         self._hides_content = hides_content()
         self._readable = readable_queues()
         self._service = service
@@ -242,7 +242,7 @@ class _EventStream:
         frames = [
             frame(event, prefix, event_dates.date_ms(state, event), is_redacted=self._hides(event))
             for event in events
-            if self._wanted.has(event)
+            if self._filter.has(event)
         ]
         if frames:
             await self._write(b"".join(frames))
@@ -258,7 +258,7 @@ class _EventStream:
         self._keep_alive_at = self._loop.time() + KEEP_ALIVE_SECONDS
 
 
-async def _opened(service: Service, after: ClusterPosition | From) -> Watch:
+async def _open_watch(service: Service, after: ClusterPosition | From) -> Watch:
     """Start to watch the events after *after*.
 
     Raises:

@@ -41,8 +41,8 @@ async def scrape(request: web.Request, service: Service) -> web.StreamResponse:
     has_state = service.readiness.has_caught_up and not service.replica.is_out
     families = await read_families(service, has_state=has_state)
     encode, content_type = exposition.choose_encoder(header_of(request))
-    shown = filter(has_harmless_labels, families) if hides_content() else families
-    body = await run_on_thread(lambda: encode(_registry(shown, service.shared.cluster_name)))
+    visible = filter(has_harmless_labels, families) if hides_content() else families
+    body = await run_on_thread(lambda: encode(_registry(visible, service.shared.cluster_name)))
     return web.Response(body=body, headers={"Content-Type": content_type})
 
 
@@ -62,9 +62,11 @@ def _registry(families: Iterable[Metric], cluster_name: str | None) -> Collector
     """Add process metrics, and label all series with the cluster's name so alerts need no join."""
     families = [*families, *ProcessCollector(registry=None).collect()]
     if cluster_name is not None:
-        named = {CLUSTER_LABEL: cluster_name}
+        label = {CLUSTER_LABEL: cluster_name}
         for family in families:
-            family.samples = [each._replace(labels=each.labels | named) for each in family.samples]
+            family.samples = [
+                sample._replace(labels=sample.labels | label) for sample in family.samples
+            ]
     registry = CollectorRegistry(auto_describe=False)
     registry.register(_Collected(families))
     return registry
@@ -187,7 +189,7 @@ def _disk_space_metrics(usage: Usage, settings: ReplicaSettings) -> Iterator[Met
 
 
 def _disk_fault_metrics(status: ClusterStatus, usage: Usage) -> Iterator[Metric]:
-    awaited = sum(len(each.waits_for) for each in status.members if each.id == status.node_id)
+    awaited = sum(len(member.waits_for) for member in status.members if member.id == status.node_id)
     yield gauge("awaited_members", "Members without which this node does not vote.", awaited)
     yield gauge("lost_backups", "Files with tasks that the cluster has lost.", usage.lost_backups)
     yield gauge("missing_bodies", "Payloads that could not be repaired.", usage.missing_bodies)

@@ -53,13 +53,14 @@ def add_reports(app: web.Application, folder: Path | None, authenticator: Authen
 
     async def list_reports(request: web.Request) -> web.Response:
         await authenticator.admit(request, READ)
-        found = [] if folder is None else await run_on_thread(lambda: list(_reports(folder)))
+        reports = [] if folder is None else await run_on_thread(lambda: list(_reports(folder)))
         if not authenticator.is_open:
-            found = [
-                {**each, "key": authenticator.peers.link_key(str(each["file"]))} for each in found
+            reports = [
+                {**report, "key": authenticator.peers.link_key(str(report["file"]))}
+                for report in reports
             ]
         return web.json_response(
-            {"folder": _path_of(folder), "reports": found}, headers={"Cache-Control": "no-store"}
+            {"folder": _path_of(folder), "reports": reports}, headers={"Cache-Control": "no-store"}
         )
 
     async def send(request: web.Request) -> web.StreamResponse:
@@ -105,9 +106,9 @@ def _summary(path: Path) -> Summary | None:
     """The summary in the page, or None if it has no valid one."""
     try:
         with path.open("rb") as file:
-            found = _SUMMARY.search(file.read(_HEAD_BYTES))
-        members = json.loads(unescape(found[1].decode())) if found else None
-        summary = Summary(**members) if isinstance(members, dict) else None
+            match = _SUMMARY.search(file.read(_HEAD_BYTES))
+        fields = json.loads(unescape(match[1].decode())) if match else None
+        summary = Summary(**fields) if isinstance(fields, dict) else None
     except (OSError, ValueError, TypeError, RecursionError):
         return None
     return summary if summary is not None and _has_right_types(summary) else None

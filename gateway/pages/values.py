@@ -24,8 +24,8 @@ from quorate.protocol.validation.fields import Shape
 from quorate.protocol.wire.copiers import MsgpackToJson
 from quorate.protocol.wire.encoding import Format, Undecodable
 
-_OF_DATA = queries.query_shape(*queries.FRESHNESS)
-_OF_RESULT = queries.query_shape(STEP, *queries.FRESHNESS)
+_DATA_QUERY = queries.query_shape(*queries.FRESHNESS)
+_RESULT_QUERY = queries.query_shape(STEP, *queries.FRESHNESS)
 _PROBLEMS = (
     "task_unknown",
     "result_unknown",
@@ -35,7 +35,7 @@ _PROBLEMS = (
     "out_of_service",
     "body_unavailable",
 )
-_declared = partial(
+_value_route = partial(
     stream,
     media=Format.JSON.value,
     roles=READERS,
@@ -47,36 +47,36 @@ _declared = partial(
 _log = logging.getLogger(__name__)
 
 
-@_declared("/tasks/{id}/data", query=_OF_DATA)
+@_value_route("/tasks/{id}/data", query=_DATA_QUERY)
 async def task_data(request: web.Request, service: Service) -> web.StreamResponse:
     """Get the data of a task, even if it is large."""
-    return await _answer(request, service, _OF_DATA)
+    return await _respond(request, service, _DATA_QUERY)
 
 
-@_declared("/tasks/{id}/result", query=_OF_RESULT)
+@_value_route("/tasks/{id}/result", query=_RESULT_QUERY)
 async def task_result(request: web.Request, service: Service) -> web.StreamResponse:
     """Get the result of a task or of one of its steps, even if it is large."""
-    return await _answer(request, service, _OF_RESULT)
+    return await _respond(request, service, _RESULT_QUERY)
 
 
-async def _answer(request: web.Request, service: Service, shape: Shape) -> web.StreamResponse:
-    members = problems.parse(shape, HttpCall(service, request).query)
+async def _respond(request: web.Request, service: Service, shape: Shape) -> web.StreamResponse:
+    fields = problems.parse(shape, HttpCall(service, request).query)
     task_id = TASK_ID.read(request.match_info["id"])
-    reading = queries.reading_of(members)
-    is_result = shape is _OF_RESULT
-    query = GetChunk(task_id, 0, is_result, members.get(STEP, None))
-    answered = await read_unless_large(service, query, reading)
-    sends_large = answered.value.is_skipped and request.method != "HEAD"
+    reading = queries.reading_of(fields)
+    is_result = shape is _RESULT_QUERY
+    query = GetChunk(task_id, 0, is_result, fields.get(STEP, None))
+    result = await read_unless_large(service, query, reading)
+    sends_large = result.value.is_skipped and request.method != "HEAD"
     with service.transfers.responses.taken() if sends_large else nullcontext():
         if sends_large:
-            answered = await read_large(service, query, is_stream=True)
-        response = web.StreamResponse(headers=read_headers(answered, reading))
-        response.content_type = _media_for(request, answered.value)
+            result = await read_large(service, query, is_stream=True)
+        response = web.StreamResponse(headers=read_headers(result, reading))
+        response.content_type = _media_for(request, result.value)
         await response.prepare(request)
         try:
             if request.method != "HEAD":
                 with service.authenticator.downloading(request):
-                    await _send(request, response, service, query, answered.value)
+                    await _send(request, response, service, query, result.value)
         except (Problem, QuorateError, Undecodable, ConnectionError) as error:
             _log.info("a value of task %s was not sent completely: %s", task_id, error)
             if request.transport is not None:
@@ -106,8 +106,8 @@ async def _send(
             return b""
         chunk = first
         if number > 0:
-            wanted = replace(query, number=number)
-            chunk = (await read_large(service, wanted, is_stream=True)).value
+            next_query = replace(query, number=number)
+            chunk = (await read_large(service, next_query, is_stream=True)).value
         if service.is_stopping or chunk.digest != first.digest:
             raise ConnectionResetError("the node is stopping, or the value was replaced")
         return chunk.content or b""

@@ -62,18 +62,18 @@ class Incident(Tally):
 
         No filter matches the error of a step, so tasks with a retrying step are found by type.
         """
-        found: list[types.WorkFilter] = [
-            {"status": "retrying", **_of_cause(cause)} for cause in self._retrying_causes
+        filters: list[types.WorkFilter] = [
+            {"status": "retrying", **_cause_filter(cause)} for cause in self._retrying_causes
         ]
-        found += [{"status": "blocked", "type": each} for each in self._step_types]
+        filters += [{"status": "blocked", "type": type_} for type_ in self._step_types]
         for cause, first_ms in self._failed_causes.items():
             after = timestamps.format_ms(first_ms + calendar_offset_ms)
-            found.append({"status": "failed", **_of_cause(cause), "finished_after": after})
+            filters.append({"status": "failed", **_cause_filter(cause), "finished_after": after})
         if len(self.queues) == 1:
             (queue,) = self.queues
-            for work_filter in found:
+            for work_filter in filters:
                 work_filter["queue"] = queue
-        return found
+        return filters
 
     def add_retrying(self, key: Group, group: Retrying) -> None:
         """Add tasks that wait for another attempt."""
@@ -141,6 +141,6 @@ def _root_of(line: str) -> tuple[str, Cause]:
     return error, Cause(group[:_KEY_CHARACTERS], variant)
 
 
-def _of_cause(cause: Cause) -> types.WorkFilter:
+def _cause_filter(cause: Cause) -> types.WorkFilter:
     """The filter for *cause*. A space stands for no error, since URLs omit empty filters."""
     return {"error_group": cause.group or " ", "error_variant": cause.variant}

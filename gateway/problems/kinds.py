@@ -189,6 +189,6 @@ def incident_advice(retrying: int, failed: int, children: int) -> str:
     return " ".join([KINDS["failing_tasks"].advice, *(text for text, count in parts if count)])
 
 
-def counted(kind: types.WorkProblemKind, count: int) -> str:
+def format_summary(kind: types.WorkProblemKind, count: int) -> str:
     """The summary of a problem."""
     return f"{count:,} {KINDS[kind].one if count == 1 else KINDS[kind].many}"

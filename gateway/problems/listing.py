@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.statistics.symptoms import Symptoms
 from quorate.gateway import time_slices
 from quorate.gateway.problems import wording
 from quorate.gateway.problems.incidents import Incident, Incidents
-from quorate.gateway.problems.kinds import KINDS, counted, incident_advice
+from quorate.gateway.problems.kinds import KINDS, format_summary, incident_advice
 from quorate.protocol import types
 from quorate.protocol.wire import timestamps
 
@@ -37,7 +37,7 @@ class Counts(NamedTuple):
     calendar_offset_ms: int
 
 
-class _Judged(NamedTuple):
+class _RatedProblem(NamedTuple):
     """A problem with its level of severity."""
 
     kind: types.WorkProblemKind
@@ -50,19 +50,21 @@ class _Judged(NamedTuple):
         return _LEVELS.index(self.level), _ORDER[self.kind], -self.tally.count, self.subject
 
 
-async def listed(counts: Counts, limit: int) -> types.WorkProblems:
+async def list_problems(counts: Counts, limit: int) -> types.WorkProblems:
     """The *limit* most serious problems of each kind, and the numbers of the others."""
-    judged = await time_slices.each(lambda each: (each.rank, each), _judged(counts))
-    shown, taken = [], Counter[str]()
+    judged = await time_slices.each(lambda problem: (problem.rank, problem), _rate_problems(counts))
+    kept, taken = [], Counter[str]()
     omitted = Counter[tuple[types.WorkProblemKind, types.WorkProblemLevel]]()
-    for _, each in sorted(judged, key=lambda pair: pair[0]):
-        taken[each.kind] += 1
-        if taken[each.kind] <= limit:
-            shown.append(each)
+    for _, problem in sorted(judged, key=lambda pair: pair[0]):
+        taken[problem.kind] += 1
+        if taken[problem.kind] <= limit:
+            kept.append(problem)
         else:
-            omitted[each.kind, each.level] += 1
+            omitted[problem.kind, problem.level] += 1
     return {
-        "problems": await time_slices.each(lambda each: _shown(each, counts), shown),
+        "problems": await time_slices.each(
+            lambda problem: _serialize_problem(problem, counts), kept
+        ),
         "omitted": [
             {"kind": kind, "level": level, "count": count}
             for (kind, level), count in omitted.items()
@@ -72,7 +74,7 @@ async def listed(counts: Counts, limit: int) -> types.WorkProblems:
     }
 
 
-def metric(found: types.WorkProblems) -> Metric:
+def metric(problems: types.WorkProblems) -> Metric:
     """Count the problems in a gauge. One with several queues or types gets the label `OTHER`."""
     family = GaugeMetricFamily(
         "quorate_work_problems",
@@ -80,16 +82,16 @@ def metric(found: types.WorkProblems) -> Metric:
         "them.",
         labels=["kind", "level", "queue", "type"],
     )
-    counts = Counter({(kind, each.level, OTHER, OTHER): 0 for kind, each in KINDS.items()})
-    for each in found["problems"]:
-        queue = each["queues"][0] if len(each["queues"]) == 1 else OTHER
-        type_ = each["types"][0]["name"] if each["type_count"] == 1 else OTHER
-        counts[each["kind"], each["level"], queue, type_] += 1
-    for more in found["omitted"]:
+    counts = Counter({(kind, spec.level, OTHER, OTHER): 0 for kind, spec in KINDS.items()})
+    for problem in problems["problems"]:
+        queue = problem["queues"][0] if len(problem["queues"]) == 1 else OTHER
+        type_ = problem["types"][0]["name"] if problem["type_count"] == 1 else OTHER
+        counts[problem["kind"], problem["level"], queue, type_] += 1
+    for more in problems["omitted"]:
         counts[more["kind"], more["level"], OTHER, OTHER] += more["count"]
     for labels, count in counts.items():
         kind = labels[0]
-        if count or kind not in found["unchecked"]:  # A 0 for an unchecked kind would mislead.
+        if count or kind not in problems["unchecked"]:  # A 0 for an unchecked kind would mislead.
             family.add_metric(labels, count)
     return family
 
@@ -99,19 +101,19 @@ def most_common(counts: Counter[str]) -> list[types.NamedCount]:
     return [{"name": name, "count": count} for name, count in counts.most_common(NAMES_MAX)]
 
 
-def _judged(counts: Counts) -> Iterator[_Judged]:
+def _rate_problems(counts: Counts) -> Iterator[_RatedProblem]:
     for subject, tally in counts.found.items():
         kind = cast("types.WorkProblemKind", subject.kind)
-        yield _Judged(kind, _level_of(kind, tally, counts.now_ms), subject, tally)
+        yield _RatedProblem(kind, _level_of(kind, tally, counts.now_ms), subject, tally)
     for incident in counts.incidents.by_cause.values():
         if level := incident.level(counts.now_ms):
-            yield _Judged("failing_tasks", level, Subject("", name=incident.error), incident)
+            yield _RatedProblem("failing_tasks", level, Subject("", name=incident.error), incident)
     for group, count in counts.symptoms.counts.items():
         kind = cast("types.WorkProblemKind", group.kind)
         tally = Tally()
         tally.count = count - counts.incidents.failed[group.kind, group.queue, group.type]
         if tally.count > 0:
-            yield _Judged(kind, KINDS[kind].level, Subject(*group), tally)
+            yield _RatedProblem(kind, KINDS[kind].level, Subject(*group), tally)
 
 
 def _level_of(kind: types.WorkProblemKind, tally: Tally, now_ms: int) -> types.WorkProblemLevel:
@@ -125,14 +127,14 @@ def _level_of(kind: types.WorkProblemKind, tally: Tally, now_ms: int) -> types.W
     return KINDS[kind].level
 
 
-def _shown(judged: _Judged, counts: Counts) -> types.WorkProblem:
+def _serialize_problem(judged: _RatedProblem, counts: Counts) -> types.WorkProblem:
     kind, level, subject, tally = judged
     by_type = Counter({subject.type: tally.count}) if subject.type else tally.types
     since_ms = tally.since_ms
     problem: types.WorkProblem = {
         "kind": kind,
         "level": level,
-        "summary": counted(kind, tally.count),
+        "summary": format_summary(kind, tally.count),
         "subject": "",
         "advice": KINDS[kind].advice,
         "count": tally.count,
@@ -169,8 +171,10 @@ def _shown(judged: _Judged, counts: Counts) -> types.WorkProblem:
 
 
 def _subject_of(problem: types.WorkProblem, name: str) -> str:
-    names = wording.named([each["name"] for each in problem["types"]], problem["type_count"])
-    where = wording.named(problem["queues"])
+    names = wording.format_names(
+        [entry["name"] for entry in problem["types"]], problem["type_count"]
+    )
+    where = wording.format_names(problem["queues"])
     plural = "s" if len(problem["queues"]) > 1 else ""
     place = f"the queue{plural} {where}" if where else ""
     if problem["kind"] == "lost_worker" and problem["count"] > 1:
@@ -186,9 +190,9 @@ def _add_incident(problem: types.WorkProblem, incident: Incident, counts: Counts
     if retrying:
         parts.append(f"{retrying:,} {'task is' if retrying == 1 else 'tasks are'} retrying")
     if failed:
-        parts.append(counted("failing_tasks", failed))
+        parts.append(format_summary("failing_tasks", failed))
     if children:
-        parts.append(counted("failed_children", children))
+        parts.append(format_summary("failed_children", children))
     problem["summary"] = ", and ".join(parts)
     problem["advice"] = incident_advice(retrying, failed, children)
     problem["error"] = incident.error
@@ -200,11 +204,13 @@ def _add_incident(problem: types.WorkProblem, incident: Incident, counts: Counts
 
 
 def _filter_of(kind: types.WorkProblemKind, subject: Subject) -> types.WorkFilter:
-    found: dict[str | None, Any] = {
+    fields: dict[str | None, Any] = {
         "status": KINDS[kind].status,
         "queue": subject.queue,
         "type": subject.type,
         "worker": subject.worker_id,
         KINDS[kind].name_filter: subject.name,
     }
-    return cast("types.WorkFilter", {name: each for name, each in found.items() if name and each})
+    return cast(
+        "types.WorkFilter", {name: value for name, value in fields.items() if name and value}
+    )

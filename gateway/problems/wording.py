@@ -67,9 +67,9 @@ def add_long_runs(problem: types.WorkProblem, runs: LongRuns, now_ms: int) -> No
         problem["summary"] += f", while the longest run lately took {_duration(runs.longest_ms)}"
     problem["subject"] += f", such as the task {runs.task_id}"
     if runs.waiting:
-        problem["subject"] += f"; these tasks wait for that: {named(runs.waiting)}"
+        problem["subject"] += f"; these tasks wait for that: {format_names(runs.waiting)}"
     if runs.schedules:
-        problem["subject"] += f"; the schedule {named(runs.schedules)} starts no other run"
+        problem["subject"] += f"; the schedule {format_names(runs.schedules)} starts no other run"
 
 
 def add_slow_runs(problem: types.WorkProblem, runs: SlowRuns) -> None:
@@ -94,7 +94,7 @@ def add_backlog(problem: types.WorkProblem, backlog: Backlog) -> None:
         problem["summary"] += f"; {_rates(backlog.flow)}"
 
 
-def named(names: Iterable[str], count: int | None = None) -> str:
+def format_names(names: Iterable[str], count: int | None = None) -> str:
     """Join the first three names, and say how many more there are. *count* is the total."""
     listed = list(names)
     others = (len(listed) if count is None else count) - len(listed[:3])
@@ -107,25 +107,27 @@ def _holders(obstacle: Obstacle, held: str) -> str:
         return "its workers are connected, but blocked or not asking for tasks"
     if not tasks:
         return f"tasks of other queues hold {held}"
-    names = named(name for name, _ in Counter(task.spec.type for task in tasks).most_common())
+    names = format_names(
+        name for name, _ in Counter(task.spec.type for task in tasks).most_common()
+    )
     if len(tasks) == 1:
         return f"the task {tasks[0].id} of {names} holds {held}"
     return f"{len(tasks):,} running tasks of {names} hold {held}"
 
 
 def _rates(flow: Flow) -> str:
-    came = max(0, flow.ended + flow.growth) / TREND_MINUTES
+    arrived = max(0, flow.ended + flow.growth) / TREND_MINUTES
     ended = flow.ended / TREND_MINUTES
-    tasks = "1 task" if _figure(came) == "1" else f"{_figure(came)} tasks"
+    tasks = "1 task" if _format_number(arrived) == "1" else f"{_format_number(arrived)} tasks"
     has_just_stopped = flow.ended and flow.has_stopped
     stop = f", but none in the last {_duration(flow.quiet_ms)}" if has_just_stopped else ""
     return (
         f"in the last {TREND_MINUTES} min, the queue got {tasks} a minute, and ended"
-        f" {_figure(ended)}{stop}"
+        f" {_format_number(ended)}{stop}"
     )
 
 
-def _figure(value: float) -> str:
+def _format_number(value: float) -> str:
     return f"{value:,.0f}" if value >= 10 else f"{value:.2g}"
 
 
@@ -133,4 +135,4 @@ def _duration(ms: int) -> str:
     for unit, unit_ms in _UNITS:
         if ms >= 2 * unit_ms:
             return f"{ms // unit_ms:,} {unit}"
-    return f"{_figure(ms / 1000)} s" if ms >= 1000 else f"{ms} ms"
+    return f"{_format_number(ms / 1000)} s" if ms >= 1000 else f"{ms} ms"

@@ -46,11 +46,11 @@ _NOT_PASSED_ON = frozenset(
     | {"upgrade", "host", "content-length", "expect", "origin"}
 )
 # aiohttp would add these headers to a request that lacks them.
-_NOT_MADE_UP = ("Accept", "Accept-Encoding", "Content-Type", "User-Agent")
-_FOR_ACCESS = ("Accept", "Authorization")
+_AUTO_HEADERS = ("Accept", "Accept-Encoding", "Content-Type", "User-Agent")
+_ACCESS_HEADERS = ("Accept", "Authorization")
 _NOT_PASSED_BACK = _NOT_PASSED_ON | {"date", "server"}
 _NOT_EXECUTED = frozenset({503})  # Status of requests that were certainly not executed.
-_UNKNOWN = frozenset({502, 504})
+_MAYBE_EXECUTED = frozenset({502, 504})
 _READS = frozenset({"GET", "HEAD"})
 
 
@@ -137,7 +137,7 @@ class Proxy:
         if hdrs.EXPECT in request.headers and (refusal := await self._refusal(request)) is not None:
             return refusal
         with bodies.reading(request) as reader:
-            headers = _kept(request.headers, _NOT_PASSED_ON)
+            headers = _forwardable(request.headers, _NOT_PASSED_ON)
             if streams.is_event_source(request):
                 # Ask for events, but not as an `EventSource` does. The node would turn temporary
                 # errors into an empty stream with status 200, and the proxy could not detect them.
@@ -146,7 +146,7 @@ class Proxy:
             content = await (reader.head() if takes_large else reader.content())
             rest = reader if takes_large and len(content) > HEAD_BYTES else None
             forwarded = _Request(request.method, target_of(request), headers, content, rest=rest)
-            return await self._answered(request, forwarded)
+            return await self._retry_nodes(request, forwarded)
 
     async def _refusal(self, request: web.Request) -> web.Response | None:
         """A node's 401 for the request's token, so that the client need not send its body.
@@ -157,23 +157,25 @@ class Proxy:
         route = route_of(request.method, request.rel_url.raw_path)
         if route is None or not route.roles:
             return None
-        headers = {name: request.headers[name] for name in _FOR_ACCESS if name in request.headers}
+        headers = {
+            name: request.headers[name] for name in _ACCESS_HEADERS if name in request.headers
+        }
         timeout = aiohttp.ClientTimeout(CONNECT_SECONDS)
         for upstream in self._upstreams.in_turn():
             with suppress(aiohttp.ClientError, TimeoutError):
                 async with self._session.get(
                     f"{upstream.url}/access",
                     headers=headers,
-                    skip_auto_headers=_NOT_MADE_UP,
+                    skip_auto_headers=_AUTO_HEADERS,
                     allow_redirects=False,
                     ssl=self._upstreams.tls,
                     timeout=timeout,
-                ) as given:
-                    answer = await _whole(given)
-                return answer if answer.status == HTTPStatus.UNAUTHORIZED else None
+                ) as node_response:
+                    response = await _buffered_response(node_response)
+                return response if response.status == HTTPStatus.UNAUTHORIZED else None
         return None
 
-    async def _answered(self, request: web.Request, forwarded: _Request) -> web.StreamResponse:
+    async def _retry_nodes(self, request: web.Request, forwarded: _Request) -> web.StreamResponse:
         """Try the nodes one by one for up to `PATIENCE_SECONDS`, and return a node's response.
 
         Raises:
@@ -182,14 +184,16 @@ class Proxy:
         """
         clock = asyncio.get_running_loop()
         until = clock.time() + PATIENCE_SECONDS
-        while (answer := await self._ask_each(request, forwarded, until)) is None:
+        while (response := await self._try_nodes(request, forwarded, until)) is None:
             if clock.time() > until:
-                no_answer = Problem("no_quorum", f"none of these nodes responds: {self._upstreams}")
-                raise forwarded.unknown or no_answer
+                no_response = Problem(
+                    "no_quorum", f"none of these nodes responds: {self._upstreams}"
+                )
+                raise forwarded.unknown or no_response
             await asyncio.sleep(_PAUSE_SECONDS)
-        return answer
+        return response
 
-    async def _ask_each(
+    async def _try_nodes(
         self, request: web.Request, forwarded: _Request, until: float
     ) -> web.StreamResponse | None:
         """Try each node once, and return the first response that is not a 502, 503 or 504.
@@ -200,14 +204,14 @@ class Proxy:
         last: web.StreamResponse | None = None
         for upstream in self._upstreams.in_turn():
             try:
-                last = await self._ask(request, upstream, forwarded)
+                last = await self._try_node(request, upstream, forwarded)
             except _NotReached as error:
                 upstream.mark_unreachable(error.why)
                 continue
             except _NoResponse as error:
                 reason = f"{upstream} did not respond ({error})"
             else:
-                if last.status not in _NOT_EXECUTED | _UNKNOWN:
+                if last.status not in _NOT_EXECUTED | _MAYBE_EXECUTED:
                     self._upstreams.prefer(upstream)
                     return last
                 if last.status in _NOT_EXECUTED:
@@ -217,7 +221,7 @@ class Proxy:
                 reason = f"{upstream} does not know the outcome"
             if forwarded.method in _READS:
                 continue
-            forwarded.unknown = _unknown(reason)
+            forwarded.unknown = _outcome_unknown(reason)
             route = route_of(forwarded.method, request.rel_url.raw_path)
             if forwarded.rest or not is_request_repeatable(
                 route, request.headers, forwarded.content
@@ -227,7 +231,7 @@ class Proxy:
             raise forwarded.unknown
         return last
 
-    async def _ask(
+    async def _try_node(
         self, request: web.Request, upstream: Upstream, forwarded: _Request
     ) -> web.StreamResponse:
         """Send the request to one node and return its response. Streams are forwarded live.
@@ -238,7 +242,7 @@ class Proxy:
             ConnectionError: the client of a stream has disconnected or stopped reading.
         """
         assert self._session is not None
-        answer: web.StreamResponse | None = None
+        response: web.StreamResponse | None = None
         try:
             async with (
                 upstream.track_request() as tracked,
@@ -247,30 +251,30 @@ class Proxy:
                     URL(upstream.url + forwarded.target, encoded=True),
                     headers=forwarded.headers,
                     data=forwarded.body(),
-                    skip_auto_headers=_NOT_MADE_UP,
+                    skip_auto_headers=_AUTO_HEADERS,
                     allow_redirects=False,
                     ssl=self._upstreams.tls,
-                ) as given,
+                ) as node_response,
             ):
-                if given.content_length is not None and forwarded.method != "HEAD":
-                    return await _whole(given)
-                headers = _kept(given.headers, _NOT_PASSED_BACK)
+                if node_response.content_length is not None and forwarded.method != "HEAD":
+                    return await _buffered_response(node_response)
+                headers = _forwardable(node_response.headers, _NOT_PASSED_BACK)
                 upstream.mark_as_stream(tracked)
-                answer = web.StreamResponse(status=given.status, headers=headers)
+                response = web.StreamResponse(status=node_response.status, headers=headers)
                 if forwarded.method == "HEAD":
-                    answer.content_length = given.content_length
-                await answer.prepare(request)
-                async for chunk in given.content.iter_any():
-                    await streams.send(request, answer, chunk)
+                    response.content_length = node_response.content_length
+                await response.prepare(request)
+                async for chunk in node_response.content.iter_any():
+                    await streams.send(request, response, chunk)
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
             raise _NotReached(error) from None
         except (aiohttp.ClientError, TimeoutError) as error:
-            if answer is None:
+            if response is None:
                 raise _NoResponse(f"{type(error).__name__} {error}".strip()) from None
             if not self._is_stopping and request.transport is not None:
                 request.transport.abort()  # A partial response must not look complete.
-        await answer.write_eof()
-        return answer
+        await response.write_eof()
+        return response
 
 
 def create_proxy(
@@ -300,9 +304,9 @@ def create_proxy(
     return app
 
 
-async def _whole(given: aiohttp.ClientResponse) -> web.Response:
-    headers = _kept(given.headers, _NOT_PASSED_BACK)
-    return web.Response(status=given.status, headers=headers, body=await given.read())
+async def _buffered_response(response: aiohttp.ClientResponse) -> web.Response:
+    headers = _forwardable(response.headers, _NOT_PASSED_BACK)
+    return web.Response(status=response.status, headers=headers, body=await response.read())
 
 
 def _takes_large(request: web.Request) -> bool:
@@ -312,13 +316,13 @@ def _takes_large(request: web.Request) -> bool:
     return route is not None and route.body is not None and route.body.takes_large
 
 
-def _unknown(what: str) -> Problem:
+def _outcome_unknown(what: str) -> Problem:
     return Problem(
         "outcome_unknown", f"{what}: the request may have been executed; repeat it with the same id"
     )
 
 
-def _kept(headers: Mapping[str, str], dropped: frozenset[str]) -> CIMultiDict[str]:
+def _forwardable(headers: Mapping[str, str], dropped: frozenset[str]) -> CIMultiDict[str]:
     """The headers to forward: all except those in *dropped* and those that `Connection` lists."""
     named = {name.strip().lower() for name in headers.get("Connection", "").split(",")}
     return CIMultiDict(

@@ -46,7 +46,7 @@ async def tunnel(
     Raises:
         Problem: no node could be reached, or a node refused the WebSocket.
     """
-    if not can_upgrade(request, web.WebSocketResponse(protocols=_offered(request))):
+    if not can_upgrade(request, web.WebSocketResponse(protocols=_offered_protocols(request))):
         raise Problem("upgrade_required", f"{PATH} accepts only WebSocket connections")
     challenge = {}  # The header in which a node says why it cannot check the token.
     for upstream in upstreams.in_turn():
@@ -95,7 +95,7 @@ async def _connect(
     async with upstream.track_request():
         return await session.ws_connect(
             URL(upstream.url + target_of(request), encoded=True),
-            protocols=_offered(request),
+            protocols=_offered_protocols(request),
             headers=headers,
             heartbeat=ALIVE_SECONDS,
             max_msg_size=MESSAGE_BYTES_MAX,
@@ -104,7 +104,7 @@ async def _connect(
         )
 
 
-def _offered(request: web.Request) -> tuple[str, ...]:
+def _offered_protocols(request: web.Request) -> tuple[str, ...]:
     """The subprotocols that the client offers."""
     header = request.headers.get("Sec-WebSocket-Protocol", "")
     return tuple(filter(None, (protocol.strip() for protocol in header.split(","))))
@@ -129,7 +129,7 @@ async def _bridge(
         refusing = asyncio.create_task(_refuse(client, counted))
         try:
             async with upstream.track_request(is_stream=True):
-                await _pass_back(node, client, _Notice(request, node))
+                await _pass_back(node, client, _ProgressNotice(request, node))
         except TimeoutError:
             gone = b"the node is down: connect again"
             await client.close(code=WSCloseCode.GOING_AWAY, message=gone)
@@ -160,7 +160,7 @@ async def _pass_on(
     await _end(client, node, message)
 
 
-class _Notice:
+class _ProgressNotice:
     """Tells the client regularly that the proxy is still receiving a large message from the node.
 
     The proxy forwards a message only when it is complete. Without these notices, the client would
@@ -170,14 +170,16 @@ class _Notice:
     def __init__(self, request: web.Request, node: aiohttp.ClientWebSocketResponse) -> None:
         self._request = request
         self._transfers = Transfers()
-        self._told = 0.0  # The value of `Transfers.seconds` when the client was last notified.
+        self._notified_at = (
+            0.0  # The value of `Transfers.seconds` when the client was last notified.
+        )
         assert isinstance(node, ClientSocket)
-        node.on_data = self._go_on
+        node.on_data = self._on_data
 
-    def _go_on(self) -> None:
+    def _on_data(self) -> None:
         self._transfers.go_on()
-        if self._transfers.seconds >= self._told + PONG_SECONDS and self._request.transport:
-            self._told = self._transfers.seconds
+        if self._transfers.seconds >= self._notified_at + PONG_SECONDS and self._request.transport:
+            self._notified_at = self._transfers.seconds
             self._request.transport.write(PACKED_ARRIVING)
 
     def end(self) -> None:
@@ -186,7 +188,7 @@ class _Notice:
 
 
 async def _pass_back(
-    node: aiohttp.ClientWebSocketResponse, client: web.WebSocketResponse, notice: _Notice
+    node: aiohttp.ClientWebSocketResponse, client: web.WebSocketResponse, notice: _ProgressNotice
 ) -> None:
     """Forward the node's messages to the client. When the node closes, forward the close too."""
     while (message := await node.receive()).type in _DATA or message.type in _SIGNS_OF_LIFE:

@@ -140,8 +140,8 @@ class Upstreams:
         """Probe every node once. The first in the list that responds decides on the cluster."""
         nodes = list(self._all)
         probes = (self._probe(upstream, session) for upstream in nodes)
-        answers = await asyncio.gather(*probes, return_exceptions=True)
-        for upstream, cluster_id in zip(nodes, answers, strict=True):
+        results = await asyncio.gather(*probes, return_exceptions=True)
+        for upstream, cluster_id in zip(nodes, results, strict=True):
             if isinstance(cluster_id, str):
                 self._responded(upstream, cluster_id)
 
@@ -171,9 +171,9 @@ class Upstreams:
     async def _probe(self, upstream: Upstream, session: aiohttp.ClientSession) -> str:
         """Return the id of the node's cluster, which may be empty."""
         timeout = aiohttp.ClientTimeout(total=PROBE_TIMEOUT_SECONDS)
-        async with session.get(f"{upstream.url}/livez", timeout=timeout, ssl=self.tls) as answer:
-            await answer.read()
-            return answer.headers.get(CLUSTER_ID, "")
+        async with session.get(f"{upstream.url}/livez", timeout=timeout, ssl=self.tls) as response:
+            await response.read()
+            return response.headers.get(CLUSTER_ID, "")
 
     def _responded(self, upstream: Upstream, cluster_id: str) -> None:
         former = self._cluster.id
@@ -183,6 +183,6 @@ class Upstreams:
             upstream.mark(is_up=False, why=str(error))
         else:
             if former and former != self._cluster.id:
-                for each in self._all:  # Their next probes show which cluster they belong to.
-                    each.mark(is_up=False, why=f"the cluster {former} was replaced")
+                for node in self._all:  # Their next probes show which cluster they belong to.
+                    node.mark(is_up=False, why=f"the cluster {former} was replaced")
             upstream.mark(is_up=True)

@@ -130,7 +130,7 @@ async def _problems(service: Service, limit: int) -> types.WorkProblems:
             query, index = replace(query, cursor=answered.value.next), answered.index
     unchecked = (*symptoms.unchecked, *census.result.unchecked)
     counts = listing.Counts(census.result.found, incidents, symptoms, unchecked, now_ms, offset_ms)
-    return await listing.listed(counts, limit)
+    return await listing.list_problems(counts, limit)
 
 
 async def _waiting(service: Service, queue: str | None, limit: int) -> types.WaitingTasks:

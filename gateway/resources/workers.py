@@ -393,7 +393,7 @@ async def register(call: Call, registration: Registration) -> Reply[types.Sessio
         allowed, session.worker_id, call.service.audited
     ):
         committed = await call.service.propose(session)
-    if not abilities.are_known_of(session):
+    if not abilities.are_set_on(session):
         call.service.registrations.enable(session.worker_id, abilities)
     lease_ms = round(call.service.lease_seconds * 1000)
     registered: types.Session = {

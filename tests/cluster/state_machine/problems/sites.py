@@ -88,7 +88,7 @@ class Site:
         counts = listing.Counts(
             found, incidents, Symptoms({}, ()), tuple(unchecked), census.view.wall_ms, 0
         )
-        return asyncio.run(listing.listed(counts, 10))
+        return asyncio.run(listing.list_problems(counts, 10))
 
     def problems(self, sees=None):
         return self.listed(sees)["problems"]
