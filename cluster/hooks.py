@@ -158,18 +158,18 @@ class Hooks:
         if self._was_serving:
             self.parts.sequencer.plan_tick()
             for planner in self.parts.planners:
-                planner.look()
+                planner.poll()
 
     def _check_regularly(self) -> None:
         parts = self.parts
-        parts.watchdog.look()
+        parts.watchdog.poll()
         parts.snapshots.consider()
-        parts.view.look()
-        parts.priorities.look(may_transfer=parts.membership_changes.newcomer.id is None)
-        parts.sequencer.failures.attempt("comparing the members' versions", parts.upgrade.look)
-        parts.sequencer.failures.attempt("setting disk quotas", parts.disk_quotas.look)
+        parts.view.poll()
+        parts.priorities.poll(may_transfer=parts.membership_changes.newcomer.id is None)
+        parts.sequencer.failures.attempt("comparing the members' versions", parts.upgrade.poll)
+        parts.sequencer.failures.attempt("setting disk quotas", parts.disk_quotas.poll)
         if self._was_serving:
-            parts.upkeep.look()
+            parts.upkeep.poll()
         else:
             parts.clock.follow_leader(parts.driver.leader_connection)
             if parts.watches.are_awaited:

@@ -124,7 +124,7 @@ def _id_reversed(stack: ExitStack) -> None:
 
 def _watchdog_off(stack: ExitStack) -> None:
     """Neither send hashes, nor compare those of the other nodes."""
-    replace(stack, Watchdog, "look", constant(None))
+    replace(stack, Watchdog, "poll", constant(None))
 
 
 def _lessons(*lessons: tuple[str, str, Patch]) -> Mapping[str, Planted]:

@@ -25,7 +25,7 @@ class Incident(msgspec.Struct, frozen=True):
     is_healed: bool = False
 
 
-class Past(NamedTuple):
+class Summary(NamedTuple):
     """A summary of all reports in a data directory."""
 
     heals: int  # How often the node was healed.
@@ -48,7 +48,7 @@ def names(files: Files) -> list[str]:
     return [name for name in files.names() if name.startswith(_PREFIX) and name.endswith(_REPORT)]
 
 
-def read(files: Files) -> Past:
+def read(files: Files) -> Summary:
     """Read all reports. A damaged report counts as a heal, so the node does not heal again."""
     heals, unhealed = 0, None
     for name in names(files):
@@ -60,4 +60,4 @@ def read(files: Files) -> Past:
         heals += incident.is_healed
         if not incident.is_healed:
             unhealed = incident.trouble
-    return Past(heals, unhealed)
+    return Summary(heals, unhealed)

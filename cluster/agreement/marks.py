@@ -52,17 +52,17 @@ class Marks:
         self._whole = {}
         if self._digesting is not None:
             self._digesting.cancel()
-        self._running_due_ms = self._next(MARK_MS)
-        self._whole_due_ms = self._next(self._whole_ms)
+        self._running_due_ms = self._next_period_ms(MARK_MS)
+        self._whole_due_ms = self._next_period_ms(self._whole_ms)
 
     def entry_applied(self) -> None:
         """Record a mark if the entry that the machine has just applied begins a period."""
         now_ms = self._machine.cluster_time_ms
         if now_ms >= self._running_due_ms:
-            self._running_due_ms = self._next(MARK_MS)
+            self._running_due_ms = self._next_period_ms(MARK_MS)
             self.note()
         if now_ms >= self._whole_due_ms:
-            self._whole_due_ms = self._next(self._whole_ms)
+            self._whole_due_ms = self._next_period_ms(self._whole_ms)
             self._begin_digest()
 
     def all(self) -> dict[Place, bytes]:
@@ -75,7 +75,7 @@ class Marks:
         if len(self._running) > MARKS_MAX:
             del self._running[next(iter(self._running))]
 
-    def _next(self, period_ms: int) -> int:
+    def _next_period_ms(self, period_ms: int) -> int:
         return (self._machine.cluster_time_ms // period_ms + 1) * period_ms
 
     def _place(self, kind: str) -> Place:
@@ -89,12 +89,12 @@ class Marks:
         if taking is not None:
             self._engine.stop_index = self._machine.applied_index + 1
             # This runs after the first step of *taking*, which copies the state.
-            asyncio.get_running_loop().call_soon(self._apply_again)
+            asyncio.get_running_loop().call_soon(self._resume_applying)
             if self._digesting is not None:
                 self._digesting.cancel()
             self._digesting = self._snapshots.run(self._digest(taking, self._place(WHOLE)))
 
-    def _apply_again(self) -> None:
+    def _resume_applying(self) -> None:
         if not self._engine.is_out:
             self._engine.stop_index = math.inf
             self._driver.wake()

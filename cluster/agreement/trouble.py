@@ -46,7 +46,7 @@ def halted(machine: StateMachine, raw: bytes, index: int, error: Exception) -> T
     """Describe that *machine* has raised *error* while it applied the entry *raw*."""
     try:
         groups = codec.unpack_entry(raw).groups
-        names = [innermost(each).op for group in groups for each in group.commands]
+        names = [innermost(command).op for group in groups for command in group.commands]
     except QuorateError:
         where, names, suspects = "while it was decoded", [], []
     else:
@@ -72,11 +72,11 @@ def _suspects(machine: StateMachine, running: Command[object] | None) -> list[st
         suspects.append(f"schedule {state.last_schedule}")
     if running is not None:
         with contextlib.suppress(Exception):  # The same bug may also break the description.
-            suspects += _of_command(innermost(running))
-    return [each[:TEXT_CHARACTERS_MAX] for each in suspects]
+            suspects += _command_suspects(innermost(running))
+    return [suspect[:TEXT_CHARACTERS_MAX] for suspect in suspects]
 
 
-def _of_command(command: Command[object]) -> Iterator[str]:
+def _command_suspects(command: Command[object]) -> Iterator[str]:
     fields = COMMANDS[type(command)].describe(command)
     if isinstance(command, Submit | SubmitEach):
         types = dict.fromkeys(task.spec.type for task in command.tasks)
@@ -100,9 +100,9 @@ def diverged(node_id: str, comparison: Comparison) -> Trouble:
 def disputed(comparison: Comparison) -> Trouble:
     """Describe that the members differ without a majority."""
     kind, index, values, _ = comparison
-    each = ", ".join(f"{value.hex()[:8]} on {node}" for node, value in sorted(values.items()))
+    hashes = ", ".join(f"{value.hex()[:8]} on {node}" for node, value in sorted(values.items()))
     return Trouble(
         kind=Kind.DISPUTED,
         index=index,
-        message=f"found no majority that agrees: at log entry {index}, the {kind} is {each}",
+        message=f"found no majority that agrees: at log entry {index}, the {kind} is {hashes}",
     )

@@ -26,14 +26,14 @@ class Report(NamedTuple):
     is_out: bool = False
     wanted_index: int = 0  # If not 0, the node asks the leader for a snapshot with this entry.
 
-    def packed(self) -> list[Any]:
+    def serialize(self) -> list[Any]:
         """The content of a message. New fields go at the end."""
         marks = [(*place, value) for place, value in self.marks.items()]
         return [marks, self.is_out, self.wanted_index]
 
 
 def parse_report(content: Any) -> Report:
-    """The inverse of `Report.packed`.
+    """The inverse of `Report.serialize`.
 
     Raises:
         WireError: *content* is invalid.
@@ -70,32 +70,41 @@ class Verdict:
 
     def __init__(self, reports: Mapping[str, Report], members: Collection[str]) -> None:
         self._members = members
-        self._comparisons = list(_compared(reports, members))  # The oldest first.
+        self._comparisons = list(_compare(reports, members))  # The oldest first.
 
     def against(self, node_id: str) -> Comparison | None:
         """The oldest comparison in which a majority contradicts *node_id*."""
-        return next((each for each in self._comparisons if each.outvotes(node_id)), None)
+        return next(
+            (comparison for comparison in self._comparisons if comparison.outvotes(node_id)), None
+        )
 
     def confirms(self, node_id: str, index: int) -> bool:
         """Whether *node_id* is part of a majority that agrees on the entries up to *index*."""
         is_in_majority = any(
-            each.kind == RUNNING and each.log_index >= index and node_id in each.majority
-            for each in self._comparisons
+            comparison.kind == RUNNING
+            and comparison.log_index >= index
+            and node_id in comparison.majority
+            for comparison in self._comparisons
         )
         return is_in_majority and self.against(node_id) is None and self.dispute() is None
 
     def dispute(self) -> Comparison | None:
         """A comparison in which members differ, and after which no majority has agreed."""
         open_by_kind: dict[str, Comparison] = {}
-        for each in self._comparisons:
-            if each.majority:
-                open_by_kind.pop(each.kind, None)
-            elif len({each.values[node] for node in self._members if node in each.values}) > 1:
-                open_by_kind.setdefault(each.kind, each)
+        for comparison in self._comparisons:
+            if comparison.majority:
+                open_by_kind.pop(comparison.kind, None)
+            elif (
+                len(
+                    {comparison.values[node] for node in self._members if node in comparison.values}
+                )
+                > 1
+            ):
+                open_by_kind.setdefault(comparison.kind, comparison)
         return next(iter(open_by_kind.values()), None)
 
 
-def _compared(reports: Mapping[str, Report], members: Collection[str]) -> Iterator[Comparison]:
+def _compare(reports: Mapping[str, Report], members: Collection[str]) -> Iterator[Comparison]:
     table: dict[Place, dict[str, bytes]] = {}
     for node_id, report in reports.items():
         for place, value in report.marks.items():

@@ -58,15 +58,15 @@ class Watchdog:
         self.marks = Marks(driver, machine, snapshots, whole_seconds=settings.compare_seconds)
         self.heals = 0  # Since this node started.
         self._reports: dict[str, Report] = {}  # The last report of each connected peer.
-        self._reports_next = 0.0
+        self._next_report_at = 0.0
         self._cause: Trouble | None = None  # Why this node is out.
         self._dispute: Trouble | None = None
         self._undecided_index = -1  # The oldest entry at which members differ; -1 if there is none.
         self._undecided_since = 0.0
         self._recording: asyncio.Task[None] | None = None  # Saves the evidence.
-        self._noting_heal: asyncio.Task[None] | None = None
+        self._recording_heal: asyncio.Task[None] | None = None
         self._may_heal = False
-        snapshots.vouch = self._vouch
+        snapshots.await_confirmation = self._await_confirmation
 
     def start(self) -> None:
         """Stay out of service if this node was not healed before it stopped."""
@@ -96,18 +96,18 @@ class Watchdog:
         """Go out of service, because applying the entry *raw* has raised *error*."""
         self._go_out(trouble.halted(self._machine, raw, index, error), error)
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Every `REPORT_SECONDS`, compare the reports and send this node's report. Called often."""
         now = self._loop.time()
-        if self._engine.is_out and self._engine.is_leader and self._engine.heir is None:
+        if self._engine.is_out and self._engine.is_leader and self._engine.transfer_target is None:
             self._engine.hand_over(None)
-        if now < self._reports_next:
+        if now < self._next_report_at:
             return
-        self._reports_next = now + REPORT_SECONDS
+        self._next_report_at = now + REPORT_SECONDS
         self.marks.note()
         verdict = self._verdict()
-        if self._cause is None and (lost := verdict.against(self._engine.node_id)):
-            self._go_out(trouble.diverged(self._engine.node_id, lost))
+        if self._cause is None and (comparison := verdict.against(self._engine.node_id)):
+            self._go_out(trouble.diverged(self._engine.node_id, comparison))
         self._note_dispute(verdict, now)
         self._record_if_outvoted()
         self._send(self._own_report())
@@ -124,7 +124,7 @@ class Watchdog:
         else:
             self._engine.unfit.discard(peer)
         if report.wanted_index and self._engine.is_serving:
-            self._help(peer, report.wanted_index)
+            self._send_snapshot(peer, report.wanted_index)
 
     def peer_disconnected(self, peer: str) -> None:
         """Forget what *peer* has reported."""
@@ -140,12 +140,12 @@ class Watchdog:
         if not (self._may_heal and self._is_recorded()):
             self._engine.stop_index = self._engine.applied_index + 1
             return False
-        self._noting_heal = self._snapshots.run(self._write(cause, is_healed=True))
+        self._recording_heal = self._snapshots.run(self._write_report(cause, is_healed=True))
         self._cause = self._recording = None
         self.heals += 1
         self._engine.unfit.discard(self._engine.node_id)
         self._engine.stop_index = math.inf
-        self._reports_next = 0.0
+        self._next_report_at = 0.0
         logger.warning(
             "this node is healed, and serves again. Please report the bug, with the files %s",
             self._storage.path("evidence-*"),
@@ -154,48 +154,48 @@ class Watchdog:
 
     def _go_out(self, cause: Trouble, error: Exception | None = None) -> None:
         self._cause, self._dispute = cause, None
-        is_just_healed = self._noting_heal is not None and not self._noting_heal.done()
+        is_just_healed = self._recording_heal is not None and not self._recording_heal.done()
         self._may_heal = not (is_just_healed or evidence.read(self._storage).heals)
         self._engine.unfit.add(self._engine.node_id)
         self._engine.stop_index = self._engine.applied_index + 1
-        self._reports_next = 0.0
+        self._next_report_at = 0.0
         self._driver.wake()
-        suspects = "".join(f". It was working on the {each}" for each in cause.suspects)
+        suspects = "".join(f". It was working on the {suspect}" for suspect in cause.suspects)
         logger.error("this node has %s%s. %s", cause.message, suspects, MANUAL, exc_info=error)
         self._on_out()
 
     def _note_dispute(self, verdict: Verdict, now: float) -> None:
-        found = verdict.dispute()
-        if found is None:
+        comparison = verdict.dispute()
+        if comparison is None:
             if self._dispute is not None:
                 logger.warning("the nodes no longer differ, or those that differ are gone")
             self._dispute = None
             self._undecided_index, self._undecided_since = -1, now
-        elif found.log_index != self._undecided_index:
-            self._undecided_index, self._undecided_since = found.log_index, now
+        elif comparison.log_index != self._undecided_index:
+            self._undecided_index, self._undecided_since = comparison.log_index, now
         elif self._dispute is None and now - self._undecided_since >= DISPUTE_SECONDS:
-            self._dispute = trouble.disputed(found)
+            self._dispute = trouble.disputed(comparison)
             logger.error("this node has %s. %s", self._dispute.message, MANUAL)
 
     def _verdict(self) -> Verdict:
-        own = Report({} if self._engine.is_out else self.marks.all())
+        report = Report({} if self._engine.is_out else self.marks.all())
         members = [member.id for member in self._engine.configuration.members]
-        return Verdict({**self._reports, self._engine.node_id: own}, members)
+        return Verdict({**self._reports, self._engine.node_id: report}, members)
 
     def _own_report(self) -> Report:
         if self._cause is None:
             return Report(self.marks.all())
         # A node that stays out needs snapshots too, or its log would grow for ever.
-        has_need = self._may_heal or self._snapshots.is_log_long
-        if not (has_need and self._is_recorded() and self._is_leader_confirmed()):
+        needs_snapshot = self._may_heal or self._snapshots.is_log_long
+        if not (needs_snapshot and self._is_recorded() and self._is_leader_confirmed()):
             return Report({}, is_out=True)
-        least = self._cause.index if self._may_heal else self._engine.certain_index
-        return Report({}, is_out=True, wanted_index=max(self._engine.applied_index + 1, least))
+        min_index = self._cause.index if self._may_heal else self._engine.certain_index
+        return Report({}, is_out=True, wanted_index=max(self._engine.applied_index + 1, min_index))
 
     def _send(self, report: Report) -> None:
         if self._settings.newest_version < REPORTS_FROM:
             return
-        content = report.packed()
+        content = report.serialize()
         for peer, connection in self._driver.mesh.connections.items():
             if connection.greeting and connection.greeting.machine_version >= REPORTS_FROM:
                 self._driver.tell(peer, content, channel=Channel.HASHES)
@@ -220,22 +220,22 @@ class Watchdog:
     async def _record(self, cause: Trouble) -> None:
         """Write the report, and a diverged state. A halted state is half applied: never save it."""
         is_known = evidence.read(self._storage).unhealed == cause  # True after a restart.
-        await self._write(cause, is_healed=False)
+        await self._write_report(cause, is_healed=False)
         if cause.kind is Kind.DIVERGED and not is_known:
             try:
                 await self._snapshots.save_as(evidence.state_name(cause))
             except StorageError as error:
                 logger.warning("cannot keep the diverged state: %s", error)
-        self._reports_next = 0.0
+        self._next_report_at = 0.0
 
-    async def _write(self, cause: Trouble, *, is_healed: bool) -> None:
+    async def _write_report(self, cause: Trouble, *, is_healed: bool) -> None:
         incident = evidence.Incident(version("quorate"), cause, is_healed)
         try:
             await self._snapshots.bodies.on_thread(evidence.write, self._storage, incident)
         except OSError as error:
             raise StorageError(f"cannot write the evidence: {error}") from error
 
-    def _help(self, peer: str, index: int) -> None:
+    def _send_snapshot(self, peer: str, index: int) -> None:
         """As the leader, send *peer* a snapshot that is newer than its own state."""
         if self._engine.applied_index >= index:
             self._snapshots.send(peer, index)
@@ -243,7 +243,7 @@ class Watchdog:
             self._engine.append_no_op()  # The cluster is idle.
             self._driver.wake()
 
-    async def _vouch(self, sender: str, received: StateMachine) -> None:
+    async def _await_confirmation(self, sender: str, received: StateMachine) -> None:
         """If this node is out, wait until a majority has confirmed the *received* state.
 
         Raises:

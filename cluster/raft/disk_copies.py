@@ -16,7 +16,7 @@ import logging
 import sys
 from collections.abc import Iterable
 
-from quorate.cluster.raft.disk_records import NOWHERE, DiskRecord, Held, Position
+from quorate.cluster.raft.disk_records import NO_POSITION, DiskRecord, Held, Position
 from quorate.cluster.raft.interfaces import EngineSettings
 from quorate.cluster.raft.voters import MemberTracking
 
@@ -34,8 +34,8 @@ class DiskComparison(MemberTracking):
         self.memory = settings.memory
         self._led_term = 0  # The newest term in which this node was the leader.
         self._is_older_copy = settings.memory.is_unverified
-        self._ends: dict[str, Position] = {}  # The end of each peer's log, as last reported.
-        self._unable: set[str] = set()  # Peers whose version of Quorate sends no reports.
+        self._peer_ends: dict[str, Position] = {}  # The end of each peer's log, as last reported.
+        self._old_peers: set[str] = set()  # Peers whose version of Quorate sends no reports.
         super().__init__(settings)
         # The term at startup. Any vote in a later term was cast by this process.
         self._first_term = self.term
@@ -49,35 +49,35 @@ class DiskComparison(MemberTracking):
         return term, self.log.last_index
 
     @property
-    def is_behind_itself(self) -> bool:
+    def is_recovering(self) -> bool:
         """Whether this disk may have lost log entries that the node has not recovered yet."""
-        return self.end < self.owed
+        return self.end < self.former_end
 
     @property
-    def owed(self) -> Position:
+    def former_end(self) -> Position:
         """The newest position at which this disk's log may have ended before it was restored."""
-        return _UNKNOWN if self.memory.is_unverified else self.memory.owed
+        return _UNKNOWN if self.memory.is_unverified else self.memory.former_end
 
     @property
     def waits_for(self) -> tuple[str, ...]:
         """The absent members that must return before this node votes for a connected member."""
         if self.memory.is_unverified:
-            return self._unheard()
-        if not self.is_behind_itself:
+            return self._unreported()
+        if not self.is_recovering:
             return ()
         holders = self._holders()
         return () if any(self._is_linked_member(peer) for peer in holders) else holders
 
     @property
-    def standing(self) -> Position:
+    def vote_threshold(self) -> Position:
         """The (term, index) that a candidate's log must reach to get this node's vote."""
-        return max(self.end, self.owed)
+        return max(self.end, self.former_end)
 
     @property
-    def is_outdone(self) -> bool:
+    def has_newer_peer(self) -> bool:
         """Whether a connected member has reported a log that is newer than this node's."""
-        counting = [peer for peer in self._ends if self._is_linked_member(peer)]
-        return any(self._ends[peer] > self.end for peer in counting)
+        voters = [peer for peer in self._peer_ends if self._is_linked_member(peer)]
+        return any(self._peer_ends[peer] > self.end for peer in voters)
 
     def _is_linked_member(self, peer: str) -> bool:
         incarnation = self.incarnation_of(peer)
@@ -86,37 +86,39 @@ class DiskComparison(MemberTracking):
     def _others(self) -> list[str]:
         return [member.id for member in self.configuration.members if member.id != self.node_id]
 
-    def _unheard(self) -> tuple[str, ...]:
-        heard = self._ends.keys() | self._unable
+    def _unreported(self) -> tuple[str, ...]:
+        heard = self._peer_ends.keys() | self._old_peers
         return tuple(peer for peer in self._others() if peer not in heard)
 
     def _holders(self) -> tuple[str, ...]:
         """The members that may have the entries that this disk has lost."""
-        owed = self.memory.owed
-        return tuple(peer for peer in self._others() if self._ends.get(peer, owed) >= owed)
+        former_end = self.memory.former_end
+        return tuple(
+            peer for peer in self._others() if self._peer_ends.get(peer, former_end) >= former_end
+        )
 
     # These methods record what this node knows of other members' disks.
 
-    def remember(self) -> None:
+    def update_records(self) -> None:
         """Record how much of the log each member's disk is known to hold, and what is committed."""
-        certain = self._held(self.commit_index, self.term)
-        if certain is not None:
-            self.memory.note_committed(certain)
+        committed = self._held(self.commit_index, self.term)
+        if committed is not None:
+            self.memory.note_committed(committed)
         if self.is_leader:
             for peer, progress in self._roster.items():
-                self._note(peer, self._held(progress.match_index, self._led_term))
+                self._note_held(peer, self._held(progress.match_index, self._led_term))
         elif self.leader is not None:
             # The leader has every committed entry on its disk before it announces the commit.
-            self._note(self.leader, certain)
+            self._note_held(self.leader, committed)
         durable = self._held(self.log.durable_index, self.term) or Held()
         self._verify_if_all_heard()  # The missing member may have been removed.
-        if NOWHERE < self.owed <= durable.position:
+        if NO_POSITION < self.former_end <= durable.position:
             logger.info("this node has recovered the log entries that its disk had lost")
-            self.memory.owe(NOWHERE)
+            self.memory.set_former_end(NO_POSITION)
 
     def note_term(self, peer: str, term: int) -> None:
         """Record that *peer* has seen *term*, because it voted in that term."""
-        self._note(peer, Held(term))
+        self._note_held(peer, Held(term))
 
     def _held(self, index: int, term: int) -> Held | None:
         """The entry at *index* or the last durable entry, whichever is earlier.
@@ -127,7 +129,7 @@ class DiskComparison(MemberTracking):
         log_term = self.log.term_at(index)
         return None if log_term is None else Held(term, log_term, index)
 
-    def _note(self, peer: str, held: Held | None) -> None:
+    def _note_held(self, peer: str, held: Held | None) -> None:
         progress = self._roster.get(peer)
         if held is None or progress is None or not progress.incarnation:
             return
@@ -136,32 +138,32 @@ class DiskComparison(MemberTracking):
 
     # These methods process what other members report.
 
-    def told(
-        self, teller: str, end: Position, committed: Held, records: Iterable[DiskRecord]
+    def process_report(
+        self, sender: str, end: Position, committed: Held, records: Iterable[DiskRecord]
     ) -> None:
-        """Process a report about disks from the peer *teller*.
+        """Process a report about disks from the peer *sender*.
 
         *end* is the end of the sender's log. *committed* is the newest entry that the sender knows
         to be committed. *records* is what the sender knows about each node's disk.
         """
-        is_news = teller not in self._ends or not self._is_older_copy
-        self._ends[teller] = end
+        is_new_report = sender not in self._peer_ends or not self._is_older_copy
+        self._peer_ends[sender] = end
         for record in records:
             if record.incarnation == self.incarnation:
-                self._compare(teller, record)
+                self._compare(sender, record)
             else:
                 self.memory.merge(record)
-        if self.memory.is_unverified and is_news:
+        if self.memory.is_unverified and is_new_report:
             # It is unknown how many entries this disk has lost, so assume that its log was as new
             # as the newest log that any peer has reported.
-            self.memory.owe(max(self.memory.owed, *self._ends.values()))
-        self._check_commit(teller, committed)
+            self.memory.set_former_end(max(self.memory.former_end, *self._peer_ends.values()))
+        self._check_commit(sender, committed)
         self._verify_if_all_heard()
         self._give_up_lost_entries()
 
-    def cannot_tell(self, peer: str) -> None:
+    def skip_report(self, peer: str) -> None:
         """Stop waiting for a report from *peer*, whose version of Quorate sends none."""
-        self._unable.add(peer)
+        self._old_peers.add(peer)
         self._verify_if_all_heard()
 
     def continue_without(self, peer: str) -> None:
@@ -169,7 +171,7 @@ class DiskComparison(MemberTracking):
         if peer not in self.waits_for:
             return
         logger.warning("continuing without %s: tasks that only %s has are lost", peer, peer)
-        self._ends[peer] = NOWHERE
+        self._peer_ends[peer] = NO_POSITION
         if self.leader is None:
             self.skip_terms()
         self._verify_if_all_heard()
@@ -184,15 +186,15 @@ class DiskComparison(MemberTracking):
         self.step_down(self.term + SKIPPED_TERMS)
 
     def _verify_if_all_heard(self) -> None:
-        if self.memory.is_unverified and not self._unheard():
+        if self.memory.is_unverified and not self._unreported():
             logger.info("this node no longer waits for reports about its disk")
             self.memory.mark(is_unverified=False)
 
-    def _compare(self, teller: str, record: DiskRecord) -> None:
-        """Compare this disk with *record*, which is what the peer *teller* knows about it."""
+    def _compare(self, sender: str, record: DiskRecord) -> None:
+        """Compare this disk with *record*, which is what the peer *sender* knows about it."""
         is_continued = self.memory.is_continued(record)
-        is_whole = self.term >= record.term and (self.term, *self.end) >= record.held
-        if is_continued and is_whole:
+        is_complete = self.term >= record.term and (self.term, *self.end) >= record.held
+        if is_continued and is_complete:
             if record.term == self._first_term:
                 # This node may have voted in that term and lost the record of its vote.
                 self.withhold_vote(record.term)
@@ -204,15 +206,15 @@ class DiskComparison(MemberTracking):
                 "the data directory is an older copy: according to %s, this node started again or "
                 "stored more log entries after the copy was made. This node does not vote until "
                 "every other member has reported which entries it has",
-                teller,
+                sender,
             )
             self._is_older_copy = True
             self.memory.mark(is_unverified=True)
         if self.memory.is_unverified:
-            self.memory.owe(max(record.held.position, self.memory.owed))
+            self.memory.set_former_end(max(record.held.position, self.memory.former_end))
         self.withhold_vote(record.term)
 
-    def _check_commit(self, teller: str, committed: Held) -> None:
+    def _check_commit(self, sender: str, committed: Held) -> None:
         """Log an error if this leader lacks an entry that was committed in an earlier term."""
         if not self.is_leader or committed.term >= self.term or not committed.log_index:
             return
@@ -223,16 +225,18 @@ class DiskComparison(MemberTracking):
                 "%d, which %s knows to be committed. Some data directories were restored from "
                 "older copies, and their nodes started while %s was not reachable. The log of %s "
                 "says how to submit the tasks again",
-                committed.log_index, committed.log_term, teller, teller, teller,
+                committed.log_index, committed.log_term, sender, sender, sender,
             )  # fmt: skip
 
     def _give_up_lost_entries(self) -> None:
         """Stop waiting for lost entries if every other member has reported and none has them."""
-        if self.is_behind_itself and not self.memory.is_unverified and not self._holders():
-            term, index = self.memory.owed
+        if self.is_recovering and not self.memory.is_unverified and not self._holders():
+            term, index = self.memory.former_end
             logger.error(
                 "ACKNOWLEDGED TASKS MAY BE LOST: no member has entry %d of term %d, which this "
                 "disk may once have held. The cluster continues with the newest remaining log",
                 index, term,
             )  # fmt: skip
-            self.memory.owe(max((self._ends[peer] for peer in self._others()), default=NOWHERE))
+            self.memory.set_former_end(
+                max((self._peer_ends[peer] for peer in self._others()), default=NO_POSITION)
+            )

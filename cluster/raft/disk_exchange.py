@@ -32,7 +32,7 @@ logger = logging.getLogger(__name__)
 # Nodes that support at least this state machine version understand these reports.
 DISKS_VERSION = 3
 _WAITS_VERSION = 4  # Nodes that support this version understand "waits_for" and "continue_without".
-REMEMBER_SECONDS = 2.0  # How often changed records are saved and sent.
+SAVE_SECONDS = 2.0  # How often changed records are saved and sent.
 
 Frame = tuple[PeerConnection, Channel, Any]
 
@@ -77,7 +77,7 @@ class DiskExchange:
 
     def _continue_without(self, member: str) -> None:
         self._engine.continue_without(member)
-        self._write()
+        self._save_if_changed()
         self._announce_waits()
 
     def start(self, *, is_new: bool) -> None:
@@ -86,7 +86,7 @@ class DiskExchange:
         if not is_new:
             members = engine.configuration.members
             self._awaited = {member.id for member in members if member.id != engine.node_id}
-        self._timer = self._loop.call_later(REMEMBER_SECONDS, self._on_timer)
+        self._timer = self._loop.call_later(SAVE_SECONDS, self._on_timer)
         self._start_when_ready()
 
     async def stop(self) -> None:
@@ -96,8 +96,8 @@ class DiskExchange:
                 timer.cancel()
         if self._writing is not None:
             await asyncio.wait([self._writing])
-        self._engine.remember()
-        self._write()
+        self._engine.update_records()
+        self._save_if_changed()
         if self._writing is not None:
             await asyncio.wait([self._writing])
 
@@ -112,10 +112,10 @@ class DiskExchange:
         """
         assert connection.greeting is not None
         if connection.greeting.machine_version < DISKS_VERSION:
-            self._engine.cannot_tell(connection.peer)
+            self._engine.skip_report(connection.peer)
             self._heard(connection.peer, is_starting=False)
             return
-        self._engine.remember()
+        self._engine.update_records()
         connection.write(pack_frame(Channel.DISKS, self._report()))
         self._waits.pop(connection.peer, None)
         waits = self._waits.get(self._engine.node_id)
@@ -133,15 +133,15 @@ class DiskExchange:
                 held = parse_held(committed)
                 records = parse_records(rows)
                 starts = self._engine.memory.start
-                self._engine.told(connection.peer, (term, index), held, records)
+                self._engine.process_report(connection.peer, (term, index), held, records)
                 if self._engine.memory.start != starts:
                     # The report changed this node's startup count (see `Memory.follow`), so send
                     # the updated records to all peers.
-                    self._tell_all()
+                    self._broadcast_report()
                 # Save now, so that the record of the peer's latest startup is not lost.
-                self._write()
+                self._save_if_changed()
                 self._heard(connection.peer, is_starting=is_starting)
-            case ["waits_for", list(members)] if all(isinstance(each, str) for each in members):
+            case ["waits_for", list(members)] if all(isinstance(member, str) for member in members):
                 self._waits[connection.peer] = tuple(members)
             case ["continue_without", str(member)]:
                 self._continue_without(member)
@@ -202,25 +202,25 @@ class DiskExchange:
         """Start running Raft once all members have reported and the records are durable."""
         if not self.is_waiting or self._awaited:
             return
-        self._write()
+        self._save_if_changed()
         if self._writing is None:
             reach("driver.before_taking_part")
             self.is_waiting = False
-            self._tell_all()  # This shortens the wait of nodes that are still starting.
+            self._broadcast_report()  # This shortens the wait of nodes that are still starting.
             self._announce_waits()
             early, self._early = self._early, []
             current = self._mesh.connections  # Frames from older connections are dropped.
             self._begin([frame for frame in early if frame[0] is current.get(frame[0].peer)])
 
     def _on_timer(self) -> None:
-        self._timer = self._loop.call_later(REMEMBER_SECONDS, self._on_timer)
-        self._engine.remember()
+        self._timer = self._loop.call_later(SAVE_SECONDS, self._on_timer)
+        self._engine.update_records()
         self._announce_waits()
         if self._engine.memory.is_changed and self._writing is None:
-            self._tell_all()
-            self._write()
+            self._broadcast_report()
+            self._save_if_changed()
 
-    def _tell_all(self) -> None:
+    def _broadcast_report(self) -> None:
         self._send_to_all(self._report(), since=DISKS_VERSION)
 
     def _send_to_all(self, content: list[Any], *, since: int) -> None:
@@ -233,14 +233,14 @@ class DiskExchange:
         engine, memory = self._engine, self._engine.memory
         return ["remembered", engine.end, memory.committed, memory.records(), self.is_waiting]
 
-    def _write(self) -> None:
+    def _save_if_changed(self) -> None:
         """Save the records if they changed, one write at a time."""
         if self._writing is None and self._engine.memory.is_changed:
             content = self._engine.memory.pack()
             self._writing = self._loop.run_in_executor(None, self._save, content)
-            self._writing.add_done_callback(self._written)
+            self._writing.add_done_callback(self._on_saved)
 
-    def _written(self, writing: asyncio.Future[None]) -> None:
+    def _on_saved(self, writing: asyncio.Future[None]) -> None:
         self._writing = None
         if (error := writing.exception()) is not None:
             # The node continues, because only the detection of old copies needs this file.

@@ -35,7 +35,7 @@ _NUMBER_MAX = 2**62
 
 # Term and index of an entry. Of two logs, the one that ends at the higher position is newer.
 Position = tuple[int, int]
-NOWHERE: Position = (0, 0)
+NO_POSITION: Position = (0, 0)
 
 
 class Held(NamedTuple):
@@ -84,7 +84,7 @@ class Memory:
         self.start = 0  # How many times a node has started with this disk.
         self.tokens: list[str] = []  # The random ids of recent startups, oldest first.
         # If this disk has lost entries, the position at which its log once ended.
-        self.owed: Position = NOWHERE
+        self.former_end: Position = NO_POSITION
         # Whether this disk is known to be an older copy, and some member has not reported since.
         self.is_unverified = False
         self.committed = Held()  # The newest entry that is known to be committed.
@@ -113,10 +113,10 @@ class Memory:
         self.tokens = [record.token]
         self._continue(record.start, token)
 
-    def owe(self, position: Position) -> None:
+    def set_former_end(self, position: Position) -> None:
         """Record that this disk once held the log up to *position*."""
-        if position != self.owed:
-            self.owed = position
+        if position != self.former_end:
+            self.former_end = position
             self.is_changed = True
 
     def mark(self, *, is_unverified: bool) -> None:
@@ -137,9 +137,9 @@ class Memory:
 
     def merge(self, record: DiskRecord) -> None:
         """Add *record*, or merge it into the existing record of the same disk."""
-        known = self._records.get(record.incarnation)
-        merged = record if known is None else known.merged(record)
-        if merged != known:
+        existing = self._records.get(record.incarnation)
+        merged = record if existing is None else existing.merged(record)
+        if merged != existing:
             self._records[record.incarnation] = merged
             self.is_changed = True
         if len(self._records) > _RECORDS_MAX:
@@ -147,19 +147,19 @@ class Memory:
 
     def records(self) -> list[DiskRecord]:
         """Return all records, including one for this node's current startup."""
-        own = DiskRecord(self.node_id, self.incarnation, self.start, self.tokens[-1])
-        return [own, *self._records.values()]
+        current = DiskRecord(self.node_id, self.incarnation, self.start, self.tokens[-1])
+        return [current, *self._records.values()]
 
     # These methods convert the records to the content of the file and back.
 
     def pack(self) -> bytes:
         """Return the content of the file."""
         self.is_changed = False
-        own = [self.incarnation, self.start, self.tokens, self.owed, self.committed]
+        fields = [self.incarnation, self.start, self.tokens, self.former_end, self.committed]
         if self.is_unverified:
             # Quorate 0.2.0 rejects a file with this field, and so also treats the disk as a copy.
-            own.append(True)
-        return with_checksum(msgpack.packb([_VERSION, own, list(self._records.values())]))
+            fields.append(True)
+        return with_checksum(msgpack.packb([_VERSION, fields, list(self._records.values())]))
 
     def unpack(self, content: bytes) -> None:
         """Load what `pack` returned.
@@ -173,19 +173,19 @@ class Memory:
         body = body_of(content)
         if body is None:
             raise ValueError("wrong checksum")
-        version, own, rows = msgpack.unpackb(body)
+        version, fields, rows = msgpack.unpackb(body)
         if version != _VERSION:
             raise ValueError(f"unsupported version {version}")
         for record in parse_records(rows):
             self.merge(record)
-        incarnation, start, tokens, owed, committed, *unverified = own
+        incarnation, start, tokens, former_end, committed, *unverified = fields
         if incarnation == self.incarnation:
             self.start, self.tokens = start, tokens
-            self.owed, self.committed = (owed[0], owed[1]), Held(*committed)
+            self.former_end, self.committed = (former_end[0], former_end[1]), Held(*committed)
             self.is_unverified = any(unverified)
 
 
-def recall(storage: Storage, owner: tuple[str, str], *, start: str) -> Memory:
+def load(storage: Storage, owner: tuple[str, str], *, start: str) -> Memory:
     """Load the disk records from the data directory, and durably record this node startup.
 
     *owner* is the node's id and the incarnation of its disk; *start* is the random id of this

@@ -29,13 +29,13 @@ STUCK_SECONDS = 5.0  # One write that takes this long is too slow by itself.
 # A node that gets no requests may write nothing, so its last writes count only for this long.
 FORGET_SECONDS = 10.0
 _WRITES_MAX = 256
-_ANSWERS_MAX = 4  # How many acknowledgements of each follower are compared.
+_ACKS_MAX = 4  # How many acknowledgements of each follower are compared.
 
 
 class Outpaced(NamedTuple):
     """The finding that the leader's disk is much slower than those of a majority."""
 
-    own_seconds: float  # How long the leader's writes take.
+    leader_seconds: float  # How long the leader's writes take.
     majority_seconds: float  # How long a majority takes to acknowledge entries.
     faster: list[str]  # The members of that majority, the fastest first.
 
@@ -57,10 +57,10 @@ class DiskSpeed:
         # Durations within `_term`: of this node's writes, and of each follower's acknowledgements.
         self._term = 0
         self._writes: deque[float] = deque(maxlen=_WRITES_MAX)
-        self._answers: dict[str, deque[float]] = {}
+        self._ack_seconds: dict[str, deque[float]] = {}
         self._awaited: dict[str, tuple[int, float]] = {}  # An entry's index, and when it was sent.
 
-    def writing(self) -> None:
+    def write_began(self) -> None:
         """Record that a write begins."""
         self._began_at = self._engine.clock()
 
@@ -68,7 +68,7 @@ class DiskSpeed:
         """How long the current write has taken; 0 if there is none."""
         return 0.0 if self._began_at is None else self._engine.clock() - self._began_at
 
-    def written(self) -> None:
+    def write_ended(self) -> None:
         """Record that the write has ended, and compare a slow leader with its followers."""
         assert self._began_at is not None
         self._ended_at = self._engine.clock()
@@ -80,12 +80,12 @@ class DiskSpeed:
             return
         self.is_slow = self._fast_writes < RECOVERED_WRITES
         if not self.is_slow or self._term != self._engine.term:
-            self._start_over()
+            self._reset_comparison()
         if not self.is_slow or not self._engine.is_serving:
             return
         self._writes.append(seconds)
         if not self._fast_writes and (outpaced := self._compare()):
-            self._start_over()
+            self._reset_comparison()
             self.times_outpaced += 1
             self.on_outpaced(outpaced)
 
@@ -103,10 +103,10 @@ class DiskSpeed:
         index, sent_at = self._awaited[peer]
         if (self._engine.match_index(peer) or 0) >= index:
             del self._awaited[peer]
-            answers = self._answers.setdefault(peer, deque(maxlen=_ANSWERS_MAX))
-            answers.append(self._engine.clock() - sent_at)
+            durations = self._ack_seconds.setdefault(peer, deque(maxlen=_ACKS_MAX))
+            durations.append(self._engine.clock() - sent_at)
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Update `is_too_slow`, and log a change. Called regularly."""
         running = self.writing_seconds()
         is_recent = running or self._engine.clock() - self._ended_at < FORGET_SECONDS
@@ -128,28 +128,28 @@ class DiskSpeed:
         if len(writes) < 2 or sum(writes) < PATIENCE_SECONDS:
             return None
         # Leave out the longest write, because a single delay does not make a disk slow.
-        own_seconds = (sum(writes) - max(writes)) / (len(writes) - 1)
+        leader_seconds = (sum(writes) - max(writes)) / (len(writes) - 1)
         while len(writes) > 2 and sum(writes) - writes[0] >= PATIENCE_SECONDS:
             writes.popleft()
         needed = self._engine.configuration.votes_needed
-        fastest = sorted(self._followers())[:needed]
+        fastest = sorted(self._follower_times())[:needed]
         if len(fastest) < needed:
             return None
         majority_seconds, _ = fastest[-1]
-        if own_seconds < max(SLOW_SECONDS, SLOWER_FACTOR * majority_seconds):
+        if leader_seconds < max(SLOW_SECONDS, SLOWER_FACTOR * majority_seconds):
             return None
-        return Outpaced(own_seconds, majority_seconds, [peer for _, peer in fastest])
+        return Outpaced(leader_seconds, majority_seconds, [peer for _, peer in fastest])
 
-    def _followers(self) -> Iterable[tuple[float, str]]:
+    def _follower_times(self) -> Iterable[tuple[float, str]]:
         """Yield (longest time to acknowledge, id) for each connected voter that was timed."""
         engine, now = self._engine, self._engine.clock()
         for peer in engine.connected_voters():
-            if peer in self._answers:
+            if peer in self._ack_seconds:
                 _, sent_at = self._awaited.get(peer, (0, now))
-                yield max(*self._answers[peer], now - sent_at), peer
+                yield max(*self._ack_seconds[peer], now - sent_at), peer
 
-    def _start_over(self) -> None:
+    def _reset_comparison(self) -> None:
         self._term = self._engine.term
         self._writes.clear()
-        self._answers.clear()
+        self._ack_seconds.clear()
         self._awaited.clear()

@@ -28,7 +28,7 @@ from quorate.cluster.raft.disk_exchange import DiskExchange, Frame
 from quorate.cluster.raft.disk_records import Memory
 from quorate.cluster.raft.disk_speed import DiskSpeed
 from quorate.cluster.raft.engine import Engine
-from quorate.cluster.raft.interfaces import AHEAD, EngineSettings, Message, Start, Timing
+from quorate.cluster.raft.interfaces import EARLY_TYPES, EngineSettings, Message, Start, Timing
 from quorate.cluster.raft.log import Generation, Log
 from quorate.cluster.raft.log_replication import CLIENTS_SECONDS
 from quorate.cluster.raft.log_thread import run_on
@@ -85,7 +85,7 @@ class DriverHooks(Protocol):
         """This node must stop: its disk failed or an invariant was violated."""
 
 
-class Seen(NamedTuple):
+class LastContact(NamedTuple):
     """The event-loop time of a peer's last message, and the address of the peer's gateway."""
 
     heard_at: float
@@ -95,8 +95,10 @@ class Seen(NamedTuple):
 class Driver:
     """Runs one member's Raft engine, and manages its log, connections and timers."""
 
-    _has_put_off = False  # Whether the last `turn` left committed entries for the next to apply.
-    _asked_at = -math.inf  # When this node last sent a request to another node.
+    _has_deferred_apply = (
+        False  # Whether the last `turn` left committed entries for the next to apply.
+    )
+    _requested_at = -math.inf  # When this node last sent a request to another node.
     _postponed: Callable[[], None] | None = None  # See `postpones`.
 
     def __init__(
@@ -134,7 +136,7 @@ class Driver:
         self._addresses = dict(addresses)
         self._learners: dict[str, str] = {}
         self._is_new = not log.last_index
-        self._last_seen: dict[str, Seen] = {}  # Only for peers that are not connected now.
+        self._last_seen: dict[str, LastContact] = {}  # Only for peers that are not connected now.
         self.mesh = Mesh(
             greeting=greeting,
             bind=bind,
@@ -210,10 +212,10 @@ class Driver:
         leader = self.engine.leader
         return None if leader is None else self.mesh.connections.get(leader)
 
-    def seen(self, peer: str) -> Seen | None:
+    def seen(self, peer: str) -> LastContact | None:
         """Return *peer*'s last contact time and gateway address; None if it never connected."""
         connection = self.mesh.connections.get(peer)
-        return self._last_seen.get(peer) if connection is None else _seen(connection)
+        return self._last_seen.get(peer) if connection is None else _last_contact(connection)
 
     @property
     def is_link_slow(self) -> bool:
@@ -222,7 +224,7 @@ class Driver:
             self.mesh.connections.values() if self.engine.is_leader else [self.leader_connection]
         )
         since = self._loop.time() - self._timing.silence
-        return any(each is not None and each.moved_at > since for each in links)
+        return any(link is not None and link.moved_at > since for link in links)
 
     def tell(
         self,
@@ -245,7 +247,7 @@ class Driver:
         if channel is Channel.SNAPSHOT:
             connection.copied_bytes += len(frame)
         elif channel is Channel.REPLICA:
-            self._asked_at = self._loop.time()
+            self._requested_at = self._loop.time()
         return True
 
     # The mesh calls these methods (`Receiver`).
@@ -257,7 +259,7 @@ class Driver:
         self.wake()
 
     def peer_disconnected(self, connection: PeerConnection) -> None:
-        self._last_seen[connection.peer] = _seen(connection)
+        self._last_seen[connection.peer] = _last_contact(connection)
         self.engine.peer_disconnected(connection.peer)
         self._hooks.peer_disconnected(connection.peer)
         if connection.peer == self.engine.leader and self._timer and not self.is_stopped:
@@ -287,7 +289,7 @@ class Driver:
         if channel is not Channel.RAFT or not isinstance(content, list):
             raise WireError(f"unexpected frame on channel {channel.name}")
         try:
-            calls_for_turn = [self.engine.receive(connection.peer, message) for message in content]
+            needs_tick = [self.engine.receive(connection.peer, message) for message in content]
         except (KeyError, TypeError, ValueError) as error:
             raise WireError(f"invalid Raft message: {error!r}") from error
         except (BrokenPromise, UnsupportedVersion) as error:
@@ -295,7 +297,7 @@ class Driver:
             return
         if self.disk_speed.is_slow:
             self.disk_speed.heard(connection.peer)
-        if self._outbox or any(calls_for_turn):
+        if self._outbox or any(needs_tick):
             self.wake()
 
     # The engine calls these methods (`EngineHooks`).
@@ -331,8 +333,8 @@ class Driver:
 
     def configured(self, configuration: Configuration) -> None:
         """Connect to every member. Addresses in this node's settings override those in the log."""
-        known = {member.id: member.raft for member in configuration.members}
-        self.mesh.set_peers({**known, **self._addresses, **self._learners})
+        logged = {member.id: member.raft for member in configuration.members}
+        self.mesh.set_peers({**logged, **self._addresses, **self._learners})
         self.mesh.join(configuration.cluster_id)
 
     def learn(self, peer: str, address: str) -> None:
@@ -361,11 +363,11 @@ class Driver:
             return  # After a failure this node stays silent, so that the other members notice.
         self._set_timer()
         if self._is_writing:
-            self.engine.mind_the_disk(self.disk_speed.writing_seconds())
-        self.disk_speed.look()
+            self.engine.on_slow_write(self.disk_speed.writing_seconds())
+        self.disk_speed.poll()
         for connection in self.mesh.connections.values():
             if connection.is_backed_up:
-                self.engine.mind_the_link(connection.peer)
+                self.engine.on_slow_link(connection.peer)
         self._log.evict(self.engine.applied_index)
         self.turn()
         self.guarded(self._hooks.timer_fired)
@@ -381,8 +383,8 @@ class Driver:
     def _set_timer(self) -> None:
         """Tick three times per heartbeat interval, or once while a leader's messages arrive."""
         seconds = self._timing.heartbeat
-        patience = self.engine.election_deadline - self._loop.time()
-        if self.leader_connection is None or patience < 3 * seconds:
+        seconds_left = self.engine.election_deadline - self._loop.time()
+        if self.leader_connection is None or seconds_left < 3 * seconds:
             seconds /= 3
         self._timer = self._loop.call_later(seconds, self._on_timer)
 
@@ -398,10 +400,10 @@ class Driver:
             self.engine.tick()
             reach("driver.after_tick")
             # Flush first, so that the disk and the peers work while this node applies entries.
-            may_put_off = not (self._is_writing or self._has_put_off or self.engine.is_leader)
+            may_defer = not (self._is_writing or self._has_deferred_apply or self.engine.is_leader)
             self._flush()
-            self._has_put_off = may_put_off and self._is_writing and self._serves_nobody()
-            if not self._has_put_off and self.engine.apply_committed(self._hooks.apply):
+            self._has_deferred_apply = may_defer and self._is_writing and self._has_no_clients()
+            if not self._has_deferred_apply and self.engine.apply_committed(self._hooks.apply):
                 self.wake()
             self._hooks.engine_moved()
             if self._observers:
@@ -412,13 +414,15 @@ class Driver:
         except Exception as error:  # noqa: BLE001 - after a bug the state cannot be trusted.
             self.fail(error)
 
-    def _serves_nobody(self) -> bool:
+    def _has_no_clients(self) -> bool:
         """Whether no client waits on this follower, so that it may apply entries one turn later.
 
         Applying holds the GIL, which would delay the log thread's write and thus the leader's
         commit. After the write, the follower applies the entries while the leader replies.
         """
-        return not self.engine.is_watched and self._loop.time() > self._asked_at + CLIENTS_SECONDS
+        return (
+            not self.engine.is_watched and self._loop.time() > self._requested_at + CLIENTS_SECONDS
+        )
 
     def _plan_batch(self) -> None:
         due_at = self.engine.next_batch_at
@@ -439,7 +443,7 @@ class Driver:
     def _flush(self) -> None:
         """Write all log changes as one batch, and send the queued messages once it is durable."""
         if self._is_writing:
-            return  # `_written` flushes again when the current write finishes.
+            return  # `_on_written` flushes again when the current write finishes.
         outbox, self._outbox = self._outbox, []
         self._outbox_bytes.clear()
         if not self._log.is_dirty:
@@ -451,15 +455,19 @@ class Driver:
         self._is_writing = True
         self.disk_speed.writing()
         generation = self._log.seal()
-        if generation.is_plain and self.engine.may_send_ahead:
-            self._send_now([(to, message) for to, message in outbox if message["type"] in AHEAD])
-            outbox = [(to, message) for to, message in outbox if message["type"] not in AHEAD]
+        if generation.is_plain and self.engine.may_send_early:
+            self._send_now(
+                [(to, message) for to, message in outbox if message["type"] in EARLY_TYPES]
+            )
+            outbox = [(to, message) for to, message in outbox if message["type"] not in EARLY_TYPES]
             reach("driver.after_delivery_ahead")
         write = partial(self._log.write, generation)
-        run_on(self._log_thread, write, partial(self._written, generation, outbox))
+        run_on(self._log_thread, write, partial(self._on_written, generation, outbox))
         self._writer = self._loop.create_future()
 
-    def _written(self, generation: Generation, outbox: Outbox, error: BaseException | None) -> None:
+    def _on_written(
+        self, generation: Generation, outbox: Outbox, error: BaseException | None
+    ) -> None:
         """Once *generation* is written, send the messages and apply the entries that awaited it."""
         assert self._writer is not None
         self._writer.set_result(None)
@@ -495,9 +503,9 @@ class Driver:
         self._hooks.failed(error)
 
 
-def _seen(connection: PeerConnection) -> Seen:
+def _last_contact(connection: PeerConnection) -> LastContact:
     assert connection.greeting is not None, "a connected peer must have sent its greeting"
-    return Seen(connection.heard_at, connection.greeting.http)
+    return LastContact(connection.heard_at, connection.greeting.http)
 
 
 def _deliver(outbox: Outbox) -> None:

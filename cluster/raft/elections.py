@@ -13,7 +13,7 @@ from quorate.cluster.raft.disk_records import Position
 from quorate.cluster.raft.interfaces import EngineSettings, Message
 
 # After the leader has died, the members start their pre-votes this many seconds apart.
-_TURN_SECONDS = 0.03
+_STAGGER_SECONDS = 0.03
 
 
 class Elector(DiskComparison):
@@ -27,8 +27,8 @@ class Elector(DiskComparison):
         self._votes: set[str] = set()  # The members that voted for this node in its election.
         self._grants: set[str] = set()  # The members that granted the current pre-vote.
         self._prevote_term = 0  # The term of the current pre-vote; 0 if there is none.
-        # Unanswered pre-vote requests, and when they were received: see `_reconsider`.
-        self._withheld: dict[str, tuple[float, Message]] = {}
+        # Unanswered pre-vote requests, and when they were received: see `_process_deferred`.
+        self._deferred: dict[str, tuple[float, Message]] = {}
         self._is_forced = False  # Whether this node campaigns because of a leadership transfer.
         self._transfer_to: str | None = None
         self._transfer_until = 0.0
@@ -39,7 +39,7 @@ class Elector(DiskComparison):
         self._random = settings.random
         # A node that just started begins a pre-vote without waiting a full election timeout. This
         # is harmless, because a pre-vote does not disturb an existing leader.
-        self.look_for_leader_at(self.clock() + self.timing.heartbeat * (1 + settings.random()))
+        self.set_election_deadline(self.clock() + self.timing.heartbeat * (1 + settings.random()))
 
     @property
     def is_out(self) -> bool:
@@ -55,13 +55,13 @@ class Elector(DiskComparison):
         """
         # The random wait keeps nodes that start at the same time from splitting the votes.
         wait = self.timing.heartbeat * self._random()
-        if self.is_outdone:
+        if self.has_newer_peer:
             wait = self.timing.joint_start
-        self.look_for_leader_at(max(self.election_deadline, self.clock() + wait))
+        self.set_election_deadline(max(self.election_deadline, self.clock() + wait))
 
     def peer_disconnected(self, peer: str) -> None:
         """Record a broken connection. If *peer* is the leader, start a pre-vote soon."""
-        self.remember()
+        self.update_records()
         super().peer_disconnected(peer)
         if peer == self.leader and not self.is_leader:
             # A lost connection usually means that the leader's process died. The members stagger
@@ -69,8 +69,8 @@ class Elector(DiskComparison):
             # disturb it.
             self._is_leader_gone = True
             survivors = sorted({*self._roster.active(), self.node_id} - {peer})
-            soon = self.clock() + _TURN_SECONDS * survivors.index(self.node_id)
-            self.look_for_leader_at(min(self.election_deadline, soon))
+            soon = self.clock() + _STAGGER_SECONDS * survivors.index(self.node_id)
+            self.set_election_deadline(min(self.election_deadline, soon))
 
     def hand_over(self, peer: str | None) -> bool:
         """Transfer leadership to *peer*, or if it is None, to the member with the newest log.
@@ -92,23 +92,23 @@ class Elector(DiskComparison):
         return True
 
     @property
-    def heir(self) -> str | None:
+    def transfer_target(self) -> str | None:
         """The member to which this node is transferring leadership."""
         return self._transfer_to
 
-    def campaigns(self) -> None:
+    def on_campaign(self) -> None:
         self._votes.clear()
 
-    def elected(self) -> None:
+    def on_elected(self) -> None:
         reach("engine.elected")
         self._transfer_to = None
         self._led_term = self.term
         self._roster.lead(self.log.last_index + 1)
 
-    def follows(self) -> None:
+    def on_follow(self) -> None:
         if self.is_leader:
             # Record how much of the log each member has, so that the next leader can learn it.
-            self.remember()
+            self.update_records()
         self._transfer_to = None
         self._roster.dismiss_learners()
 
@@ -131,15 +131,15 @@ class Elector(DiskComparison):
         self._is_leader_gone = self._is_log_needed = False
         self._prevote_term = 0
 
-    def _mind_the_election(self) -> None:
+    def _check_election_timeout(self) -> None:
         """Start a pre-vote when the election deadline passes. pysyncobj itself has no pre-vote."""
-        if self._withheld and not self._hears_a_leader():
-            self._reconsider()
+        if self._deferred and not self._hears_a_leader():
+            self._process_deferred()
         if self.is_leader or self.election_deadline > self.clock():
             return
-        self.look_for_leader_later()
+        self.reset_election_deadline()
         self.forget_leader()
-        if not self.is_member or self.is_behind_itself:
+        if not self.is_member or self.is_recovering:
             return
         # A node that is out of service campaigns only if other candidates lack its entries.
         if self.is_out and not self._is_log_needed:
@@ -158,23 +158,23 @@ class Elector(DiskComparison):
 
     def _rule_pre_vote(self, peer: str, message: Message) -> bool:
         if message["term"] <= self.term:
-            self._answer_stale(peer)
+            self._reject_stale(peer)
         elif self._hears_a_leader():
-            self._withheld[peer] = (self.clock(), message)
+            self._deferred[peer] = (self.clock(), message)
         else:
             self._consider(peer, message)
         return False
 
-    def _reconsider(self) -> None:
+    def _process_deferred(self) -> None:
         """Answer pre-vote requests that were deferred because the leader still seemed alive.
 
         A peer may notice the leader's death and ask for a pre-vote while this node still considers
         the leader alive. The peer would ask again only after an election timeout. So this node
         keeps the request for that long, and answers as soon as it no longer hears from the leader.
         """
-        withheld, self._withheld = self._withheld, {}
+        deferred, self._deferred = self._deferred, {}
         oldest = self.clock() - self.timing.election_min
-        for peer, (asked_at, message) in withheld.items():
+        for peer, (asked_at, message) in deferred.items():
             if asked_at >= oldest and message["term"] > self.term:
                 self._consider(peer, message)
 
@@ -187,12 +187,12 @@ class Elector(DiskComparison):
         peer's grant reaches it, because the peer sent its own request before that grant, on the
         same connection.
         """
-        mine, theirs = self.standing, _end_in(message)
+        mine, theirs = self.vote_threshold, _log_end_of(message)
         if theirs < mine:
             self._is_log_needed = True
             # The peer cannot win. If this node is next in the staggered order, it starts at once.
-            if self._is_leader_gone and self.election_deadline <= self.clock() + _TURN_SECONDS:
-                self.look_for_leader_at(self.clock())
+            if self._is_leader_gone and self.election_deadline <= self.clock() + _STAGGER_SECONDS:
+                self.set_election_deadline(self.clock())
             return
         if theirs > mine or peer < self.node_id:
             self._prevote_term = 0
@@ -202,8 +202,8 @@ class Elector(DiskComparison):
 
     def _delay_own_election(self) -> None:
         """Delay this node's own election while another node may be about to win."""
-        patience = self.clock() + self.timing.heartbeat
-        self.look_for_leader_at(max(self.election_deadline, patience))
+        earliest = self.clock() + self.timing.heartbeat
+        self.set_election_deadline(max(self.election_deadline, earliest))
 
     def _rule_pre_vote_granted(self, peer: str, message: Message) -> bool:
         if message["term"] == self._prevote_term == self.term + 1 and self._roster[peer].is_counted:
@@ -213,13 +213,13 @@ class Elector(DiskComparison):
 
     def _rule_vote_request(self, peer: str, message: Message) -> bool:
         if message["term"] < self.term:
-            self._answer_stale(peer)
+            self._reject_stale(peer)
             return False
         # A voter that recently heard from its leader does not vote for another node (dissertation,
         # §4.2.3), unless that leader asked for the election.
         if self._hears_a_leader() and not message["forced"]:
             return False
-        if _end_in(message) < self.owed:
+        if _log_end_of(message) < self.former_end:
             if message["term"] > self.term:
                 self.step_down(message["term"])
             return False
@@ -239,7 +239,7 @@ class Elector(DiskComparison):
 
     def _rule_campaign(self, peer: str, message: Message) -> bool:
         """Start an election at once, because the leader is transferring leadership to this node."""
-        may_lead = self.is_member and not self.is_behind_itself and not self.is_out
+        may_lead = self.is_member and not self.is_recovering and not self.is_out
         if message["term"] == self.term and peer == self.leader and may_lead:
             self._is_forced = True
             self._campaign()
@@ -252,7 +252,7 @@ class Elector(DiskComparison):
             self.step_down(message["from_term"])
         return False
 
-    def _answer_stale(self, peer: str) -> None:
+    def _reject_stale(self, peer: str) -> None:
         """Tell *peer* that its term is outdated. pysyncobj would not answer (defect D12)."""
         self.dispatch(peer, {"type": "stale_term"})
 
@@ -275,6 +275,6 @@ class Elector(DiskComparison):
         reach("engine.after_campaign")
 
 
-def _end_in(message: Message) -> Position:
+def _log_end_of(message: Message) -> Position:
     """The term and index of the candidate's last log entry, as given in its request."""
     return message["last_log_term"], message["last_log_index"]

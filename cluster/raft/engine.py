@@ -77,14 +77,14 @@ class Engine(Replicator):
         if not self.is_leader:
             return self.clock() - self._leader_heard_at
         needed = len(self.configuration.members) // 2
-        return max(0.0, self.clock() - self.answered_at()[needed - 1]) if needed else 0.0
+        return max(0.0, self.clock() - self.reply_times()[needed - 1]) if needed else 0.0
 
-    def follows(self) -> None:
+    def on_follow(self) -> None:
         # If this node is stepping down, record the last time that a majority answered it as its
         # last contact with a leader.
         if self.is_leader:
             self.heard_leader_until(self.clock() - self.leader_contact())
-        super().follows()
+        super().on_follow()
 
     def append(self, command: bytes) -> tuple[int, int]:
         """Append *command* to the leader's log. `apply_committed` reports the outcome.
@@ -120,7 +120,7 @@ class Engine(Replicator):
     def tick(self) -> None:
         """Hold an election if one is due. As the leader, commit entries and send new ones."""
         self.next_batch_at = math.inf
-        self._mind_the_election()
+        self._check_election_timeout()
         if self.is_leader:  # On a follower, pysyncobj's tick would only hold elections.
             self.tick_if_needed()
             self._tick_as_leader()
@@ -132,7 +132,7 @@ class Engine(Replicator):
             self._maintain_members()
         if self._transfer_to is not None:
             self._continue_transfer(self._transfer_to)
-        self._replicate_news()
+        self._replicate_changes()
 
     def apply_committed(self, apply: Callable[[int, int, bytes | None], None]) -> bool:
         """Apply committed, durable entries for up to `APPLY_SECONDS`. Return True if more remain.
@@ -195,24 +195,24 @@ class Engine(Replicator):
             return False
         self._check_numbers(peer, message)
         kind = message["type"]
-        look = _CALLS_IF_CHANGED.get(kind)
-        before = None if look is None else look(self)
+        get_state = _TICK_IF_CHANGED.get(kind)
+        before = None if get_state is None else get_state(self)
         if handler(self, peer, message):
             self.process(progress.node, message)
             if kind == "append_entries":
                 self._adopt_configuration_if_changed()
-        if look is not None:
-            return look(self) != before
+        if get_state is not None:
+            return get_state(self) != before
         return kind != "next_node_idx" or not self._is_idle(peer, message)
 
-    def told(
-        self, teller: str, end: Position, committed: Held, records: Iterable[DiskRecord]
+    def process_report(
+        self, sender: str, end: Position, committed: Held, records: Iterable[DiskRecord]
     ) -> None:
         records = list(records)
-        self._check_term(teller, max((record.term for record in records), default=0))
-        super().told(teller, end, committed, records)
+        self._check_term(sender, max((record.term for record in records), default=0))
+        super().process_report(sender, end, committed, records)
 
-    def _followed(self) -> object:
+    def _follower_state(self) -> object:
         return self.term, self.leader, self.is_candidate
 
     def _check_numbers(self, peer: str, message: Message) -> None:
@@ -244,7 +244,7 @@ _RULES: dict[str, Callable[[Engine, str, Message], bool]] = {
 
 # Messages of these types rarely change anything. Each function returns the values that such a
 # message may change. `receive` asks for a tick only if the message did change them.
-_CALLS_IF_CHANGED: dict[str, Callable[[Engine], object]] = {
-    "heartbeat": Engine._followed,
+_TICK_IF_CHANGED: dict[str, Callable[[Engine], object]] = {
+    "heartbeat": Engine._follower_state,
     "heartbeat_ack": Engine._confirmed_round,
 }

@@ -67,7 +67,7 @@ class Follower(Elector):
 
     def _rule_append(self, peer: str, message: Message) -> bool:
         if message["term"] < self.term:
-            self._answer_stale(peer)
+            self._reject_stale(peer)
             return False
         if message["term"] > self.term:
             self.step_down(message["term"])
@@ -110,11 +110,11 @@ class Follower(Elector):
 
     def _replaces_committed(self, message: Message) -> bool:
         """Whether the rewritten *message* would remove an entry that is known to be committed."""
-        known, previous = self.memory.committed, message["prevLogIdx"]
+        committed, previous = self.memory.committed, message["prevLogIdx"]
         return (
-            previous < min(known.log_index, self.log.last_index)
+            previous < min(committed.log_index, self.log.last_index)
             and bool(message["entries"])
-            and message["term"] >= known.term
+            and message["term"] >= committed.term
             and self.log.term_at(previous) == message["prevLogTerm"]
         )
 
@@ -144,27 +144,27 @@ class Follower(Elector):
             return  # pysyncobj rejects the append and truncates nothing.
         matched = previous + len(entries)
         self._matched = max(self._matched, (message["term"], matched))
-        known = 0
+        present_count = 0
         for _, index, term in entries:
             if log.term_at(index) != term:
                 break
-            known += 1
+            present_count += 1
             previous, previous_term = index, term
-        message["entries"] = new = entries[known:]
+        message["entries"] = new = entries[present_count:]
         message["prevLogIdx"], message["prevLogTerm"] = previous, previous_term
         message["commit_index"] = min(message["commit_index"], matched)
         self._keep_tail = not new  # All entries match, so the rest of this log does not conflict.
 
     def _rule_heartbeat(self, peer: str, message: Message) -> bool:
         if message["term"] < self.term:
-            self._answer_stale(peer)
+            self._reject_stale(peer)
             return False
         if message["term"] > self.term or self.is_candidate:
             self.step_down(message["term"])
         self._heard_the_leader()
         self.follow(self._roster[peer].node)
-        answer = {"type": "heartbeat_ack", "round": message["round"]}
-        self.dispatch(peer, answer, is_urgent=True)
+        reply = {"type": "heartbeat_ack", "round": message["round"]}
+        self.dispatch(peer, reply, is_urgent=True)
         return False
 
     def _rule_committed(self, _peer: str, message: Message) -> bool:
@@ -189,7 +189,7 @@ class Follower(Elector):
             reach("engine.before_truncation")
             self.log.deleteEntriesFrom(index - self.log.first_index)
 
-    def answer(self, peer: str, next_index: int | None) -> None:
+    def reply_to_append(self, peer: str, next_index: int | None) -> None:
         """Reply to an append.
 
         If the logs conflict, ask for all entries after this node's commit index (defect D11). If
@@ -200,7 +200,7 @@ class Follower(Elector):
         if next_index is None:
             held = self.commit_index if self._conflict_term == self.term else self.log.last_index
             next_index = max(held, self.log.first_index) + 1
-        answer = {"type": "next_node_idx", "next_node_idx": next_index, "reset": is_reset}
+        reply = {"type": "next_node_idx", "next_node_idx": next_index, "reset": is_reset}
         if not is_reset and self.clock() >= self._wanted_until:
-            answer["may_lag"] = True
-        self.dispatch(peer, answer)
+            reply["may_lag"] = True
+        self.dispatch(peer, reply)

@@ -59,11 +59,11 @@ def claim(storage: Storage, *, node_id: str, incarnation: str) -> Identity:
                 f"{storage.path(FILE)} is missing, but the directory contains {names[0]}. "
                 "Restore the file, or move the directory away and start as a new member"
             )
-        mine = Identity(node_id, incarnation)
+        identity = Identity(node_id, incarnation)
         reach("identity.before_written")
-        write(storage, mine)
+        write(storage, identity)
         reach("identity.after_written")
-        return mine
+        return identity
     stored = _read(storage)
     if stored == UNCLAIMED:
         stored = Identity(node_id, incarnation)

@@ -13,7 +13,7 @@ from quorate.cluster.raft.membership import Configuration
 Message = dict[str, Any]
 
 # Types of messages that the leader may send before the entries in them are on its own disk.
-AHEAD = frozenset({"append_entries", "committed"})
+EARLY_TYPES = frozenset({"append_entries", "committed"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,7 +56,7 @@ class EngineHooks(Protocol):
     """Callbacks from the engine to its owner. They are called during `receive` or `tick`."""
 
     def send(self, peer: str, message: Message, *, is_urgent: bool) -> None:
-        """Send *message* to *peer* after the log is durable, or earlier if its type is in `AHEAD`.
+        """Send *message* to *peer* after the log is durable, or earlier if its type is in `EARLY_TYPES`.
 
         An urgent message does not depend on the log being durable, so it is sent at once.
         """

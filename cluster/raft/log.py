@@ -64,28 +64,28 @@ class Log:
     """The log in memory, and the changes that are not durable yet."""
 
     def __init__(
-        self, storage: Storage, found: Replay, *, segment_bytes: int = SEGMENT_BYTES
+        self, storage: Storage, replayed: Replay, *, segment_bytes: int = SEGMENT_BYTES
     ) -> None:
         self._storage = storage
         self._segment_bytes = segment_bytes
-        self._entries = found.entries
+        self._entries = replayed.entries
         self._records: list[Record] = []  # Changes for the next generation.
-        self._term = found.term
-        self._voted_for = found.voted_for
-        self._generation = found.generation
-        self._segment_name = found.segment_name
-        self._segment_size = found.segment_size
-        self._segment_ends = found.segment_ends
+        self._term = replayed.term
+        self._voted_for = replayed.voted_for
+        self._generation = replayed.generation
+        self._segment_name = replayed.segment_name
+        self._segment_size = replayed.segment_size
+        self._segment_ends = replayed.segment_ends
         # What has been written to each segment. `snapshots/scrubber.py` compares the files with it.
-        self.checksums = found.checksums
+        self.checksums = replayed.checksums
         self._file: AppendFile | None = None
         self._file_name: str | None = None
         # The entries that contain a configuration, in order.
-        self.configurations = [entry for entry in found.entries if entry[0][:1] == CONFIGURATION]
+        self.configurations = [entry for entry in replayed.entries if entry[0][:1] == CONFIGURATION]
         self.bytes_appended = 0  # Size of the commands appended by this process.
         # The indexes of the oldest and the newest entry, durable or not; 0 in an empty log.
-        self.first_index = found.entries[0][1] if found.entries else 0
-        self.last_index = found.entries[-1][1] if found.entries else 0
+        self.first_index = replayed.entries[0][1] if replayed.entries else 0
+        self.last_index = replayed.entries[-1][1] if replayed.entries else 0
         self.durable_index = self.last_index
         # The frames whose commands can be evicted, each with its first and last log index.
         self._evictable: deque[tuple[FramePlace, int, int]] = deque()

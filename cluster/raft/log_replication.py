@@ -64,7 +64,7 @@ class Replicator(Follower):
 
     def has_watched_followers(self) -> bool:
         """Whether somebody watches the state of a connected follower."""
-        return any(each.is_linked and not each.may_lag for _, each in self._roster.items())
+        return any(peer.is_linked and not peer.may_lag for _, peer in self._roster.items())
 
     def begin_round(self) -> int:
         """Start a heartbeat round to confirm that this node still leads; see `has_confirmed`."""
@@ -78,7 +78,7 @@ class Replicator(Follower):
         """Whether a majority has answered this round or a later one (dissertation, §6.4)."""
         return self.is_leader and self._confirmed_round() >= round_number
 
-    def mind_the_disk(self, seconds: float) -> None:
+    def on_slow_write(self, seconds: float) -> None:
         """As the leader, keep sending heartbeats during a disk write that began *seconds* ago.
 
         If the write takes too long, step down so that another member leads.
@@ -94,7 +94,7 @@ class Replicator(Follower):
             if progress.is_linked:
                 self._send_heartbeat(peer)
 
-    def mind_the_link(self, peer: str) -> None:
+    def on_slow_link(self, peer: str) -> None:
         """Show *peer* that this node is alive, because the usual messages wait for a slow link."""
         if self.is_leader and peer in self._roster.active():
             self._send_heartbeat(peer)
@@ -144,7 +144,7 @@ class Replicator(Follower):
             if progress.is_linked:
                 self._replicate_to(peer, progress)
 
-    def _replicate_news(self) -> None:
+    def _replicate_changes(self) -> None:
         """Send each follower its missing entries. Up-to-date followers get the new commit index."""
         now = self.clock()
         uncommitted = self.commit_index + 1
@@ -189,8 +189,10 @@ class Replicator(Follower):
         """
         if self._transfer_to is not None or not progress.is_counted:
             return True
-        is_open = self.commit_index < self.log.last_index
-        return is_open and progress in self._roster.fastest(self.configuration.votes_needed - 1)
+        has_uncommitted = self.commit_index < self.log.last_index
+        return has_uncommitted and progress in self._roster.fastest(
+            self.configuration.votes_needed - 1
+        )
 
     def _replicate_to(self, peer: str, progress: PeerProgress) -> None:
         if progress.next_index <= self.log.sendable_after:
@@ -270,7 +272,7 @@ class Replicator(Follower):
             else:
                 self._push_matches()
         if progress.is_counted:
-            self.note_answer(progress.node)
+            self.note_reply(progress.node)
         return False
 
     def _is_idle(self, peer: str, ack: Message) -> bool:
@@ -302,7 +304,7 @@ class Replicator(Follower):
             progress = self._roster[peer]
             progress.round = max(progress.round, message["round"])
             if progress.is_counted:
-                self.note_answer(progress.node)
+                self.note_reply(progress.node)
         return False
 
     def _confirmed_round(self) -> int:

@@ -41,8 +41,8 @@ class PeerClock:
         self._wall_ms: int | None = None  # The peer's wall clock in its last ping.
         self._measured: Measured | None = None  # The measurement in that ping.
         self._sent_ms = 0  # When the peer sent its last ping, in the peer's event-loop time.
-        self._came_ms = 0  # When the peer's last ping arrived, in this node's event-loop time.
-        self._came_uptime_ms = 0  # That time as this host's uptime, which includes suspension.
+        self._arrived_ms = 0  # When the peer's last ping arrived, in this node's event-loop time.
+        self._arrived_uptime_ms = 0  # That time as this host's uptime, which includes suspension.
         self.delay_ms = math.inf  # The round-trip time: an upper bound for a ping's delay.
         self.answered_ms = -1  # When this node sent the newest ping that the peer has answered.
 
@@ -57,15 +57,15 @@ class PeerClock:
         """
         if self._wall_ms is None or is_question:
             return wall_ms, now_ms, None, 0, *(measured or ())
-        return wall_ms, now_ms, self._sent_ms, now_ms - self._came_ms, *(measured or ())
+        return wall_ms, now_ms, self._sent_ms, now_ms - self._arrived_ms, *(measured or ())
 
     def heard(self, ping: Any, *, now_ms: int, uptime_ms: int) -> bool:
         """Process a ping, and return whether the peer wants a reply."""
         match ping:
             case [int(wall_ms), int(sent_ms), (int() | None) as answered_ms, int(held_ms), *rest]:
-                self._wall_ms, self._sent_ms, self._came_ms = wall_ms, sent_ms, now_ms
-                self._measured = _measured_in(rest)
-                self._came_uptime_ms = uptime_ms
+                self._wall_ms, self._sent_ms, self._arrived_ms = wall_ms, sent_ms, now_ms
+                self._measured = _parse_measured(rest)
+                self._arrived_uptime_ms = uptime_ms
                 if answered_ms is not None:
                     self.answered_ms = max(self.answered_ms, answered_ms)
                     self.delay_ms = max(0, now_ms - answered_ms - held_ms)
@@ -76,19 +76,19 @@ class PeerClock:
         """A lower bound for the peer's current measurement; None if the peer has sent none."""
         if self._measured is None:
             return None
-        awake_ms = now_ms - self._came_ms
-        asleep_ms = max(0, uptime_ms - self._came_uptime_ms - awake_ms)
+        awake_ms = now_ms - self._arrived_ms
+        asleep_ms = max(0, uptime_ms - self._arrived_uptime_ms - awake_ms)
         return Measured(self._measured.wall_ms + awake_ms, self._measured.slept_ms + asleep_ms)
 
     def bounds(self, now_ms: int, *, since_ms: int | None = None) -> Bounds | None:
         """What the peer's wall clock shows now; None if unknown or last read before *since_ms*."""
-        if self._wall_ms is None or (since_ms is not None and self._came_ms < since_ms):
+        if self._wall_ms is None or (since_ms is not None and self._arrived_ms < since_ms):
             return None
-        earliest_ms = self._wall_ms + now_ms - self._came_ms
+        earliest_ms = self._wall_ms + now_ms - self._arrived_ms
         return Bounds(earliest_ms, earliest_ms + self.delay_ms)
 
 
-def _measured_in(values: list[Any]) -> Measured | None:
+def _parse_measured(values: list[Any]) -> Measured | None:
     match values:
         case [int(wall_ms), int(slept_ms), *_]:
             return Measured(wall_ms, slept_ms)

@@ -109,7 +109,7 @@ class Roster:
         """Replicate to the members of *configuration* and to the learners."""
         self._members = tuple(m.id for m in configuration.members if m.id != self._node_id)
         for peer in (*self._members, *self.learners):
-            self._known(peer, next_index)
+            self._get_or_add(peer, next_index)
         self._active = {peer: self._all[peer] for peer in sorted({*self._members, *self.learners})}
         for peer in [p for p, known in self._all.items() if not known.is_linked]:
             if peer not in self._active:
@@ -133,7 +133,7 @@ class Roster:
 
     def connect(self, peer: str, incarnation: str, next_index: int) -> PeerProgress:
         """Record a new connection. Entries that were lost on the old one will be resent."""
-        progress = self._known(peer, next_index)
+        progress = self._get_or_add(peer, next_index)
         if progress.incarnation != incarnation:
             progress.incarnation = incarnation
             progress.forget()
@@ -165,18 +165,18 @@ class Roster:
 
     def fastest(self, count: int) -> list[PeerProgress]:
         """The *count* connected members with the longest logs. Ties go to the first to reply."""
-        peers = [each for each in self._active.values() if each.is_linked and each.is_counted]
+        peers = [peer for peer in self._active.values() if peer.is_linked and peer.is_counted]
         peers.sort(key=_speed_rank)
         return peers[:count]
 
     def reached_by(
-        self, configuration: Configuration, own: int, value: Callable[[PeerProgress], int]
+        self, configuration: Configuration, own_value: int, value: Callable[[PeerProgress], int]
     ) -> int:
         """The highest value, such as a heartbeat round, that a quorum of members has reached.
 
-        *own* is this node's value.
+        *own_value* is this node's value.
         """
-        reached = [own]
+        reached = [own_value]
         for peer in self._members:
             progress = self._all[peer]
             counts = configuration.counts(peer, progress.incarnation)
@@ -184,7 +184,7 @@ class Roster:
         reached.sort(reverse=True)
         return reached[configuration.votes_needed - 1]
 
-    def _known(self, peer: str, next_index: int) -> PeerProgress:
+    def _get_or_add(self, peer: str, next_index: int) -> PeerProgress:
         if peer not in self._all:
             self._all[peer] = PeerProgress(self._make_node(peer), next_index)
         return self._all[peer]

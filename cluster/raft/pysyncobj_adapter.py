@@ -103,12 +103,12 @@ class PlainState(PrivateState):
         ):
             table.clear()
             table.update(members)
-        answered, matches = self._SyncObj__lastResponseTime, self._SyncObj__raftMatchIndex
+        replied_at, matches = self._SyncObj__lastResponseTime, self._SyncObj__raftMatchIndex
         for node in others:
-            answered.setdefault(node, self.clock())
+            replied_at.setdefault(node, self.clock())
             matches.setdefault(node, 0)
-        for node in [node for node in answered if node not in others]:
-            del answered[node]
+        for node in [node for node in replied_at if node not in others]:
+            del replied_at[node]
         for node in [node for node in matches if node not in others]:
             del matches[node]
 
@@ -125,11 +125,11 @@ class PlainState(PrivateState):
         if index > self.commit_index:
             self._next_tick_at = -math.inf
 
-    def note_answer(self, node: Node) -> None:
+    def note_reply(self, node: Node) -> None:
         """Record the current time as the time of *node*'s last reply to this leader."""
         self._SyncObj__lastResponseTime[node] = self.clock()
 
-    def answered_at(self) -> list[float]:
+    def reply_times(self) -> list[float]:
         """When each other member last replied, the latest first."""
         return sorted(self._SyncObj__lastResponseTime.values(), reverse=True)
 
@@ -138,7 +138,7 @@ PYSYNCOBJ_VERSION = "0.3.17"
 _NOBODY = ""  # Not a valid id. Stored as this node's vote in a term in which it must not vote.
 
 
-def _is_true(record: logging.LogRecord) -> bool:
+def _should_log(record: logging.LogRecord) -> bool:
     """Whether to keep a message from pysyncobj's logger. One of them is wrong for Quorate.
 
     When a delayed append arrives, pysyncobj logs that it is truncating applied entries. Quorate
@@ -147,7 +147,7 @@ def _is_true(record: logging.LogRecord) -> bool:
     return not str(record.msg).startswith("truncating already-applied")
 
 
-logging.getLogger("pysyncobj.syncobj").addFilter(_is_true)
+logging.getLogger("pysyncobj.syncobj").addFilter(_should_log)
 
 _PRIVATE_METHODS = (
     "_SyncObj__applyLogEntries",
@@ -188,7 +188,7 @@ class Rules(Protocol):
         """Send each follower the entries that it lacks, or a heartbeat."""
 
     @abstractmethod
-    def answer(self, peer: str, next_index: int | None) -> None:
+    def reply_to_append(self, peer: str, next_index: int | None) -> None:
         """Tell the leader that the logs match before *next_index*, or conflict if it is None."""
 
     @abstractmethod
@@ -196,15 +196,15 @@ class Rules(Protocol):
         """Delete the entries from *index* on, if they conflict with the leader's (defect D2)."""
 
     @abstractmethod
-    def campaigns(self) -> None:
+    def on_campaign(self) -> None:
         """Called when this node starts an election. Discards the votes from earlier elections."""
 
     @abstractmethod
-    def elected(self) -> None:
+    def on_elected(self) -> None:
         """This node is about to lead; pysyncobj appends its no-op next."""
 
     @abstractmethod
-    def follows(self) -> None:
+    def on_follow(self) -> None:
         """Called when this node's role is set to follower or candidate, even if it is unchanged."""
 
 
@@ -239,7 +239,7 @@ class SyncObjAdapter(PlainState, SyncObj, Rules):
                 logCompactionMinTime=1 << 40,
                 dynamicMembershipChange=False,  # Quorate manages membership (defect D3).
             ),
-            transport=_Outlet(self),
+            transport=_DispatchTransport(self),
         )
         self._poller = _NoPoller()
         for name in PrivateState.__annotations__:
@@ -249,11 +249,11 @@ class SyncObjAdapter(PlainState, SyncObj, Rules):
 
     # The engine uses these methods to control pysyncobj.
 
-    def look_for_leader_at(self, when: float) -> None:
+    def set_election_deadline(self, when: float) -> None:
         """Set the election deadline."""
         self.election_deadline = when
 
-    def look_for_leader_later(self) -> None:
+    def reset_election_deadline(self) -> None:
         """Set the election deadline to the current time plus a random election timeout."""
         timeout = float(self._SyncObj__generateRaftTimeout())
         self.election_deadline = self.clock() + timeout
@@ -261,7 +261,7 @@ class SyncObjAdapter(PlainState, SyncObj, Rules):
     def follow(self, node: Node) -> None:
         """Set *node* as the leader, and restart the election timeout."""
         self._SyncObj__raftLeader = node
-        self.look_for_leader_later()
+        self.reset_election_deadline()
 
     def step_down(self, term: int) -> None:
         """Become a follower with no known leader. Advance to *term* if it is a later term."""
@@ -269,7 +269,7 @@ class SyncObjAdapter(PlainState, SyncObj, Rules):
             self._SyncObj__setCurrentTerm(term, None)
         self._SyncObj__setState(FOLLOWER)
         self.forget_leader()
-        self.look_for_leader_later()
+        self.reset_election_deadline()
 
     def withhold_vote(self, term: int) -> None:
         """Advance to *term* and cast no new vote in it. Do nothing if this node's term is later."""
@@ -331,21 +331,21 @@ class SyncObjAdapter(PlainState, SyncObj, Rules):
         success: bool = False,  # noqa: ARG002 - pysyncobj's signature
     ) -> None:
         next_index = self.log.last_index + 1 if nextNodeIdx is None else nextNodeIdx
-        self.answer(node.id, None if reset else next_index)
+        self.reply_to_append(node.id, None if reset else next_index)
 
     def _SyncObj__sendAppendEntries(self) -> None:  # noqa: N802 - pysyncobj's name
         self._SyncObj__newAppendEntriesTime = self.clock() + self.timing.heartbeat
         self.replicate()
 
     def _SyncObj__onBecomeLeader(self) -> None:  # noqa: N802 - pysyncobj's name
-        self.elected()
+        self.on_elected()
         super()._SyncObj__onBecomeLeader()
 
     def _SyncObj__setState(self, state: int) -> None:  # noqa: N802 - pysyncobj's name
         if state == CANDIDATE:
-            self.campaigns()
+            self.on_campaign()
         if state != LEADER:
-            self.follows()
+            self.on_follow()
         super()._SyncObj__setState(state)
         self.is_leader, self.is_candidate = state == LEADER, state == CANDIDATE
 
@@ -359,15 +359,15 @@ class SyncObjAdapter(PlainState, SyncObj, Rules):
         raise AssertionError("pysyncobj must not read or write snapshots")
 
 
-class _Outlet(Transport):
+class _DispatchTransport(Transport):
     """The transport for pysyncobj: passes every message to `dispatch`."""
 
-    def __init__(self, stock: SyncObjAdapter) -> None:
+    def __init__(self, adapter: SyncObjAdapter) -> None:
         super().__init__(None, None, [])
-        self._stock = stock
+        self._adapter = adapter
 
     def send(self, node: Node, message: Message) -> bool:
-        return self._stock.dispatch(node.id, message)
+        return self._adapter.dispatch(node.id, message)
 
 
 class _NoPoller:

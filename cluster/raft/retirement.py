@@ -25,8 +25,8 @@ REINSTATED = "reinstated-despite-"
 
 def check_not_retired(files: Files) -> None:
     """Raise `ClusterReplaced` if this node has met a successor earlier."""
-    if successors := _named(files, _RETIRED):
-        raise _replaced(files, successors[0])
+    if successors := _ids_with_prefix(files, _RETIRED):
+        raise _retired_error(files, successors[0])
 
 
 def retire(storage: Storage, successor: str) -> ClusterReplaced | None:
@@ -36,12 +36,12 @@ def retire(storage: Storage, successor: str) -> ClusterReplaced | None:
     in a node that is about to stop.
     """
     try:
-        if successor in _named(storage, REINSTATED):
+        if successor in _ids_with_prefix(storage, REINSTATED):
             return None
         write_file(storage, _RETIRED + successor, b"")
     except OSError as error:
         logger.warning("cannot record the retirement, so do not start this node again: %s", error)
-    return _replaced(storage, successor)
+    return _retired_error(storage, successor)
 
 
 def reinstate(data: Path) -> list[str]:
@@ -52,7 +52,7 @@ def reinstate(data: Path) -> list[str]:
     """
     try:
         with ReadOnlyDirectory(data) as files:
-            successors = _named(files, _RETIRED)
+            successors = _ids_with_prefix(files, _RETIRED)
         if not successors:
             raise StorageError(f"{data} is not the data directory of a retired node")
         storage = Directory(data)
@@ -70,7 +70,7 @@ def reinstate(data: Path) -> list[str]:
 
 def marked(cluster_id: str, files: Files) -> str:
     """The cluster id to store in a backup of *files*. For a retired node, append the successor."""
-    successors = _named(files, _RETIRED)
+    successors = _ids_with_prefix(files, _RETIRED)
     return f" {_RETIRED}".join([cluster_id, *successors[:1]])
 
 
@@ -80,11 +80,11 @@ def unmarked(marked_id: str) -> tuple[str, str]:
     return cluster_id, successor
 
 
-def _named(files: Files, prefix: str) -> list[str]:
+def _ids_with_prefix(files: Files, prefix: str) -> list[str]:
     return [name.removeprefix(prefix) for name in files.names() if name.startswith(prefix)]
 
 
-def _replaced(files: Files, successor: str) -> ClusterReplaced:
+def _retired_error(files: Files, successor: str) -> ClusterReplaced:
     return ClusterReplaced(
         f"this node is retired: {files.path('')} has the data of a cluster that the restored "
         f"cluster {successor} has replaced. Keep the directory, because it may have tasks that "

@@ -103,22 +103,22 @@ def replay(storage: Storage) -> Replay:
         StorageDamaged: a frame is damaged or missing.
         UnsupportedVersion: a newer program wrote the log.
     """
-    found = Replay(storage)
-    present = names(storage)
-    if not present:
-        return found
-    whole = found.read(present)
-    if whole:
+    replayed = Replay(storage)
+    segments = names(storage)
+    if not segments:
+        return replayed
+    complete_frames = replayed.read(segments)
+    if complete_frames:
         # Write the whole file again, because its content may exist only in the page cache. Calling
         # fsync is not enough: if an fsync failed before the restart, a second one would not write
         # the affected pages.
         reach("log.before_rewritten")
-        write_file(storage, present[-1], whole)
+        write_file(storage, segments[-1], complete_frames)
         reach("log.after_rewritten")
     else:
         reach("log.before_torn_removed")
-        storage.remove(present[-1])  # The segment's first frame is torn, so nothing is left.
-    return found
+        storage.remove(segments[-1])  # The segment's first frame is torn, so nothing is left.
+    return replayed
 
 
 class Replay:
@@ -135,8 +135,8 @@ class Replay:
         self.segment_ends: dict[str, int] = {}  # The highest index that each segment ever held.
         self.checksums: dict[str, Checksum] = {}
 
-    def read(self, present: Sequence[str]) -> bytes:
-        """Read the segments *present*, oldest first. Only the last one may have a torn end.
+    def read(self, segments: Sequence[str]) -> bytes:
+        """Read the segments *segments*, oldest first. Only the last one may have a torn end.
 
         Returns:
             The complete frames of the last segment.
@@ -145,11 +145,11 @@ class Replay:
             StorageDamaged: a frame is damaged or missing.
             UnsupportedVersion: a newer program wrote a segment.
         """
-        for name in present[:-1]:
-            self._segment(name, is_last=False)
-        return self._segment(present[-1], is_last=True)
+        for name in segments[:-1]:
+            self._read_segment(name, is_last=False)
+        return self._read_segment(segments[-1], is_last=True)
 
-    def _segment(self, name: str, *, is_last: bool) -> bytes:
+    def _read_segment(self, name: str, *, is_last: bool) -> bytes:
         content = self._storage.read(name)
         offset = 0
         while offset < len(content):
@@ -159,11 +159,11 @@ class Replay:
             self._replay_records(name, offset, body)
             self.segment_ends[name] = max(self.segment_ends.get(name, 0), self._last_index())
             offset += _FRAME_BYTES + len(body)
-        whole = content[:offset]
-        if whole or not is_last:
+        complete_frames = content[:offset]
+        if complete_frames or not is_last:
             self.segment_name, self.segment_size = name, offset
-            self.checksums[name] = Checksum().extended(whole)
-        return whole
+            self.checksums[name] = Checksum().extended(complete_frames)
+        return complete_frames
 
     def _frame_body(self, name: str, content: bytes, offset: int, *, is_last: bool) -> bytes | None:
         """The body of the frame at *offset*, or None if the frame is torn."""

@@ -172,10 +172,10 @@ class Directory(_RealFiles):
         super().__init__(path)
         self._sync = sync
         try:
-            made = [each for each in path.parents if not each.exists()]
+            created = [parent for parent in path.parents if not parent.exists()]
             path.mkdir(parents=True, exist_ok=True)
-            for each in (path, *made):
-                files.sync_directory(each.parent)
+            for directory in (path, *created):
+                files.sync_directory(directory.parent)
             self._lock = os.open(path / "lock", os.O_CREAT | os.O_RDWR, 0o600)
         except OSError as error:
             reason = describe_error(error, own_directory=path)

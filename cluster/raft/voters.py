@@ -42,7 +42,9 @@ class MemberTracking(SyncObjAdapter):
 
     def connected_voters(self) -> list[str]:
         """The other members that are connected and whose votes count."""
-        return [peer for peer, each in self._roster.items() if each.is_linked and each.is_counted]
+        return [
+            peer for peer, state in self._roster.items() if state.is_linked and state.is_counted
+        ]
 
     def has_new_disk(self, member: Member) -> bool:
         """Whether *member* is known to run with another disk than the configuration names."""
@@ -51,7 +53,7 @@ class MemberTracking(SyncObjAdapter):
         return disk is not None and not self.configuration.counts(member.id, disk)
 
     @property
-    def may_send_ahead(self) -> bool:
+    def may_send_early(self) -> bool:
         """Whether entries may be sent before this node's own disk has them.
 
         False if this node is the only voting member. In that case an entry counts as committed
@@ -63,8 +65,8 @@ class MemberTracking(SyncObjAdapter):
     @property
     def is_formed(self) -> bool:
         """Whether the cluster is formed, and this node has applied the entry that formed it."""
-        is_known = self.applied_index >= self._formed_index
-        return self.configuration.stage is Stage.FORMED and is_known
+        is_applied = self.applied_index >= self._formed_index
+        return self.configuration.stage is Stage.FORMED and is_applied
 
     # Connections.
 
@@ -197,15 +199,15 @@ class MemberTracking(SyncObjAdapter):
             self._readmit()
 
     def _form(self) -> None:
-        known = {id_: progress.incarnation for id_, progress in self._roster.items()}
-        known[self.node_id] = self.incarnation
-        if all(known.get(member.id) for member in self.configuration.members):
-            names = repr(sorted(known.items())).encode()
-            made_id = blake2b(names, digest_size=8, person=b"quorate-cluster").hexdigest()
+        incarnations = {id_: progress.incarnation for id_, progress in self._roster.items()}
+        incarnations[self.node_id] = self.incarnation
+        if all(incarnations.get(member.id) for member in self.configuration.members):
+            names = repr(sorted(incarnations.items())).encode()
+            generated_id = blake2b(names, digest_size=8, person=b"quorate-cluster").hexdigest()
             # A cluster that was restored from a backup already has an id.
-            cluster_id = self.configuration.cluster_id or made_id
+            cluster_id = self.configuration.cluster_id or generated_id
             reach("engine.before_forming")
-            self._append(self.configuration.bound(known, cluster_id=cluster_id).pack())
+            self._append(self.configuration.bound(incarnations, cluster_id=cluster_id).pack())
             self._adopt_configuration()
 
     def _readmit(self) -> None:

@@ -62,7 +62,7 @@ class DiskQuotas:
         self._is_proposing = False
         self._has_warned = False
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Propose a correction if one is needed. Called often, on all nodes."""
         if self._is_proposing or self._machine.version < DISK_QUOTA_FROM:
             return
@@ -94,7 +94,7 @@ class DiskQuotas:
     def _propose(self, command: Command[Any], then: Callable[[], None] = lambda: None) -> None:
         def ended(proposal: asyncio.Future[Any]) -> None:
             self._is_proposing = False
-            if proposal.exception() is None:  # After a failure, the next `look` starts again.
+            if proposal.exception() is None:  # After a failure, the next `poll` starts again.
                 then()
 
         if self._engine.leader is None:

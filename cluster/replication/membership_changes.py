@@ -95,7 +95,7 @@ class MembershipChanges:
                 f"{to} cannot become the leader now" if to else "no other member can become leader"
             )
         self._driver.wake()
-        engine, heir = self._engine, self._engine.heir
+        engine, heir = self._engine, self._engine.transfer_target
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(HAND_OVER_SECONDS):
                 # If the whole cluster is being stopped, that member may be gone already.

@@ -84,7 +84,7 @@ class Priorities:
         if self._engine.leader is not None:
             self._succeed(self._engine.leader)
 
-    def look(self, *, may_transfer: bool) -> None:
+    def poll(self, *, may_transfer: bool) -> None:
         """Send this node's offer, and as the leader start a transfer if it is due. Called often."""
         now = self._loop.time()
         if now < self._looks_next or not (self._own or self._offers):

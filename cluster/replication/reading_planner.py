@@ -117,7 +117,7 @@ class ReadingPlanner:
         """Check for work again. The state records where a former leader has stopped."""
         self._looked_at = -1
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Start a step for each kind of work that is due."""
         now = self._loop.time()
         if now < self._rests_until:
@@ -152,7 +152,7 @@ class ReadingPlanner:
     async def _step(self, work: ReadingWork) -> None:
         try:
             command = await self._reads.answer(work.query(), PROPOSE_TIMEOUT_SECONDS)
-        except BodyUnavailable as error:  # `look` starts the step again.
+        except BodyUnavailable as error:  # `poll` starts the step again.
             await asyncio.sleep(PAUSE_SECONDS if error.bodies else 0)
             return
         if command is not None:

@@ -72,7 +72,7 @@ class SchedulePlanner:
         """Start to plan, because this node has become the leader. Call `stop` first."""
         self._compares_next = ""
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """On the leader, schedule a planning step if there is work to do. Called often."""
         if self._next_step is not None or self._sequencer.is_busy(Duty.SCHEDULES):
             return

@@ -80,7 +80,7 @@ class Planner(Protocol):
     def begin(self) -> None:
         """This node has become the leader."""
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Start any work that is due. The leader calls this often."""
 
     def stop(self) -> None:

@@ -125,7 +125,7 @@ class View:
         """Record that cluster time has just changed."""
         self._applied_at = self._loop.time()
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Log once that a majority is lost. Called often."""
         if self._loop.time() < self._looks_next:
             return

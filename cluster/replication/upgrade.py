@@ -49,7 +49,7 @@ class Upgrade:
         self._is_asked = False
         self._looks_next = 0.0
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Record each connected member's newest supported version. Called often, on all nodes."""
         now = self._loop.time()
         if now >= self._looks_next:

@@ -87,7 +87,7 @@ class Upkeep:
         self._heard.clear()
         self._began = self._looks_next = self._loop.time()
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """As the leader, check the nodes and clocks regularly, and propose a command if needed."""
         now = self._loop.time()
         if now < self._looks_next:
@@ -148,7 +148,7 @@ class Upkeep:
         logger.warning(
             "a write to this node's disk takes %.0f ms, but a majority needs only %.0f ms; "
             "transferring leadership to %s",
-            outpaced.own_seconds * 1000,
+            outpaced.leader_seconds * 1000,
             outpaced.majority_seconds * 1000,
             heir,
         )

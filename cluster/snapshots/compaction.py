@@ -67,7 +67,7 @@ class Snapshots:
     """Manages this node's snapshots: takes, sends, receives and deletes them."""
 
     # Set by the watchdog. It raises `StorageError` if the state from a peer must not be installed.
-    vouch: Callable[[str, StateMachine], Awaitable[None]]
+    await_confirmation: Callable[[str, StateMachine], Awaitable[None]]
 
     def __init__(
         self,
@@ -165,14 +165,14 @@ class Snapshots:
 
     def consider(self) -> None:
         """Start a snapshot if the log has grown enough and no other node is writing one."""
-        self._sender.look()
-        self._receiver.look()
+        self._sender.poll()
+        self._receiver.poll()
         if self._engine.is_out:
             self._turns.report(IDLE)
             return
-        self.scrubber.look()
+        self.scrubber.poll()
         if self._machine.version >= STORED_FROM:
-            self.eraser.look(self._machine.state.of(Operations).erase_before)
+            self.eraser.poll(self._machine.state.of(Operations).erase_before)
         if not self._has_compared and self._engine.leader is not None:
             self._has_compared = True  # The node has joined its peers, from which it can fetch.
             self.collect()
@@ -443,7 +443,7 @@ class Snapshots:
     def leader_changed(self) -> None:
         """Cancel a transfer from the former leader, and reset the order of taking snapshots."""
         self._turns.leader_changed()
-        self._receiver.look()
+        self._receiver.poll()
 
     def message(self, peer: str, content: Any) -> None:
         """Process a message about a transfer, about bodies, or about which node may snapshot next.
@@ -464,7 +464,7 @@ class Snapshots:
                 raise WireError(f"invalid message about a snapshot: {content!r:.80}")
 
     async def _prepare(self, sender: str, machine: StateMachine) -> None:
-        await self.vouch(sender, machine)
+        await self.await_confirmation(sender, machine)
         await self._lost.before_installing(machine)
 
     async def _install(self, machine: StateMachine, place: SnapshotPoint) -> None:

@@ -49,7 +49,7 @@ class Eraser:
         self.erased_before = 0  # The newest `erase_before` that is done. It is not persisted.
         self.wants_snapshot = False
 
-    def look(self, erase_before: int) -> None:
+    def poll(self, erase_before: int) -> None:
         """Begin a round if one is due. Called often, with `Operations.erase_before`."""
         now = self._loop.time()
         if self._task is not None and not self._task.done():

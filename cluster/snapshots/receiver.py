@@ -79,7 +79,7 @@ class SnapshotReceiver:
                 "the connection to %s broke after %d bytes of a snapshot", peer, self.received_bytes
             )
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Cancel a transfer that its sender will not finish. Called often."""
         transfer = self._transfer
         if transfer is None:

@@ -14,7 +14,7 @@ from quorate.cluster.bodies.memory import RecentBodies
 from quorate.cluster.bodies.packs import Packs
 from quorate.cluster.errors import ConfigurationError, StorageError
 from quorate.cluster.host import Host
-from quorate.cluster.raft.disk_records import Memory, recall
+from quorate.cluster.raft.disk_records import Memory, load
 from quorate.cluster.raft.identity import claim
 from quorate.cluster.raft.interfaces import Start
 from quorate.cluster.raft.log import Log
@@ -68,7 +68,7 @@ async def recover(settings: ReplicaSettings, host: Host) -> Recovered:
             configuration = place.configuration.joined_by(start.configuration.members)
             start = Start(configuration=configuration, index=place.log_index)
         log.begin_after_snapshot(place.log_index if place else 0, place.term if place else 0)
-        memory = recall(storage, identity, start=host.token())
+        memory = load(storage, identity, start=host.token())
     except OSError as error:
         storage.close()
         reason = describe_error(error, own_directory=settings.data)

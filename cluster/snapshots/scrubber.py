@@ -63,7 +63,7 @@ class Scrubber:
         self._last_pack = ""
         self.damage_found = 0  # How many damaged files were found since the node started.
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Begin to check the files if that is due. Called often."""
         if self._loop.time() >= self._next_at and (self._task is None or self._task.done()):
             self._next_at = self._loop.time() + self._seconds

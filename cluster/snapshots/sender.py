@@ -69,7 +69,7 @@ class SnapshotSender:
             transfer.paused_at = self._engine.clock()
             transfer.has_asked = False
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Resume or stop the transfers whose connections have broken. Called often."""
         for transfer in self._transfers.values():
             if transfer.paused_at is None or transfer.has_asked:

@@ -162,7 +162,7 @@ class PeerConnection(asyncio.Protocol):
         )
         self.write_urgent(pack_frame(Channel.PING, ping))
         if self._pacer is not None:
-            self._pacer.look(self.clock.delay_ms / 1000)
+            self._pacer.poll(self.clock.delay_ms / 1000)
 
     @property
     def can_resume(self) -> bool:

@@ -72,7 +72,7 @@ class Pacer:
         self._fit_window()
         self._send_parts(self._window)
 
-    def look(self, round_trip_seconds: float) -> None:
+    def poll(self, round_trip_seconds: float) -> None:
         """Refresh the window. Called regularly, so that an idle link's measurement expires."""
         self._round_trip_seconds = min(self._round_trip_seconds, round_trip_seconds)
         if self._sent > self._asked + WINDOW_BYTES_MIN // _PARTS_A_WINDOW:

@@ -384,7 +384,7 @@ async def a_type_stays_refused(nodes):
 
 @case("UpkeepFails", doctor="maintenance")
 async def the_upkeep_has_a_bug(nodes):
-    nodes.patch.setattr(Upgrade, "look", bug)
+    nodes.patch.setattr(Upgrade, "poll", bug)
     await wait_until(lambda: nodes.replicas["node1"].upkeep_failures.count)
 
 

@@ -47,4 +47,4 @@ def _raising_entry_skipped(stack: ExitStack) -> None:
 
 @planted("never-healed", removes="the leader heals a node that is out", profile=_PROFILE)
 def _never_healed(stack: ExitStack) -> None:
-    replace(stack, Watchdog, "_help", constant(None))
+    replace(stack, Watchdog, "_send_snapshot", constant(None))

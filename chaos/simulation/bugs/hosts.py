@@ -198,7 +198,7 @@ def _slowest_unawaited(stack: ExitStack) -> None:
     profile=_PROFILE,
 )
 def _late_members_unawaited(stack: ExitStack) -> None:
-    replace(stack, DiskComparison, "_unheard", constant(()))
+    replace(stack, DiskComparison, "_unreported", constant(()))
 
 
 @planted(
@@ -221,12 +221,12 @@ def _older_copy_forgotten(stack: ExitStack) -> None:
 )
 def _reported_logs_ignored(stack: ExitStack) -> None:
     def told(original: Any, self: DiskComparison, teller: str, end: Any, *rest: Any) -> None:
-        owed = self.memory.owed
+        owed = self.memory.former_end
         original(self, teller, end, *rest)
         own = [each.held.position for each in rest[1] if each.incarnation == self.incarnation]
-        self.memory.owe(min(self.memory.owed, max([owed, *own])))
+        self.memory.set_former_end(min(self.memory.former_end, max([owed, *own])))
 
-    wrap(stack, DiskComparison, "told", told)
+    wrap(stack, DiskComparison, "process_report", told)
 
 
 @planted(

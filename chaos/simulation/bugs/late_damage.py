@@ -40,7 +40,7 @@ def _damaged_snapshot_kept(stack: ExitStack) -> None:
 
 @planted("files-never-read", removes="a running node checks its files", profile=_PROFILE)
 def _files_never_read(stack: ExitStack) -> None:
-    replace(stack, Scrubber, "look", constant(None))
+    replace(stack, Scrubber, "poll", constant(None))
 
 
 @planted("damaged-segment-kept", removes="a repair removes all older segments", profile=_PROFILE)

@@ -44,7 +44,7 @@ def _send_before_sync(stack: ExitStack) -> None:
     profile="outrun",
 )
 def _send_ahead_alone(stack: ExitStack) -> None:
-    replace(stack, Engine, "may_send_ahead", lambda _original: property(lambda e: e.is_leader))
+    replace(stack, Engine, "may_send_early", lambda _original: property(lambda e: e.is_leader))
 
 
 @planted("skip-the-fsync", removes="a batch of writes counts as durable only after it is synced")
@@ -160,7 +160,7 @@ def _commit_of_an_earlier_term(stack: ExitStack) -> None:
     profile="estranged-heirs",
 )
 def _stale_terms_unanswered(stack: ExitStack) -> None:
-    replace(stack, Engine, "_answer_stale", constant(None))
+    replace(stack, Engine, "_reject_stale", constant(None))
 
 
 @planted(
@@ -208,7 +208,7 @@ def _no_pre_vote(stack: ExitStack) -> None:
         if not self.is_leader and self.election_deadline <= self.clock() and self.is_member:
             self._campaign()
 
-    replace(stack, Engine, "_mind_the_election", lambda _original: mind_the_election)
+    replace(stack, Engine, "_check_election_timeout", lambda _original: mind_the_election)
 
 
 @planted(

@@ -41,9 +41,9 @@ class PreferredLeaders:
             return
         assert leader.replica is not None
         engine, now = leader.replica.engine, self._world.now
-        before, self._heirs[leader.name] = self._heirs.get(leader.name), engine.heir
+        before, self._heirs[leader.name] = self._heirs.get(leader.name), engine.transfer_target
         for node in nodes:
-            if node.name == engine.heir != before:
+            if node.name == engine.transfer_target != before:
                 yield from self._check_transfer(leader, node)
             if not self._is_due(leader, node):
                 self._passed_over.pop((engine.term, node.name), None)

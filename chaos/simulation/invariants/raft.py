@@ -99,13 +99,13 @@ def _can_win(candidate: Engine, engines: Mapping[str, Engine]) -> bool:
     If a voter's disk was restored from an older copy, the voter compares the candidate's log with
     the log that it had before the restore.
     """
-    if not candidate.is_member or candidate.is_behind_itself:
+    if not candidate.is_member or candidate.is_recovering:
         return False
     known = candidate.configuration
     voters = [
         name
         for name, engine in engines.items()
-        if known.counts(name, engine.incarnation) and engine.standing <= candidate.end
+        if known.counts(name, engine.incarnation) and engine.vote_threshold <= candidate.end
     ]
     return len(voters) >= known.votes_needed
 

@@ -46,7 +46,7 @@ def test_followers_whose_patience_ends_at_once_do_not_split_the_vote(stage: Stag
     stage.isolate(leader)
     stage.run(engine(leader).timing.election_min)
     for node in stage.others(leader):
-        engine(node).look_for_leader_at(stage.world.now)
+        engine(node).set_election_deadline(stage.world.now)
 
     took = stage.wait(lambda: _is_served_by_another(stage, leader), within=5.0)
 

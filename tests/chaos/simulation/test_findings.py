@@ -472,18 +472,18 @@ def test_a_deadline_between_two_looks_at_the_clock_raises_no_term(stage):
     stage.run(1.0)
     term = stage.newest_term()
     follower = engine(stage.others(leader)[0])
-    mind = follower._mind_the_election
+    mind = follower._check_election_timeout
     passed = 0
 
     def mind_just_before() -> None:
         nonlocal passed
         passed += 1
-        follower.look_for_leader_at(stage.world.now + 1.5 * READ_SECONDS)
+        follower.set_election_deadline(stage.world.now + 1.5 * READ_SECONDS)
         mind()
 
-    follower._mind_the_election = mind_just_before
+    follower._check_election_timeout = mind_just_before
     stage.run(1.0)
-    del follower._mind_the_election
+    del follower._check_election_timeout
 
     assert passed > 10
     assert stage.newest_term() == term

@@ -79,7 +79,7 @@ def test_entries_of_different_terms_are_not_compared():
 def test_a_report_arrives_as_it_was_sent_and_may_get_more_fields():
     report = Report({(WHOLE, 7, 2): b"x"}, is_out=True, wanted_index=9)
 
-    assert parse_report(msgpack.unpackb(msgpack.packb([*report.packed(), "new"]))) == report
+    assert parse_report(msgpack.unpackb(msgpack.packb([*report.serialize(), "new"]))) == report
 
 
 @pytest.mark.parametrize("content", [None, [], [[], 1, 0], [[["a", 1, 1]], False, 0]])

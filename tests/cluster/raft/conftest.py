@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from quorate.cluster.raft.disk_records import recall, save
+from quorate.cluster.raft.disk_records import load, save
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.raft.identity import claim
 from quorate.cluster.raft.interfaces import Start, Timing
@@ -47,7 +47,7 @@ class Member:
         log = Log.recover(self.storage)
         self.driver = Driver(
             greeting=Handshake(WIRE_VERSION, "", *identity, data.name, "", NEWEST_VERSION),
-            memory=recall(self.storage, identity, start=secrets.token_hex(8)),
+            memory=load(self.storage, identity, start=secrets.token_hex(8)),
             save_memory=partial(save, self.storage),
             addresses=addresses,
             start=Start(configuration=unformed(addresses)),

@@ -12,13 +12,13 @@ from quorate.cluster.errors import WireError
 from quorate.cluster.raft import disk_records
 from quorate.cluster.raft.disk_copies import SKIPPED_TERMS
 from quorate.cluster.raft.disk_records import (
-    NOWHERE,
+    NO_POSITION,
     DiskRecord,
     Held,
     Memory,
     Position,
+    load,
     parse_records,
-    recall,
 )
 from quorate.cluster.raft.identity import claim
 from quorate.cluster.raft.storage import Directory
@@ -79,33 +79,33 @@ def test_of_two_records_of_a_disk_the_newest_facts_stay() -> None:
 
 def test_what_is_remembered_is_there_after_a_restart(tmp_path: Path) -> None:
     storage = Directory(tmp_path)
-    memory = recall(storage, DISK, start="a")
+    memory = load(storage, DISK, start="a")
     memory.merge(DiskRecord("node2", "other", 3, "c", 5, Held(4, 4, 90)))
-    memory.owe((4, 70))
+    memory.set_former_end((4, 70))
     disk_records.save(storage, memory.pack())
 
-    again = recall(storage, DISK, start="b")
+    again = load(storage, DISK, start="b")
 
-    assert (again.start, again.tokens, again.owed) == (2, ["a", "b"], (4, 70))
+    assert (again.start, again.tokens, again.former_end) == (2, ["a", "b"], (4, 70))
     assert again.records()[1:] == memory.records()[1:]
 
 
 def test_a_damaged_file_is_begun_anew(tmp_path: Path) -> None:
     storage = Directory(tmp_path)
-    recall(storage, DISK, start="a")
+    load(storage, DISK, start="a")
     (tmp_path / disk_records.FILE).write_bytes(b"something else")
 
-    assert recall(storage, DISK, start="b").start == 1
+    assert load(storage, DISK, start="b").start == 1
 
 
 def test_a_disk_without_a_log_is_a_new_one_whatever_it_remembers(tmp_path: Path) -> None:
     storage = Directory(tmp_path)
-    recall(storage, claim(storage, node_id="node1", incarnation="old"), start="a")
+    load(storage, claim(storage, node_id="node1", incarnation="old"), start="a")
 
     identity = claim(storage, node_id="node1", incarnation="new")
 
     assert identity.incarnation == "new"
-    assert recall(storage, identity, start="b").start == 1
+    assert load(storage, identity, start="b").start == 1
 
 
 @pytest.mark.parametrize(
@@ -140,7 +140,7 @@ def tell(
     stand: Stand, held: Held, *, term: int = 1, end: Position = (1, 9), by: str = "node2"
 ) -> None:
     """Deliver a message in which the member *by* reports what it knows about this node's disk."""
-    stand.engine.told(by, end, NOTHING, [DiskRecord(*DISK, 1, "a", term, held)])
+    stand.engine.process_report(by, end, NOTHING, [DiskRecord(*DISK, 1, "a", term, held)])
 
 
 def asks_for_a_vote(stand: Stand, *, term: int, log_index: int) -> bool:
@@ -181,11 +181,11 @@ def test_an_older_copy_votes_as_if_it_had_the_newest_reported_log(node: Stand) -
 
 def test_an_older_copy_still_knows_it_after_a_restart(tmp_path: Path) -> None:
     storage = Directory(tmp_path)
-    memory = recall(storage, DISK, start="a")
+    memory = load(storage, DISK, start="a")
     memory.mark(is_unverified=True)
     disk_records.save(storage, memory.pack())
 
-    assert recall(storage, DISK, start="b").is_unverified
+    assert load(storage, DISK, start="b").is_unverified
 
 
 def test_an_operator_can_end_the_wait_for_a_member(node: Stand) -> None:
@@ -225,7 +225,7 @@ def test_an_older_copy_waits_for_the_only_member_that_has_its_entries(node: Stan
 
 
 def test_an_older_copy_does_not_wait_for_a_member_that_cannot_report(node: Stand) -> None:
-    node.engine.cannot_tell("node2")
+    node.engine.skip_report("node2")
 
     tell(node, Held(1, 1, 5), by="node3")
 
@@ -243,7 +243,7 @@ def test_an_older_copy_does_not_stand_before_it_has_caught_up(node: Stand) -> No
 def test_a_disk_that_holds_all_that_is_known_of_it_owes_nothing(node: Stand) -> None:
     tell(node, Held(1, 0, 1))
 
-    assert node.engine.memory.owed == NOWHERE
+    assert node.engine.memory.former_end == NO_POSITION
 
 
 def test_a_log_that_a_newer_leader_cut_is_no_older_copy(node: Stand) -> None:
@@ -251,7 +251,7 @@ def test_a_log_that_a_newer_leader_cut_is_no_older_copy(node: Stand) -> None:
 
     tell(node, Held(1, 1, 5))
 
-    assert node.engine.memory.owed == NOWHERE
+    assert node.engine.memory.former_end == NO_POSITION
 
 
 def test_a_vote_that_the_disk_may_have_forgotten_is_not_given_again(node: Stand) -> None:
@@ -264,24 +264,24 @@ def test_a_vote_that_the_disk_may_have_forgotten_is_not_given_again(node: Stand)
 
 
 def test_a_disk_that_forgot_a_start_owes_all_that_the_teller_has(node: Stand) -> None:
-    node.engine.told("node2", (1, 9), NOTHING, [DiskRecord(*DISK, 4, "d")])
+    node.engine.process_report("node2", (1, 9), NOTHING, [DiskRecord(*DISK, 4, "d")])
 
-    assert node.engine.memory.owed == (1, 9)
+    assert node.engine.memory.former_end == (1, 9)
 
 
 def test_a_disk_that_forgot_a_start_owes_what_any_member_has(node: Stand) -> None:
-    node.engine.told("node3", (1, 3), NOTHING, [DiskRecord(*DISK, 4, "d")])
+    node.engine.process_report("node3", (1, 3), NOTHING, [DiskRecord(*DISK, 4, "d")])
 
-    node.engine.told("node2", (1, 9), NOTHING, [DiskRecord(*DISK, 4, "d")])
+    node.engine.process_report("node2", (1, 9), NOTHING, [DiskRecord(*DISK, 4, "d")])
 
-    assert node.engine.memory.owed == (1, 9)
+    assert node.engine.memory.former_end == (1, 9)
 
 
 def test_what_no_member_has_is_waited_for_no_longer(
     node: Stand, caplog: pytest.LogCaptureFixture
 ) -> None:
     tell(node, Held(1, 1, 5), end=(1, 3))
-    assert node.engine.is_behind_itself
+    assert node.engine.is_recovering
 
     tell(node, Held(1, 1, 5), end=(1, 4), by="node3")
 
@@ -297,13 +297,13 @@ def test_a_leader_without_a_committed_entry_says_that_tasks_are_lost(
     node.engine.receive("node3", {"type": "response_vote", "from_term": 2, "term": 2})
     assert node.engine.is_leader
 
-    node.engine.told("node2", (1, 9), Held(1, 1, 7), [])
+    node.engine.process_report("node2", (1, 9), Held(1, 1, 7), [])
 
     assert "ACKNOWLEDGED TASKS ARE LOST" in caplog.text
 
 
 def test_who_starts_lets_a_member_with_a_newer_log_stand_first(node: Stand) -> None:
-    node.engine.told("node2", (1, 9), NOTHING, [])
+    node.engine.process_report("node2", (1, 9), NOTHING, [])
 
     node.engine.begin()
     node.passes(TIMING.heartbeat * 2)
@@ -322,7 +322,7 @@ async def test_members_remember_how_far_each_other_s_disks_hold_the_log(group: M
         await member.until(lambda m=member: len(m.applied) == 1)
 
     for member in members.members.values():
-        member.engine.remember()
+        member.engine.update_records()
 
     [followers_record] = [
         record

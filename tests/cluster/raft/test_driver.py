@@ -247,7 +247,7 @@ async def test_a_leader_that_decides_alone_sends_nothing_ahead(group: MakeGroup)
     members = await group(1)
     leader = await members.leader()
 
-    assert not leader.engine.may_send_ahead
+    assert not leader.engine.may_send_early
 
 
 async def test_all_members_restart_with_what_was_applied(group: MakeGroup) -> None:
@@ -276,7 +276,7 @@ async def test_a_healthy_follower_does_not_campaign_after_its_loop_stalled(
     term = leader.engine.term
     follower = members.followers(leader)[0]
 
-    follower.engine.look_for_leader_at(0.0)
+    follower.engine.set_election_deadline(0.0)
     follower.driver.wake()
     index, _ = leader.append(b"still leading")
 

@@ -173,6 +173,6 @@ def test_a_leader_gives_up_a_transfer_after_one_election_timeout(leader: Stand) 
     for _ in range(3):
         acknowledge(leader, "node2")
         leader.passes(0.4 * TIMING.election_min)
-        heirs.append(leader.engine.heir)
+        heirs.append(leader.engine.transfer_target)
 
     assert (heirs, leader.engine.is_leader) == (["node3", "node3", None], True)

@@ -31,7 +31,7 @@ class Link:
         self.bytes_per_second, self.round_trip, self.turn = bytes_per_second, round_trip, turn
         self.arrived = []
         self.pacer = Pacer(self._write, lambda: self.now)
-        self.pacer.look(round_trip)
+        self.pacer.poll(round_trip)
         self._events, self._numbers = [], itertools.count()
         self._outer, self._inner = reader(), reader()
 
@@ -110,7 +110,7 @@ def test_an_idle_connection_forgets_that_its_link_was_fast():
     link.send(8_000_000)
     link.run()
     link.now, link.bytes_per_second = link.now + 1, 500_000
-    link.pacer.look(0.0005)
+    link.pacer.poll(0.0005)
 
     link.send(900_000)
     link.run()

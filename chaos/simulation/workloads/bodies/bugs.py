@@ -110,7 +110,7 @@ def _dead_packs_kept(stack: ExitStack) -> None:
 
 @planted("idle-nodes-erase-nothing", removes="deleted data leaves in time", profile=_PROFILE)
 def _idle_nodes_erase_nothing(stack: ExitStack) -> None:
-    replace(stack, Eraser, "look", constant(None))
+    replace(stack, Eraser, "poll", constant(None))
 
 
 @planted("packs-never-written", removes="new bodies move to packs", profile=_PROFILE)

@@ -26,7 +26,7 @@ PROFILE = "small-quotas"
 
 @planted("quotas-kept-secret", removes="each member's disk quota is replicated", profile=PROFILE)
 def _quotas_kept_secret(stack: ExitStack) -> None:
-    replace(stack, DiskQuotas, "look", constant(None))
+    replace(stack, DiskQuotas, "poll", constant(None))
 
 
 @planted("largest-quota-applies", removes="the smallest disk quota applies", profile=PROFILE)

@@ -92,7 +92,7 @@ def _overruns_overlap(stack: ExitStack) -> None:
 
 @planted("schedules-unplanned", removes="the leader computes the next due times", profile=PROFILE)
 def _schedules_unplanned(stack: ExitStack) -> None:
-    replace(stack, SchedulePlanner, "look", constant(None))
+    replace(stack, SchedulePlanner, "poll", constant(None))
 
 
 @planted("schedules-lost-in-snapshots", removes="a snapshot holds the schedules", profile=PROFILE)
