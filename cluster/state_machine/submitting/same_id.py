@@ -66,8 +66,10 @@ def _another_body(field: str | None) -> str:
 
 def _may_join(new: NewTask, known: Task) -> bool:
     """Whether the task of a key may have come from another submission, with another body."""
-    own, other = new.extras or NO_EXTRAS, known.extras or NO_EXTRAS
-    return (own.unique or own.debounce or other.unique or other.debounce) is not None
+    extras, known_extras = new.extras or NO_EXTRAS, known.extras or NO_EXTRAS
+    return (
+        extras.unique or extras.debounce or known_extras.unique or known_extras.debounce
+    ) is not None
 
 
 def _difference(new: NewTask, known: Task | NewTask) -> str | None:
@@ -76,24 +78,24 @@ def _difference(new: NewTask, known: Task | NewTask) -> str | None:
         spec, now_ms, run_at_ms = known.spec.plain, known.created.wall_ms, known.run_at_ms
     else:
         spec, now_ms, run_at_ms = known.spec, 0, _run_at_ms(known, 0)
-    first = _fields(spec, known.extras or NO_EXTRAS, run_at_ms)
-    given = _fields(new.spec, new.extras or NO_EXTRAS, _run_at_ms(new, now_ms))
-    ignored = _ignored(new, given, spec)
-    for name in first | given:
-        if first.get(name) != given.get(name) and name not in ignored:
+    earlier = _fields(spec, known.extras or NO_EXTRAS, run_at_ms)
+    submitted = _fields(new.spec, new.extras or NO_EXTRAS, _run_at_ms(new, now_ms))
+    ignored = _ignored(new, submitted, spec)
+    for name in earlier | submitted:
+        if earlier.get(name) != submitted.get(name) and name not in ignored:
             is_delay = name == "run_at" and new.delay_ms > 0
             return "delay" if is_delay else name.partition(".")[0]
     return None if payloads.is_same(known.payload, new.payload) else "data"
 
 
-def _ignored(new: NewTask, given: dict[str, Any], first: TaskSpec) -> list[str]:
-    """The implicit options of *new*, and those of the *first* task that *new* leaves out."""
+def _ignored(new: NewTask, submitted: dict[str, Any], earlier: TaskSpec) -> list[str]:
+    """The implicit options of *new*, and those of the *earlier* task that *new* leaves out."""
     if new.spec.implicit is None:
         return []
     omitted = [
         name
-        for name in first.implicit or ()
-        if given.get(name) == _UNSET.get(name) or new.spec.left_out & LEFT_OUT_BITS.get(name, 0)
+        for name in earlier.implicit or ()
+        if submitted.get(name) == _UNSET.get(name) or new.spec.left_out & LEFT_OUT_BITS.get(name, 0)
     ]
     return [name for name in (*new.spec.implicit, *omitted) if name not in _ALWAYS_COMPARED]
 

@@ -38,18 +38,24 @@ def outcome_of(task_id: str) -> StepOutcome:
 
 
 def _raise_stake(state: State, parent: Task, child: Task, stake: int) -> None:
-    own = steps.of(state, parent)
+    parent_steps = steps.of(state, parent)
     name = (child.extras or NO_EXTRAS).step or ""
     step = family.step_of(parent, child)
-    earlier = (own.resumable or {}).get(name)
+    earlier = (parent_steps.resumable or {}).get(name)
     if step is not None:
         step.stake = stake
         if parent.spec.plain.replay < THIRD_REPLAY:  # Its retry would replace the child.
             step.fate = DETACHED
     elif earlier is not None:
         if earlier.task_id == child.id:
-            step_retries.set_resumable(state, parent, own, name, earlier._replace(stake=stake))
-    elif not (name in own.by_name or own.restarts or RETRIES_FROM in (own.discarded or ())):
+            step_retries.set_resumable(
+                state, parent, parent_steps, name, earlier._replace(stake=stake)
+            )
+    elif not (
+        name in parent_steps.by_name
+        or parent_steps.restarts
+        or RETRIES_FROM in (parent_steps.discarded or ())
+    ):
         # A plain retry has discarded the step, and its replay is about to replace the child.
-        earlier = Resumable(child.id, None, ERASED, len(own.by_name))
-        step_retries.set_resumable(state, parent, own, name, earlier)
+        earlier = Resumable(child.id, None, ERASED, len(parent_steps.by_name))
+        step_retries.set_resumable(state, parent, parent_steps, name, earlier)

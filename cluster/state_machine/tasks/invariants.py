@@ -35,16 +35,16 @@ def _counters(state: State) -> Iterator[str]:
     tally = tables.tally
     archived = state.of(Archive).class_of_each_task()
     counted = Counter(task.status for task in tables.tasks.values())
-    counted.update(each.status for each in archived)
+    counted.update(task_class.status for task_class in archived)
     for status, number in tally.by_status.items():
         if counted[status] != number:
             yield f"{number} tasks counted as {status}, expected {counted[status]}"
     ran = sum(sum(row.ran[1]) - row.failed_ever for row in tables.durations.rows())
     if ran > tally.completed_ever:
         yield f"{ran} completed runs counted by type, {tally.completed_ever} in total"
-    there = tally.submitted_ever - tally.removed_ever - len(archived)
-    if there != len(tables.tasks):
-        yield f"the counters say {there} tasks, the table has {len(tables.tasks)}"
+    expected = tally.submitted_ever - tally.removed_ever - len(archived)
+    if expected != len(tables.tasks):
+        yield f"the counters say {expected} tasks, the table has {len(tables.tasks)}"
     listed = [task.id for task in tables.listing]
     if listed != [task.id for task in sorted(tables.tasks.values(), key=by_number)]:
         yield "the listing does not match the tasks, or is out of order"
@@ -167,10 +167,14 @@ def _overruns(state: State) -> Iterator[str]:
     """Queues know their overruns, and each overrun has a worker with a session."""
     overruns = list(state.flow.overruns.by_deadline)
     for queue in state.tables.queues:
-        own = [each for each in overruns if each.spec.queue_record is queue]
-        locked = {each.key: each.task_id for each in own if each.key is not None}
-        retries = {each.task_id: None for each in own if each.holds_retry}
-        if (queue.overruns, queue.overrun_keys, queue.overrun_tasks) != (len(own), locked, retries):
+        of_queue = [overrun for overrun in overruns if overrun.spec.queue_record is queue]
+        locked = {overrun.key: overrun.task_id for overrun in of_queue if overrun.key is not None}
+        retries = {overrun.task_id: None for overrun in of_queue if overrun.holds_retry}
+        if (queue.overruns, queue.overrun_keys, queue.overrun_tasks) != (
+            len(of_queue),
+            locked,
+            retries,
+        ):
             yield f"queue {queue.name} does not match its overruns"
     if any(number not in state.sessions for number in state.flow.overruns.by_worker):
         yield "a worker without a session has overruns"
@@ -183,7 +187,9 @@ def _dead(state: State) -> Iterator[str]:
     if list(tables.dead) != sorted(failed, key=by_sort_key):
         yield "the dead letters do not match the failed tasks in order"
     pairs = Counter((task.spec.queue, task.spec.type) for task in failed)
-    pairs.update((each.queue, each.type) for each in archived if each.is_dead)
+    pairs.update(
+        (task_class.queue, task_class.type) for task_class in archived if task_class.is_dead
+    )
     for (queue, type_), number in pairs.items():
         counted = tables.dead.count(queue=queue, type_=type_)
         if counted != number:

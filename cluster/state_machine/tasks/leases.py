@@ -139,9 +139,9 @@ def begin_reports(state: State, task: Task, run: Run) -> None:
     for token in range(item.first_token, item.first_token + item.size):
         if token in held:
             member = tables.tasks[held[token]]
-            own = item_of(member)
+            member_item = item_of(member)
             transitions.run_of(state, member).item = (
-                ending if own is item else own._replace(is_ending=True)
+                ending if member_item is item else member_item._replace(is_ending=True)
             )
 
 
@@ -299,13 +299,13 @@ def held_by(state: State, worker: Worker, *, above: int) -> tuple[HeldLease, ...
 
 
 def with_bodies(
-    state: State, worker: Worker, wanted: list[tuple[int, str]], bytes_max: int = READ_BYTES_MAX
+    state: State, worker: Worker, leases: list[tuple[int, str]], bytes_max: int = READ_BYTES_MAX
 ) -> tuple[Lease, ...]:
-    """The *wanted* leases (see `newer`), until their stored bodies exceed *bytes_max*."""
+    """The *leases* leases (see `newer`), until their stored bodies exceed *bytes_max*."""
     tasks = state.tables.tasks
     held = []
     steps_left = step_pages.LEASES_STEPS_MAX
-    for token, task_id in wanted:
+    for token, task_id in leases:
         task = tasks[task_id]
         page = None
         if task.run is not None and task.run.steps is not None:
@@ -322,13 +322,13 @@ def newer(worker: Worker, above: int) -> list[tuple[int, str]]:
 
     The scan starts at the newest lease and stops at *above*.
     """
-    found = []
+    leases = []
     for token in reversed(worker.leases):
         if token <= above:
             break
-        found.append((token, worker.leases[token]))
-    found.reverse()
-    return found
+        leases.append((token, worker.leases[token]))
+    leases.reverse()
+    return leases
 
 
 def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPage | None) -> Lease:

@@ -88,8 +88,8 @@ def _dump_tasks(state: State, tables: Tables) -> Contents:
         yield columns, bytes(runs), run_columns
 
 
-def _sections(tables: Tables, written: Container[SharedSpec]) -> Iterator[Sequence[Task]]:
-    """Split the tasks by their own sizes, and then by the sizes of the specs not yet *written*."""
+def _sections(tables: Tables, dumped: Container[SharedSpec]) -> Iterator[Sequence[Task]]:
+    """Split the tasks by their own sizes, and then by the sizes of the specs not yet *dumped*."""
     for tasks in batches(tables.listing, _task_bytes):
         start = size = 0
         seen: dict[SharedSpec, None] = {}
@@ -97,7 +97,7 @@ def _sections(tables: Tables, written: Container[SharedSpec]) -> Iterator[Sequen
             if size >= SPECS_BYTES_MAX:
                 yield tasks[start:at]
                 start, size, seen = at, 0, {}
-            if task.spec not in seen and task.spec not in written:
+            if task.spec not in seen and task.spec not in dumped:
                 seen[task.spec] = None
                 size += packed_size(values_of_spec(task.spec.plain))
         yield tasks[start:]
@@ -183,10 +183,10 @@ class _Stamps:
 
 def _loaded(loading: Loading) -> None:
     tables = loading.state.tables
-    there = tables.tally.submitted_ever - tables.tally.removed_ever
-    there -= loading.state.of(Archive).tasks
-    if len(tables.tasks) != there:
-        raise ValueError(f"the snapshot has {len(tables.tasks)} tasks, expected {there}")
+    expected = tables.tally.submitted_ever - tables.tally.removed_ever
+    expected -= loading.state.of(Archive).tasks
+    if len(tables.tasks) != expected:
+        raise ValueError(f"the snapshot has {len(tables.tasks)} tasks, expected {expected}")
 
 
 def values_of_past(state: State, spec: TaskSpec) -> Row:
@@ -197,8 +197,8 @@ def values_of_past(state: State, spec: TaskSpec) -> Row:
 
 
 def _dump_overruns(state: State, _tables: Tables) -> Contents:
-    own = state.flow.overruns.by_deadline
-    rows = _OVERRUNS.rows(state, own, spec=lambda spec: values_of_past(state, spec.plain))
+    records = state.flow.overruns.by_deadline
+    rows = _OVERRUNS.rows(state, records, spec=lambda spec: values_of_past(state, spec.plain))
     return batches(rows, packed_size)
 
 

@@ -105,14 +105,14 @@ def _positions(
     state: State, task_id: str, entries: tuple[Entry, ...]
 ) -> tuple[Position | None, ...]:
     """The position of each timeline entry's event; None if the event is no longer kept."""
-    found: list[Position | None] = []
+    positions: list[Position | None] = []
     for entry_index, group in groupby(reversed(entries), key=attrgetter("index")):
         # Match from newest to oldest, because the oldest events of this log entry may already have
         # been dropped.
         events = reversed([*state.ring.of_entry(entry_index)])
-        own = (event for event in events if event.task_id == task_id)
-        found += [_position(own, entry.kind) for entry in group]
-    return tuple(reversed(found))
+        of_task = (event for event in events if event.task_id == task_id)
+        positions += [_position(of_task, entry.kind) for entry in group]
+    return tuple(reversed(positions))
 
 
 def _position(events: Iterator[Event], kind: str) -> Position | None:

@@ -32,13 +32,13 @@ def reopen(state: State, parent: Task, step: Step, cancelled: list[Step]) -> Non
 
     They may have lost a race against the failure, or were cut off by the end that it has caused.
     """
-    own = steps.of(state, parent)
+    parent_steps = steps.of(state, parent)
     later = []
     while cancelled and cancelled[-1].position > step.position:
         later.append(cancelled.pop())
     if later:
-        step_retries.discard_cancelled(state, parent, own, later)
-    step_retries.set_resumable(state, parent, own, step.name, None)
+        step_retries.discard_cancelled(state, parent, parent_steps, later)
+    step_retries.set_resumable(state, parent, parent_steps, step.name, None)
     step_output.retried(transitions.run_of(state, parent), [step])
     steps.reopen(state, parent, step)
     step.fate = RETRIED
@@ -46,15 +46,15 @@ def reopen(state: State, parent: Task, step: Step, cancelled: list[Step]) -> Non
 
 def tell(state: State, parent: Task, step: Step) -> None:
     """Keep an unfinished *parent* from acting on the former outcome of *step*."""
-    own = steps.of(state, parent)
+    parent_steps = steps.of(state, parent)
     state.emit_event("step", parent, None, None, step.name)
     transitions.run_of(state, parent).late_token = None
     if parent.status is PROCESSING:
         cancellation.let_overrun(state, parent)
         leases.give_back(state, parent, why=_WHY)
-    elif own.wait is not None and _awaits_retried_children(own):
-        own.wait.add(step.name, sizes.AWAITED_BYTES)
-        steps.grow(state, parent, own, sizes.AWAITED_BYTES)
+    elif parent_steps.wait is not None and _awaits_retried_children(parent_steps):
+        parent_steps.wait.add(step.name, sizes.AWAITED_BYTES)
+        steps.grow(state, parent, parent_steps, sizes.AWAITED_BYTES)
     elif waking.is_wakeable(parent):
         waking.request(state, parent, step.name)
 

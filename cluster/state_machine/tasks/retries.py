@@ -243,9 +243,9 @@ def _await_again(state: State, relatives: Relatives, parent: Task, child: Task) 
     if not parent.status.is_final:
         reopening.tell(state, parent, step)
         return
-    own, key = steps.of(state, parent), key_of(parent)
-    own.resumed_at = None
-    reopening.hide_stops(state, parent, own)
+    parent_steps, key = steps.of(state, parent), key_of(parent)
+    parent_steps.resumed_at = None
+    reopening.hide_stops(state, parent, parent_steps)
     _open(state, parent, transitions.run_of(state, parent))
     transitions.move(state, parent, BLOCKED)
     state.emit_event(BLOCKED, parent)

@@ -78,7 +78,7 @@ def with_proposed_ids(
 def add(
     state: State,
     ancestors: list[Task],
-    wanted: list[tuple[Step, NewTask]],
+    pairs: list[tuple[Step, NewTask]],
     resumed: dict[str, Task],
 ) -> None:
     """Add each step with its child to the parent, `ancestors[0]`. No limit of a queue applies.
@@ -86,38 +86,36 @@ def add(
     The steps in *resumed* get those earlier children instead of new ones.
     """
     parent = ancestors[0]
-    own = steps.of(state, parent)
-    if own.resumable:
-        wanted = [(step, new) for step, new in wanted if not _end_erased(state, parent, step)]
+    parent_steps = steps.of(state, parent)
+    if parent_steps.resumable:
+        pairs = [(step, new) for step, new in pairs if not _end_erased(state, parent, step)]
     if state.of(Maintenance).refused_types:
-        wanted = [
-            (step, new) for step, new in wanted if not _fail_refused(state, parent, step, new)
-        ]
-    news = origins.recorded(state, state.of(OptionsByType).apply(_inheriting(parent, wanted)))
-    accepted, again, replaced = [], [], []
-    for (step, _), new in zip(wanted, news, strict=True):
+        pairs = [(step, new) for step, new in pairs if not _fail_refused(state, parent, step, new)]
+    news = origins.recorded(state, state.of(OptionsByType).apply(_inheriting(parent, pairs)))
+    accepted, resumed_children, replaced = [], [], []
+    for (step, _), new in zip(pairs, news, strict=True):
         error = _deadlock(state, ancestors, new) or _erasure(state, ancestors, step, new)
         error = error or _too_many_copies(state, parent, new)
         if error is None and step.name in resumed:
-            again.append(resumed[step.name])
-            step.task_id = again[-1].id
-            step_retries.set_resumable(state, parent, own, step.name, None)
+            resumed_children.append(resumed[step.name])
+            step.task_id = resumed_children[-1].id
+            step_retries.set_resumable(state, parent, parent_steps, step.name, None)
             steps.add_open(state, parent, step)
         elif error is None:
             step.task_id = new.id
             steps.add_open(state, parent, step)
             accepted.append(new)
-            if own.resumable and step.name in own.resumable:
+            if parent_steps.resumable and step.name in parent_steps.resumable:
                 replaced.append(step.name)
         else:
             steps.add_ended(state, parent, step, StepStatus.FAILED, StepOutcome(None, None, error))
         steps.announce(state, parent, step)
     if replaced:
-        step_retries.give_up_children(state, parent, own, replaced)
+        step_retries.give_up_children(state, parent, parent_steps, replaced)
         step_output.replace_children(state, parent, replaced)
-    for child in again:
+    for child in resumed_children:
         _resume(state, child, step_retries.options_of(state, ancestors))
-    holds.add_children(state, parent, again + add_unchecked(state, accepted))
+    holds.add_children(state, parent, resumed_children + add_unchecked(state, accepted))
 
 
 def _resume(state: State, child: Task, options: Steps) -> None:
@@ -130,8 +128,8 @@ def _resume(state: State, child: Task, options: Steps) -> None:
         is_resume=options.is_resume,
     )
     if child.spec.has_steps:
-        own = steps.of(state, child)
-        own.resumed_at = own.ended
+        child_steps = steps.of(state, child)
+        child_steps.resumed_at = child_steps.ended
 
 
 def _end_erased(state: State, parent: Task, step: Step) -> bool:
@@ -139,8 +137,8 @@ def _end_erased(state: State, parent: Task, step: Step) -> bool:
 
     If only a descendant of that child was erased, the step just inherits that stake.
     """
-    own = steps.of(state, parent)
-    earlier = (own.resumable or {}).get(step.name)
+    parent_steps = steps.of(state, parent)
+    earlier = (parent_steps.resumable or {}).get(step.name)
     if earlier is None or earlier.stake < ERASURE_AT_STAKE:
         return False
     step.stake = earlier.stake
@@ -148,7 +146,7 @@ def _end_erased(state: State, parent: Task, step: Step) -> bool:
         return False
     step.task_id = earlier.task_id
     outcome = erased_children.outcome_of(earlier.task_id)
-    step_retries.set_resumable(state, parent, own, step.name, None)
+    step_retries.set_resumable(state, parent, parent_steps, step.name, None)
     steps.add_ended(state, parent, step, StepStatus.CANCELLED, outcome)
     steps.announce(state, parent, step)
     return True

@@ -29,8 +29,8 @@ _HOLDS = Layout(Hold, last={})
 
 
 def _dump(state: State, _tables: Tables) -> Contents:
-    own = state.of(Holds).by_number.values()
-    return batches(_HOLDS.rows(state, own, spec=partial(values_of_past, state)), packed_size)
+    records = state.of(Holds).by_number.values()
+    return batches(_HOLDS.rows(state, records, spec=partial(values_of_past, state)), packed_size)
 
 
 def _load(loading: Loading, *rows: Row) -> None:
@@ -69,8 +69,8 @@ def _check(state: State) -> Iterator[str]:
 
 
 def _bytes_used(state: State) -> int:
-    every = state.of(Holds)
-    return sizes.HOLD_BYTES * len(every.by_number) + sizes.MEMBER_BYTES * len(every.by_member)
+    records = state.of(Holds)
+    return sizes.HOLD_BYTES * len(records.by_number) + sizes.MEMBER_BYTES * len(records.by_member)
 
 
 HOLDS = Part(

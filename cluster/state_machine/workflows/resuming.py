@@ -245,23 +245,23 @@ def child_ended(state: State, parent: Task, step: Step, child: Task) -> None:
     """
     if parent.spec.plain.replay < THIRD_REPLAY:
         return
-    own = steps.of(state, parent)
+    parent_steps = steps.of(state, parent)
     if step.status is StepStatus.COMPLETED:
-        if own.resumable:
-            step_retries.set_resumable(state, parent, own, step.name, None)
+        if parent_steps.resumable:
+            step_retries.set_resumable(state, parent, parent_steps, step.name, None)
         return
     step.stake = max(step.stake, step_retries.stake_of(child))
     if step.status is StepStatus.CANCELLED and state.machine_version >= CHILD_RETRIES_FROM:
         _note_withdrawal(state, step, child)
     # A child with an erased descendant cannot start anew, so its failure is final.
-    may_stop = step.stake < ERASURE_AT_STAKE and step.name not in (own.resumable or ())
+    may_stop = step.stake < ERASURE_AT_STAKE and step.name not in (parent_steps.resumable or ())
     if may_stop and _has_compensated(child):
         reason = _explained(state, child, step.stake, "has compensated, so it cannot go on")
         _note_stop(state, parent, step, child.id, reason)
-    if step.name in (own.resumable or ()) and parent.status is PROCESSING:
+    if step.name in (parent_steps.resumable or ()) and parent.status is PROCESSING:
         cancellation.let_overrun(state, parent)
         leases.give_back(state, parent, why="a child cannot go on as it is")
-        step_retries.discard_unseen(state, parent, own)
+        step_retries.discard_unseen(state, parent, parent_steps)
 
 
 def _starts_anew(earlier: Resumable, anew: dict[str, None]) -> bool:
@@ -283,10 +283,10 @@ def _note_withdrawal(state: State, step: Step, child: Task) -> None:
         step.fate = STRANDED
         return
     step.fate = WITHDRAWN
-    own = steps_of(child)
+    child_steps = steps_of(child)
     # If the child has compensated, its request to cancel is an old one.
-    if own is not None and not _has_compensated(child):
-        own.is_withdrawn = True
+    if child_steps is not None and not _has_compensated(child):
+        child_steps.is_withdrawn = True
 
 
 def _explained(state: State, child: Task | None, stake: int, reason: str) -> str:
@@ -297,15 +297,18 @@ def _explained(state: State, child: Task | None, stake: int, reason: str) -> str
         return f"{reason}; it cannot start anew, because one of its descendants was erased"
     if child is None:
         return AnewAdvice(reason, "all that it has done").to_reason()
-    own = steps_of(child) or Steps(0)
+    child_steps = steps_of(child) or Steps(0)
     told = f"({child.spec.type}, {child.status}) {reason}"
-    if own.is_withdrawn:
+    if child_steps.is_withdrawn:
         told += "; it was not its parent that cancelled it, so it may not be meant to run"
-        if CANCEL in own.by_name and own.by_name[CANCEL].position <= own.horizon:
+        if (
+            CANCEL in child_steps.by_name
+            and child_steps.by_name[CANCEL].position <= child_steps.horizon
+        ):
             told += ". To go on without it, retry it by its id: it stays cancelled"
         return told
-    count = step_retries.completed_work(own.by_name.values())
-    below = ", and those of its children" if own.children else ""
+    count = step_retries.completed_work(child_steps.by_name.values())
+    below = ", and those of its children" if child_steps.children else ""
     work = f"{count:,} completed {'step' if count == 1 else 'steps'}{below}"
     return AnewAdvice(told, work).to_reason()
 
@@ -332,7 +335,13 @@ def _difference(child: Task, earlier: Resumable, new: NewStep, submitted: NewTas
 
 
 def _refusal(state: State, resumed: list[Task]) -> Refused | None:
-    count = sum([len(own.by_name) for own in map(steps_of, resumed) if own is not None])
+    count = sum(
+        [
+            len(child_steps.by_name)
+            for child_steps in map(steps_of, resumed)
+            if child_steps is not None
+        ]
+    )
     if count > STEPS_MAX and len(resumed) > 1:
         return _too_many("steps of children", count, STEPS_MAX)
     archived = [each for each in resumed if state.task(each.id) is None]
@@ -351,18 +360,22 @@ def _has_compensated(child: Task) -> bool:
 
     Only its replay can tell: the step after a failure may have been a fallback.
     """
-    own = steps_of(child)
-    if own is None or own.resumed_at is None:
+    child_steps = steps_of(child)
+    if child_steps is None or child_steps.resumed_at is None:
         return False
-    newer = [step.name for step in own.by_name.values() if step.position > own.resumed_at]
+    newer = [
+        step.name for step in child_steps.by_name.values() if step.position > child_steps.resumed_at
+    ]
     if not all(name.startswith((TIMER_PREFIX, PATCH_PREFIX)) for name in newer):
         return False
-    if CANCEL in own.by_name:
+    if CANCEL in child_steps.by_name:
         return True
     if child.status is not FAILED:
         return False
-    has_compensation = any(step.compensates not in (None, CLEANUP) for step in own.by_name.values())
-    return own.failed > 0 or has_compensation
+    has_compensation = any(
+        step.compensates not in (None, CLEANUP) for step in child_steps.by_name.values()
+    )
+    return child_steps.failed > 0 or has_compensation
 
 
 def _told(stops: list[Stop], named_max: int) -> str:

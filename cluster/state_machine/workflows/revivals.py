@@ -30,8 +30,8 @@ def revive_next(state: State) -> None:
     """Revive the next child in `Workflows.revivals`. If it is gone, cancel its step."""
     parent_id, name = state.of(Workflows).revivals.popleft()
     parent = state.task(parent_id)
-    own = None if parent is None else steps_of(parent)
-    step = None if own is None else own.by_name.get(name)
+    parent_steps = None if parent is None else steps_of(parent)
+    step = None if parent_steps is None else parent_steps.by_name.get(name)
     if parent is None or step is None or step.status is not OPEN or step.task_id is None:
         return
     state.last_task = step.task_id
@@ -45,8 +45,8 @@ def revive_next(state: State) -> None:
 
 def _waits_for(state: State, child: Task, parent: Task, step: Step) -> bool:
     """Whether *child* belongs to *step* of *parent*, is dormant, and was imported completely."""
-    is_own = family.parent_of(state, child) is parent and family.step_of(parent, child) is step
-    return is_own and dormancy.is_dormant(child) and not steps.of(state, child).source
+    belongs = family.parent_of(state, child) is parent and family.step_of(parent, child) is step
+    return belongs and dormancy.is_dormant(child) and not steps.of(state, child).source
 
 
 def _give_up(state: State, parent: Task, step: Step) -> None:
