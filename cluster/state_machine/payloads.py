@@ -146,9 +146,9 @@ def ticket(upload_id: str, digest: bytes) -> bytes:
     return b"".join([digest, upload_id.encode()])
 
 
-def read_ticket(given: bytes) -> tuple[str, bytes]:
+def read_ticket(value: bytes) -> tuple[str, bytes]:
     """The inverse of `ticket`."""
-    return given[DIGEST_BYTES:].decode(errors="replace"), given[:DIGEST_BYTES]
+    return value[DIGEST_BYTES:].decode(errors="replace"), value[:DIGEST_BYTES]
 
 
 def is_inline(payload: Payload | None) -> bool:
@@ -180,39 +180,39 @@ def is_lost(payload: Payload | None, content: bytes | None) -> bool:
     return not content and not is_inline(payload) and not is_large(payload)
 
 
-def is_same(kept: Payload | None, given: bytes) -> bool:
+def is_same(kept: Payload | None, content: bytes) -> bool:
     """Whether a command repeats a payload. This reads no body."""
     if isinstance(kept, Stored):
-        return kept.size == len(given) and kept.digest == digest_of(given)
+        return kept.size == len(content) and kept.digest == digest_of(content)
     if not isinstance(kept, Joined):
-        return kept == given
+        return kept == content
     if is_large(kept):
-        return digest_of_chunks(chunks_of(kept)) == read_ticket(given)[1]
+        return digest_of_chunks(chunks_of(kept)) == read_ticket(content)[1]
     end = 0
     for part in kept.parts:
         begin, end = end, end + size_of(part)
-        if not is_same(part, given[begin:end]):
+        if not is_same(part, content[begin:end]):
             return False
-    return end == len(given)
+    return end == len(content)
 
 
-def of_members(members: dict[str, Any]) -> tuple[bytes, str]:
+def of_fields(fields: dict[str, Any]) -> tuple[bytes, str]:
     """The payload of an object with these *fields*, and its content type."""
-    return json.dumps(members, ensure_ascii=False, separators=(",", ":")).encode(), JSON
+    return json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode(), JSON
 
 
 def around(
-    members: dict[str, Any], name: str, payload: Payload | None, content_type: str | None
+    fields: dict[str, Any], name: str, payload: Payload | None, content_type: str | None
 ) -> tuple[bytes, bytes, str]:
     """Like `of_fields`, with a last field *name* whose value is *payload*, which is not read.
 
     Returns the bytes before *payload*, those after it, and the content type.
     """
     if payload is None or content_type == JSON:
-        outer, _ = of_members({**members, name: None})
+        outer, _ = of_fields({**fields, name: None})
         after = b"}" if size_of(payload) else b"null}"
         return outer.removesuffix(b"null}"), after, JSON
-    before = msgpack.packb({**members, name: None})[:-1]
+    before = msgpack.packb({**fields, name: None})[:-1]
     if content_type != MSGPACK:
         size = size_of(payload).to_bytes(4, "big")
         before = b"".join([before, b"\xc6", size])  # The header of a binary value.

@@ -96,7 +96,7 @@ class Registry:
 
         def declare(handler: Callable[[State, C], R]) -> Callable[[State, C], R]:
             self._check_new(command)
-            codes = [each.code for each in self.commands.values()]
+            codes = [other.code for other in self.commands.values()]
             if code in codes:
                 raise TypeError(f"{command.__name__}: op code {code} is in use")
             if traffic is Traffic.READ:
@@ -128,7 +128,7 @@ class Registry:
     def close(self, *bases: type) -> None:
         """Check that every subclass of *bases* is declared, and refuse later declarations."""
         # Names are compared, because `dataclass(slots=True)` leaves a discarded class behind.
-        declared = [_name_of(each) for each in (*self.commands, *self.queries)]
+        declared = [_name_of(type_) for type_ in (*self.commands, *self.queries)]
         for name in _names_of_subclasses(bases):
             if name not in declared:
                 raise TypeError(f"{name} has no handler, or `handlers.py` does not import it")

@@ -22,7 +22,7 @@ NEWEST_VERSION: Final = 10  # The newest version that this program supports.
 # stay empty. Code that only finds such a record need not ask for the version.
 
 # Short tasks are prefetched for workers that ask for it (`scheduler.prefetch`).
-AHEAD_FROM: Final = 3
+PREFETCH_FROM: Final = 3
 # One command accepts many results (`outcomes.complete_batch`).
 COMPLETE_BATCH_FROM: Final = 3
 # Heartbeats say how many slots of a worker are blocked. These get no tasks (`workers.heartbeat`).
@@ -162,7 +162,7 @@ HALVING_FROM: Final = 4
 # The hash covers codes, and no messages or layouts of replies (`hashing.py`).
 HASHED_CODES_FROM: Final = 4
 # A task with a key is prefetched, unless other tasks wait for the key (`scheduler.prefetch`).
-KEYS_AHEAD_FROM: Final = 4
+KEYS_PREFETCHED_FROM: Final = 4
 # A limit opens for its waiters one by one (`flow_control/lines.py`).
 LINES_FROM: Final = 4
 # A run that has timed out keeps its key and its limits while it goes on (`overruns.py`).
@@ -208,7 +208,7 @@ HIDDEN_OPTIONS_FROM: Final = 5
 # A task's key and schedule stay busy until its descendants have stopped (`holds.py`).
 HOLDS_FROM: Final = 5
 # A task with `notify` starts only if its notification fits (`memory/notification_room.py`).
-NOTIFICATION_ROOM_FROM: Final = 5
+NOTIFICATION_SPACE_FROM: Final = 5
 # The next task follows from the tasks, workers and counters alone, by one rule that does not depend
 # on the indexes (`scheduling/agenda.py`). No two tenants of a queue have the same turn.
 ONE_ORDER_FROM: Final = 5

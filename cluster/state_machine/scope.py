@@ -96,7 +96,7 @@ class Hides(Flag):
     """What a token that is valid for some queues only does not get of a query's result."""
 
     NOTHING = 0
-    ANSWER = auto()  # The result is a record, and becomes None if the token does not see it.
+    RESULT = auto()  # The result is a record, and becomes None if the token does not see it.
     RECORDS = auto()  # The handler leaves records out of a list, by the query's field `sees`.
     # The result is a page `(records, next)`, whose cursor could name a hidden record. The gateway
     # reads on until the page has a record, or the list ends.

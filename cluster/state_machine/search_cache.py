@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.payloads import digest_of
 
 BYTES_MIN: Final = 4 << 20
 BYTES_MAX: Final = 64 << 20
-QUOTA_PARTS: Final = 8  # Within those limits, the cache takes this fraction of the memory quota.
+QUOTA_DIVISOR: Final = 8  # Within those limits, the cache takes this fraction of the memory quota.
 ENTRIES_MAX: Final = 128
 
 
@@ -45,7 +45,7 @@ class SearchCache:
         """Keep an entry that is new or has grown, and drop others until all fit."""
         self.additions += 1
         self.entries.pop(key, None)
-        size = entry.size + sum([each.size for each in self.entries.values()])
+        size = entry.size + sum([other.size for other in self.entries.values()])
         while self.entries and (size > bytes_max or len(self.entries) >= ENTRIES_MAX):
             size -= self.entries.pop(next(iter(self.entries))).size
         self.entries[key] = entry
@@ -58,7 +58,7 @@ class SearchCache:
 
 def bytes_max(quota: int) -> int:
     """The size of the cache in a cluster with this `memory_bytes_max`."""
-    return max(BYTES_MIN, min(BYTES_MAX, quota // QUOTA_PARTS))
+    return max(BYTES_MIN, min(BYTES_MAX, quota // QUOTA_DIVISOR))
 
 
 def key_of(*values: object) -> bytes:

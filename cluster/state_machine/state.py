@@ -155,13 +155,13 @@ class State:
         """Call *handler*, and let it read bodies: see `StateMachine.answer`."""
         self._loaded = loaded
         try:
-            answer = handler(self, query)
+            result = handler(self, query)
         finally:
             reader = self._reader
             self._loaded = self._reader = None
         if reader is not None:
             reader.check()
-        return answer
+        return result
 
     def read(self, payload: Payload) -> bytes:
         """The content of *payload*, for a view or a search: see `Reader.read`."""

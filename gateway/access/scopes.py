@@ -323,7 +323,7 @@ async def read_visible(
     try:
         result = await read(limited, reading)
     except BodyUnavailable:
-        if Hides.ANSWER in declared.hides:  # The error must not reveal a hidden task.
+        if Hides.RESULT in declared.hides:  # The error must not reveal a hidden task.
             await check_task(replica, caller, limited.task_id)
         raise
     return replace(result, value=visible_value(caller, query, result.value))
@@ -331,7 +331,7 @@ async def read_visible(
 
 def visible_value(caller: Caller, query: Query[A], value: A) -> A | None:
     """The result of *query*, or None if it is a single record that the caller may not see."""
-    is_record = value is not None and Hides.ANSWER in QUERIES[type(query)].hides
+    is_record = value is not None and Hides.RESULT in QUERIES[type(query)].hides
     return None if is_record and not _sees(caller, value) else value
 
 

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple, cast
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from quorate.cluster.state_machine.problems.census import Found, Subject, Tally
+from quorate.cluster.state_machine.problems.census import Problems, Subject, Tally
 from quorate.cluster.state_machine.problems.progress import Backlog, LongRuns, SlowRuns, Stall
 from quorate.cluster.state_machine.problems.stuck import Unserved
 from quorate.cluster.state_machine.records.durations import OTHER
@@ -29,7 +29,7 @@ _ORDER = {kind: position for position, kind in enumerate(KINDS)}
 class Counts(NamedTuple):
     """The findings about the cluster's tasks and workers, from which the list is made."""
 
-    found: Found
+    found: Problems
     incidents: Incidents
     symptoms: Symptoms
     unchecked: tuple[str, ...]  # The kinds of problems that were not checked.

@@ -27,7 +27,7 @@ from quorate.cluster.state_machine.step_values import (
     signal_of,
 )
 from quorate.cluster.state_machine.tasks import compensations
-from quorate.cluster.state_machine.uploads.queries import whole
+from quorate.cluster.state_machine.uploads.queries import read_whole
 from quorate.node.commands.calls import LOOKUPS_MAX, number_of_tasks, task_if_known
 from quorate.node.commands.output import as_json
 from quorate.node.commands.twins import SETTLED, Twins
@@ -246,7 +246,7 @@ def describe(
     spec, data = task.spec, "(large)"
     try:
         if not spec.plain.is_large:
-            payload = state.answer(whole, task.payload, {})
+            payload = state.answer(read_whole, task.payload, {})
             value = decode_stored(payload, spec.plain.content_type)
             data = _brief(value)
             if here is not None and here["data"] != value:

@@ -40,7 +40,7 @@ from quorate.cluster.state_machine.step_values import (
     StepKind,
     StepStatus,
 )
-from quorate.cluster.state_machine.uploads.queries import whole
+from quorate.cluster.state_machine.uploads.queries import read_whole
 from quorate.cluster.state_machine.workflows import endings
 from quorate.gateway.access.roles import Role, queues_with
 from quorate.gateway.responses.tasks import serialize_task
@@ -431,7 +431,7 @@ class _Selection:
             if self._flags.keeps_steps(task):
                 return await self._fate_of_whole(task)
             self.machine.answer(GetTask(task.id))
-            self.machine.state.answer(whole, task.payload, {})
+            self.machine.state.answer(read_whole, task.payload, {})
         except StorageDamaged:
             return _DAMAGED
         if not all(self._exists[each] for each in _dependencies(task, self.twins)):
@@ -549,5 +549,5 @@ def _submission(machine: StateMachine, task: Task, twins: Twins) -> Object:
     if _is_debounced(task):
         shown["run_at"] = None  # While it waited, a newer task of its key could overtake it.
     options = {name: shown[name] for name in _COPIED if shown.get(name) is not None}
-    payload = machine.state.answer(whole, task.payload, {})
+    payload = machine.state.answer(read_whole, task.payload, {})
     return options | {"data": decode_stored(payload, view.content_type)}

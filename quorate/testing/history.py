@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.model import FAILED, RETRYING
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.searches.queries import task_view
-from quorate.cluster.state_machine.uploads.queries import whole
+from quorate.cluster.state_machine.uploads.queries import read_whole
 from quorate.gateway.responses.tasks import serialize_task
 from quorate.protocol.wire.encoding import Format, serialize
 from quorate.testing.raised import Raised
@@ -167,8 +167,8 @@ class History:
         query = self._machine.state.answer
         view = query(task_view, task, {})
         if view.payload_bytes:
-            view = view._replace(payload=query(whole, task.payload, {}), payload_bytes=None)
+            view = view._replace(payload=query(read_whole, task.payload, {}), payload_bytes=None)
         if view.result_bytes and task.run is not None:
-            view = view._replace(result=query(whole, task.run.result, {}), result_bytes=None)
+            view = view._replace(result=query(read_whole, task.run.result, {}), result_bytes=None)
         response = serialize_task(view)
         return msgpack.unpackb(await serialize(response, Format.MSGPACK))

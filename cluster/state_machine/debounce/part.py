@@ -46,7 +46,7 @@ class GetMerged(Query[Merged | None]):
     must_have_joined: bool = False  # If true, a later task of the key does not count.
 
 
-@answers(GetMerged, scope=no_queue, hides=Hides.ANSWER)
+@answers(GetMerged, scope=no_queue, hides=Hides.RESULT)
 def get_merged(state: State, query: GetMerged) -> Merged | None:
     """None if neither this nor a later submission has arrived, or if several keys match."""
     records = state.of(DebounceKeys).with_tail_of(query.alias).values()

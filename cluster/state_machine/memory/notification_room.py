@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.model import COMPLETED
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.parts import Contents, Loading, Part, Section
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.rule_versions import NOTIFICATION_ROOM_FROM
+from quorate.cluster.state_machine.rule_versions import NOTIFICATION_SPACE_FROM
 from quorate.cluster.state_machine.state import State
 
 # With notifications, unfinished tasks may fill this many sixteenths of a quota. That is more than
@@ -39,7 +39,7 @@ class Notifying:
 
 def holds_back(state: State, task: Task) -> bool:
     """Whether *task* must not start now, because its notification might not fit."""
-    if task.spec.notify is None or state.machine_version < NOTIFICATION_ROOM_FROM:
+    if task.spec.notify is None or state.machine_version < NOTIFICATION_SPACE_FROM:
         return False
     running = state.of(Notifying).running
     if _has_space(state, running + 1):
@@ -62,7 +62,7 @@ def leaves_out_meta(state: State, task: Task, meta_bytes: int) -> bool:
     """
     if meta_bytes <= SMALL_META_BYTES or task.status is COMPLETED:
         return False
-    return state.machine_version >= NOTIFICATION_ROOM_FROM and not _has_space(state, 1)
+    return state.machine_version >= NOTIFICATION_SPACE_FROM and not _has_space(state, 1)
 
 
 def _has_space(state: State, count: int) -> bool:
@@ -76,7 +76,7 @@ def _has_space(state: State, count: int) -> bool:
 
 def note_submitted(state: State, notification: Task) -> None:
     """Remember a new notification."""
-    if state.machine_version >= NOTIFICATION_ROOM_FROM:
+    if state.machine_version >= NOTIFICATION_SPACE_FROM:
         state.of(Notifying).newest = notification.id
 
 

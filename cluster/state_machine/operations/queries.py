@@ -46,7 +46,7 @@ class GetOperation(Query[OperationView | None]):
     operation_id: str
 
 
-@answers(GetOperation, scope=no_queue, hides=Hides.ANSWER)
+@answers(GetOperation, scope=no_queue, hides=Hides.RESULT)
 def get_operation(state: State, query: GetOperation) -> OperationView | None:
     """The operation, if it exists."""
     operation = state.of(Operations).find(query.operation_id)

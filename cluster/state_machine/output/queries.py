@@ -58,7 +58,7 @@ class GetOutput(Query[OutputPage | None]):
     rewinds: bool = False
 
 
-@answers(GetOutput, scope=no_queue, hides=Hides.ANSWER)
+@answers(GetOutput, scope=no_queue, hides=Hides.RESULT)
 def get_output(state: State, query: GetOutput) -> OutputPage | None:
     """The next page of the output, if the task exists."""
     task = lookups.read_task(state, query.task_id)
@@ -129,7 +129,7 @@ class GetLogs(Query[Logs | None]):
     task_id: str
 
 
-@answers(GetLogs, scope=no_queue, hides=Hides.ANSWER)
+@answers(GetLogs, scope=no_queue, hides=Hides.RESULT)
 def get_logs(state: State, query: GetLogs) -> Logs | None:
     """All lines that are kept, if the task exists."""
     task = lookups.read_task(state, query.task_id)

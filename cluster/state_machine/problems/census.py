@@ -64,17 +64,17 @@ class Subject(NamedTuple):
     worker_id: str = ""
 
 
-Found = dict[Subject, Tally]
+Problems = dict[Subject, Tally]
 
 
 AnyTally = TypeVar("AnyTally", bound=Tally)
 
 
-def tally_of(found: Found, subject: Subject, kind: type[AnyTally]) -> AnyTally:
+def tally_of(problems: Problems, subject: Subject, kind: type[AnyTally]) -> AnyTally:
     """The tally of *subject*, which is added if there is none."""
-    tally = found.get(subject)
+    tally = problems.get(subject)
     if not isinstance(tally, kind):
-        tally = found[subject] = kind()
+        tally = problems[subject] = kind()
     return tally
 
 
@@ -84,10 +84,10 @@ class Viewpoint:
     *elapsed_ms* is the time since the newest log entry.
     """
 
-    def __init__(self, state: State, ahead_ms: int, sees: Sees | None) -> None:
+    def __init__(self, state: State, elapsed_ms: int, sees: Sees | None) -> None:
         self.state = state
-        self.wall_ms = state.now.wall_ms + ahead_ms
-        self.cluster_ms = state.now.cluster_ms + ahead_ms
+        self.wall_ms = state.now.wall_ms + elapsed_ms
+        self.cluster_ms = state.now.cluster_ms + elapsed_ms
         self.sees_all = sees is None
         self._sees = sees
         self._seen: dict[str, bool] = {}

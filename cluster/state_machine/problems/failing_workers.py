@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.event_history import START
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.problems.census import (
     CHUNK,
-    Found,
+    Problems,
     Subject,
     Tally,
     Viewpoint,
@@ -35,14 +35,14 @@ _OUTCOMES: Final = ("completed", "retrying", "failed")
 _ByWorker = dict[str, list[Event]]  # Oldest first.
 
 
-def count(view: Viewpoint, found: Found) -> Work:
+def count(view: Viewpoint, problems: Problems) -> Work:
     """Add a problem for each such worker and queue."""
     state = view.state
     if not any(worker.attempts_failed >= _TASKS_MIN for worker in state.tables.workers.values()):
         return
     events, outcomes = list(state.ring), dict[tuple[str, str], _ByWorker]()
-    for some in chunks(events):
-        for event in some:
+    for chunk in chunks(events):
+        for event in chunk:
             is_recent = event.kind in _OUTCOMES and view.cluster_ms - event.time_ms <= _RECENT_MS
             if (
                 is_recent
@@ -62,16 +62,18 @@ def count(view: Viewpoint, found: Found) -> Work:
             for worker_id, unknown in outcomes.get((queue, ""), {}).items():
                 completed = [event for event in unknown if event.kind == "completed"]
                 by_worker[worker_id] = sorted([*by_worker.get(worker_id, ()), *completed])
-            _judge(view, found, Subject(FAILING_WORKER, queue, type_), by_worker, is_busy=is_busy)
+            _add_failing(
+                view, problems, Subject(FAILING_WORKER, queue, type_), by_worker, is_busy=is_busy
+            )
         yield sum(map(len, by_worker.values()))
 
 
-def _judge(
-    view: Viewpoint, found: Found, subject: Subject, by_worker: _ByWorker, *, is_busy: bool
+def _add_failing(
+    view: Viewpoint, problems: Problems, subject: Subject, by_worker: _ByWorker, *, is_busy: bool
 ) -> None:
     """Add the failing workers of one queue and type, unless the others fail meanwhile too."""
     failing = {
-        id_: _since_broken(events) for id_, events in by_worker.items() if _is_failing(events)
+        id_: _recent_failures(events) for id_, events in by_worker.items() if _is_failing(events)
     }
     others = [event for id_, events in by_worker.items() if id_ not in failing for event in events]
     for worker_id, failures in failing.items():
@@ -87,8 +89,11 @@ def _judge(
             successes >= max(_SUCCESSES_MIN, failed) and len(failures) >= _SHARE_FACTOR * failed
         )
         if is_alone and all(map(view.sees, worker.queues)):
-            named = Subject(FAILING_WORKER, subject.queue, "", worker.name, worker_id)
-            tally, since_ms = tally_of(found, named, Tally), view.as_wall_ms(failures[0].time_ms)
+            problem = Subject(FAILING_WORKER, subject.queue, "", worker.name, worker_id)
+            tally, since_ms = (
+                tally_of(problems, problem, Tally),
+                view.as_wall_ms(failures[0].time_ms),
+            )
             tally.count += len(failures)
             tally.types[subject.type] = len(failures)
             tally.since_ms = min(tally.since_ms or since_ms, since_ms)
@@ -99,7 +104,7 @@ def _failures(events: list[Event]) -> list[Event]:
     return [event for event in events if event.kind != "completed"]
 
 
-def _since_broken(events: list[Event]) -> list[Event]:
+def _recent_failures(events: list[Event]) -> list[Event]:
     """The failures since the moment from which they exceed the successes by the most."""
     scores = accumulate(-1 if event.kind == "completed" else 1 for event in reversed(events))
     _, length = max((score, length) for length, score in enumerate(scores, 1))

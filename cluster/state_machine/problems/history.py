@@ -120,24 +120,24 @@ class Flow:
 
 def read_runs(view: Viewpoint, running: list[Key]) -> Generator[int, None, dict[Key, Runs]]:
     """The runs of the *running* queues and types, and of those that have just ended a slow run."""
-    found = {key: Runs() for key in running}
+    by_key = {key: Runs() for key in running}
     table = view.state.of(Statistics).types
     for period in _newest_first(table):
         is_recent = period.start_ms >= view.wall_ms - 2 * MINUTE_MS
-        if not found and not is_recent:
+        if not by_key and not is_recent:
             break
         rows, joined = unpack(period.packed), dict[Key, Figures]()
         for (queue, type_, _version), plain in rows:
             key: Key = queue, type_
-            if key in found or (is_recent and queue and plain[_BUSY_MS_INDEX] >= SLOW_MS):
+            if key in by_key or (is_recent and queue and plain[_BUSY_MS_INDEX] >= SLOW_MS):
                 joined.setdefault(key, Figures()).add(plain)
         for key, row in joined.items():
-            if row.ran and (key in found or percentile_ms(row.ran, 50) >= SLOW_MS):
-                runs = found.setdefault(key, Runs())
+            if row.ran and (key in by_key or percentile_ms(row.ran, 50) >= SLOW_MS):
+                runs = by_key.setdefault(key, Runs())
                 runs.periods.append(row)
                 runs.total.add(row.plain)
         yield len(rows) + _ROW_WORK * len(joined)
-    return found
+    return by_key
 
 
 def read_flows(view: Viewpoint, waiting: dict[str, int]) -> Generator[int, None, dict[str, Flow]]:

@@ -54,10 +54,10 @@ class Observations:
         state, before = view.state, self._by_token
         if self._began_ms is None:
             self._began_ms = view.cluster_ms
-        for some in chunks(list(before.values())):
-            for earlier in some:
+        for chunk in chunks(list(before.values())):
+            for earlier in chunk:
                 self._note_step(view, earlier)
-            yield len(some)
+            yield len(chunk)
         running, by_token = [], {}
         for worker in list(state.tables.workers.values()):
             count = running_count(state, worker)
@@ -110,8 +110,8 @@ class Observations:
                 if view.cluster_ms - seen_ms < STARTING_MS:
                     served.setdefault(queue, {})[profile] = seen_ms
             yield len(profiles)
-        for some in chunks(list(view.state.groups.by_profile)):
-            for profile in some:
+        for chunk in chunks(list(view.state.groups.by_profile)):
+            for profile in chunk:
                 for queue in profile[0]:
                     served.setdefault(queue, {})[profile] = view.cluster_ms
             yield CHUNK

@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.problems import history
 from quorate.cluster.state_machine.problems.census import (
     CHUNK,
-    Found,
+    Problems,
     Subject,
     Tally,
     Viewpoint,
@@ -120,27 +120,31 @@ class Judge:
     """Finds stalls, backlogs and slow runs in one count. Call `prepare` first, `conclude` last."""
 
     def __init__(
-        self, view: Viewpoint, found: Found, observations: Observations, running: list[Running]
+        self,
+        view: Viewpoint,
+        problems: Problems,
+        observations: Observations,
+        running: list[Running],
     ) -> None:
         self.observations = observations
         self.has_assumed = False  # Whether a run might be late, if the node had seen all of it.
         self.work = 0  # Callers reset this, and then report it as their own work.
-        self._view, self._found = view, found
+        self._view, self._problems = view, problems
         self.running = running
         self._runs: dict[Key, Runs] = {}
         self._slots_used: Counter[str] = Counter()  # By queue.
         self._flows: dict[str, Flow] = {}
         self._by_worker: dict[int, list[Running]] = {}
         self._by_limiter: dict[LimiterKey, list[Running]] = {}
-        self._longest: dict[tuple[Key, int], int | None] = {}  # The cache of `_earlier_ms`.
+        self._percentiles: dict[tuple[Key, int], int | None] = {}  # The cache of `_earlier_ms`.
         self._obstacles: dict[Hashable, Obstacle | None] = {}
 
     def prepare(self) -> Work:
         """Index the running tasks, and read the statistics."""
         view, state = self._view, self._view.state
         older: dict[Key, None] = {}
-        for some in chunks(self.running):
-            for run in some:
+        for chunk in chunks(self.running):
+            for run in chunk:
                 spec = run.task.spec
                 self._by_worker.setdefault(run.worker_number, []).append(run)
                 for limiter, _ in state.flow.limiters_of(spec) if spec.has_limiters else ():
@@ -148,11 +152,11 @@ class Judge:
                 self._slots_used[spec.queue] += 1
                 if run.ran_ms >= history.SLOW_MS:
                     older[spec.queue, spec.type] = None
-            yield _RUN_WORK * len(some)
+            yield _RUN_WORK * len(chunk)
         self._runs = yield from history.read_runs(view, list(older))
         pending = {queue.name: queue.by_status[PENDING] for queue in state.tables.queues}
-        wanted = [*state.groups.by_queue, *[queue for queue, _ in self._runs]]
-        counts = {name: pending.get(name, 0) for name in wanted}
+        queues = [*state.groups.by_queue, *[queue for queue, _ in self._runs]]
+        counts = {name: pending.get(name, 0) for name in queues}
         self._flows = yield from history.read_flows(view, counts)
 
     def obstacle_of(self, task: Task) -> Obstacle | None:
@@ -160,18 +164,18 @@ class Judge:
         state, spec = self._view.state, task.spec
         limiters = state.flow.limiters_of(spec) if spec.has_limiters else ()
         now_ms = self._view.cluster_ms
-        closed = [(each, units) for each, units in limiters if not each.admits(units, now_ms)]
+        closed = [(limit, units) for limit, units in limiters if not limit.admits(units, now_ms)]
         if not closed:
             return self._of_slots(spec, self._view.due_since_ms(task))
-        if any(each.paused_until_ms is not None or each.concurrency == 0 for each, _ in closed):
+        if any(limit.paused_until_ms is not None or limit.concurrency == 0 for limit, _ in closed):
             return None
-        full = [self._of_limiter(each) for each, units in closed if not each.has_capacity(units)]
+        full = [self._of_limiter(limit) for limit, units in closed if not limit.has_capacity(units)]
         return next(filter(None, full), None)
 
     def stall_behind(self, obstacle: Obstacle, queue: str) -> Stall:
         """The tally for the tasks of *queue* that wait for *obstacle*."""
         name = f"{obstacle.kind} {'' if obstacle.kind == KEY else obstacle.name}"
-        stall = tally_of(self._found, Subject(STALLED, queue, name=name), Stall)
+        stall = tally_of(self._problems, Subject(STALLED, queue, name=name), Stall)
         stall.obstacles[obstacle.holders[0].id if obstacle.holders else ""] = obstacle
         return stall
 
@@ -186,31 +190,31 @@ class Judge:
     def conclude(self) -> Work:
         """Judge the runs and the backlogs, after all waiting tasks were counted."""
         oldest_ms: dict[Key, int] = {}
-        for some in chunks([run for run in self.running if self._view.sees(run.task.spec.queue)]):
-            for run in some:
+        for chunk in chunks([run for run in self.running if self._view.sees(run.task.spec.queue)]):
+            for run in chunk:
                 key: Key = run.task.spec.queue, run.task.spec.type
                 oldest_ms[key] = max(oldest_ms.get(key, 0), run.ran_ms)
                 if run.task.has_key and (late := self._if_late(KEY, key_of(run.task) or "", [run])):
                     self._add_line(run.task, late)
-            yield _RUN_WORK * len(some)
+            yield _RUN_WORK * len(chunk)
         yield from self._long_runs()
         for key, runs in self._runs.items():
             slowdown = runs.slowdown(self._view.wall_ms, oldest_ms.get(key, 0))
             if slowdown is not None and self._view.sees(key[0]):
-                self._found[Subject(SLOW_RUNS, *key)] = SlowRuns(slowdown, self._flows[key[0]])
+                self._problems[Subject(SLOW_RUNS, *key)] = SlowRuns(slowdown, self._flows[key[0]])
             yield _RUN_WORK * len(runs.periods)
-        for subject, tally in list(self._found.items()):
+        for subject, tally in list(self._problems.items()):
             if isinstance(tally, Backlog) and not self._judge_backlog(subject.queue, tally):
-                del self._found[subject]
+                del self._problems[subject]
             yield 1
 
     def _earlier_ms(self, spec: SharedSpec, percent: int) -> int | None:
         key = spec.queue, spec.type
-        if (key, percent) not in self._longest:
+        if (key, percent) not in self._percentiles:
             ran_ms = self._runs.get(key, Runs()).percentile_ms(percent)
             step_ms = self.observations.longest_step_ms(self._view, key)
-            self._longest[key, percent] = max(ran_ms or 0, step_ms) if step_ms else ran_ms
-        return self._longest[key, percent]
+            self._percentiles[key, percent] = max(ran_ms or 0, step_ms) if step_ms else ran_ms
+        return self._percentiles[key, percent]
 
     def _bound_ms(self, run: Running, percent: int) -> int:
         earlier_ms = self._earlier_ms(run.task.spec, percent)
@@ -242,9 +246,9 @@ class Judge:
         return self._obstacles[key]
 
     def _of_slots(self, spec: SharedSpec, due_ms: int) -> Obstacle | None:
-        known = spec.partition_key, spec.type
-        if known in self._obstacles:
-            return self._obstacles[known]
+        key = spec.partition_key, spec.type
+        if key in self._obstacles:
+            return self._obstacles[key]
         partition = self._view.state.ready.partitions[spec.partition_key]
         groups = [group for group in partition.groups if group.serves(spec.type)]
         workers = [worker for group in groups for worker in group.members.values()]
@@ -256,12 +260,14 @@ class Judge:
             obstacle = self._if_late(SLOTS, "", runs)
         else:  # The workers are blocked, or do not ask for tasks.
             flow = self._flows.get(spec.queue, Flow(0))
-            joined_ms = min([each.started_at_ms for each in workers], default=self._view.wall_ms)
+            joined_ms = min(
+                [worker.started_at_ms for worker in workers], default=self._view.wall_ms
+            )
             quiet_ms = self._view.wall_ms - max(due_ms, joined_ms, flow.last_active_ms)
             obstacle = None
             if quiet_ms >= BOUND_MIN_MS:
                 obstacle = Obstacle(SLOTS, "", (), quiet_ms, BOUND_MIN_MS, has_runs=False)
-        return self._obstacles.setdefault(known, obstacle)
+        return self._obstacles.setdefault(key, obstacle)
 
     def _add_line(self, holder: Task, obstacle: Obstacle) -> None:
         """Count the tasks that wait for the key of *holder* as stalled, unless they are already."""
@@ -274,12 +280,12 @@ class Judge:
 
     def _long_runs(self) -> Work:
         view = self._view
-        stalls = [tally for tally in self._found.values() if isinstance(tally, Stall)]
-        named = {
+        stalls = [tally for tally in self._problems.values() if isinstance(tally, Stall)]
+        holders = {
             task.id: None
             for stall in stalls
-            for each in stall.obstacles.values()
-            for task in each.holders
+            for obstacle in stall.obstacles.values()
+            for task in obstacle.holders
         }
         for run in self.running:
             spec = run.task.spec
@@ -287,7 +293,7 @@ class Judge:
                 continue
             if run.quiet_ms >= self._bound_ms(run, 100):
                 waiting, schedules = _held_up_by(view, run.task)
-                if waiting or schedules or run.task.id not in named:
+                if waiting or schedules or run.task.id not in holders:
                     self._add_long_run(run, waiting, schedules)
             elif run.is_assumed:
                 self.has_assumed |= run.ran_ms >= self._bound_ms(run, 100)
@@ -295,7 +301,7 @@ class Judge:
 
     def _add_long_run(self, run: Running, waiting: list[str], schedules: list[str]) -> None:
         spec = run.task.spec
-        tally = tally_of(self._found, Subject(LONG_RUNS, spec.queue, spec.type), LongRuns)
+        tally = tally_of(self._problems, Subject(LONG_RUNS, spec.queue, spec.type), LongRuns)
         tally.add(run.task, 1, self._view.wall_ms - run.ran_ms)
         if tally.task_id == run.task.id:
             tally.quiet_ms, tally.longest_ms = run.quiet_ms, self._earlier_ms(spec, 100)
@@ -325,10 +331,10 @@ def _held_up_by(view: Viewpoint, task: Task) -> tuple[list[str], list[str]]:
             family.append(parent)
     first = state.of(Workflows).dependants.get(task.id)
     dependants = [] if first is None else [step.owner for step in islice(first, CHUNK)]
-    waiting = [each for each in (*family[1:], *dependants) if each and not each.status.is_final]
+    waiting = [other for other in (*family[1:], *dependants) if other and not other.status.is_final]
     schedule = state.of(Schedules).by_key.get(family[-1].spec.schedule or "")
     is_held = schedule is not None and schedule.definition.overlap is not Overlap.ALLOW
     return (
-        [each.id for each in waiting if view.sees(each.spec.queue)],
+        [other.id for other in waiting if view.sees(other.spec.queue)],
         [schedule.name] if schedule and is_held and view.sees(family[-1].spec.queue) else [],
     )

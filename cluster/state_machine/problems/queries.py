@@ -12,7 +12,7 @@ from quorate.cluster.state_machine.problems import failing_workers, progress, re
 from quorate.cluster.state_machine.problems.census import (
     CHUNK,
     Census,
-    Found,
+    Problems,
     Tally,
     Viewpoint,
     Work,
@@ -35,7 +35,7 @@ _WaitKey = tuple[SharedSpec, bool, bool, str | None]
 class Troubles(NamedTuple):
     """What is wrong with unfinished tasks and with workers."""
 
-    found: Found
+    found: Problems
     retrying: dict[retrying.Group, retrying.Retrying]
     unchecked: list[str]  # The kinds of problems that may be undercounted.
 
@@ -44,7 +44,7 @@ class Troubles(NamedTuple):
 class CountTroubles(Query[Census[Troubles]]):
     """One step of the count. Repeat it with its result as the cursor, until that is done."""
 
-    ahead_ms: int = 0  # The time since the newest log entry.
+    elapsed_ms: int = 0  # The time since the newest log entry.
     cursor: Census[Troubles] | None = None
     sees: Sees | None = None
     observations: Observations = field(default_factory=Observations)  # The count updates them.
@@ -53,7 +53,7 @@ class CountTroubles(Query[Census[Troubles]]):
 
 @answers(CountTroubles, scope=no_queue, hides=Hides.RECORDS)
 def count_troubles(state: State, query: CountTroubles) -> Census[Troubles]:
-    view = Viewpoint(state, query.ahead_ms, query.sees)
+    view = Viewpoint(state, query.elapsed_ms, query.sees)
     return next_step_of(query.cursor, view, Troubles({}, {}, []), partial(_count_troubles, query))
 
 
@@ -79,7 +79,7 @@ class CountWaiting(Query[Census[Waits]]):
     """One step of the count, like `CountTroubles`. It examines each pending task."""
 
     queue: str | None = None
-    ahead_ms: int = 0
+    elapsed_ms: int = 0
     cursor: Census[Waits] | None = None
     sees: Sees | None = None
 
@@ -90,7 +90,7 @@ def _scope(query: CountWaiting) -> Scope:
 
 @answers(CountWaiting, scope=_scope, hides=Hides.RECORDS)
 def count_waiting(state: State, query: CountWaiting) -> Census[Waits]:
-    view = Viewpoint(state, query.ahead_ms, query.sees)
+    view = Viewpoint(state, query.elapsed_ms, query.sees)
     return next_step_of(query.cursor, view, Waits({}, {}), partial(_count_waiting, query.queue))
 
 
@@ -117,7 +117,7 @@ def _count_waiting(name: str | None, view: Viewpoint, waits: Waits) -> Work:
 
 def _waiting_in(view: Viewpoint, waits: Waits, queue: Queue) -> Work:
     """Tasks that are alike wait for the same thing, so only the first of them is examined."""
-    known: dict[_WaitKey, tuple[Reason, Tally | None]] = {}
+    tallies: dict[_WaitKey, tuple[Reason, Tally | None]] = {}
     newest = view.state.newest_arrival
     for priority, level in list(queue.pending.items()):
         tasks = list(islice(level, CHUNK))
@@ -127,17 +127,17 @@ def _waiting_in(view: Viewpoint, waits: Waits, queue: Queue) -> Work:
                 is_behind = not task.has_key and key_of(task) is not None
                 key = task.spec, is_behind, task.run is None, tenant_of(task)
                 alike.setdefault(key, []).append(task)
-            asked = len(known)
+            tallies_before = len(tallies)
             for key, same in alike.items():
-                if key not in known:
-                    known[key] = _tallies(view, waits, same[0])
-                for tally in filter(None, known[key]):
+                if key not in tallies:
+                    tallies[key] = _tallies(view, waits, same[0])
+                for tally in filter(None, tallies[key]):
                     tally.add(same[0], len(same), view.due_since_ms(same[0]))
             last = tasks[-1].sort_key
-            yield len(tasks) + 4 * len(alike) + _REASON_WORK * (len(known) - asked)
+            yield len(tasks) + 4 * len(alike) + _REASON_WORK * (len(tallies) - tallies_before)
             # Tasks that arrive meanwhile are left out, so that the count ends.
             later = islice(level.after(last), CHUNK)
-            tasks = [each for each in later if arrival_of(each.sort_key, priority) <= newest]
+            tasks = [task for task in later if arrival_of(task.sort_key, priority) <= newest]
 
 
 def _tallies(view: Viewpoint, waits: Waits, task: Task) -> tuple[Reason, Tally | None]:

@@ -50,13 +50,13 @@ class CountRemaining(Query[Census[Remaining]]):
     """One step of the count, like `CountTroubles`. It ends at the first task that is due."""
 
     worker_id: str
-    ahead_ms: int = 0
+    elapsed_ms: int = 0
     cursor: Census[Remaining] | None = None
 
 
 @answers(CountRemaining, scope=of_worker, hides=Hides.NOTHING)
 def count_remaining(state: State, query: CountRemaining) -> Census[Remaining]:
-    view = Viewpoint(state, query.ahead_ms, None)
+    view = Viewpoint(state, query.elapsed_ms, None)
     return next_step_of(query.cursor, view, Remaining(), partial(_count, query.worker_id))
 
 
@@ -67,24 +67,24 @@ def _count(worker_id: str, view: Viewpoint, remaining: Remaining) -> Work:
     remaining.is_known = True
     remaining.in_maintenance = view.state.of(Maintenance).mode is not None
     if not worker.leases:
-        yield from _look_at_lists(view, worker, remaining)
-        yield from _look_at_tasks(view, worker, remaining)
+        yield from _scan_lists(view, worker, remaining)
+        yield from _scan_tasks(view, worker, remaining)
     remaining.has_work |= bool(worker.leases)
 
 
-def _look_at_lists(view: Viewpoint, worker: Worker, remaining: Remaining) -> Work:
+def _scan_lists(view: Viewpoint, worker: Worker, remaining: Remaining) -> Work:
     """A shortcut for a worker that waits for a limit, and therefore asks again and again."""
     for queue in worker.queues:
         for partition in list(view.state.ready.by_queue.get(queue, ())):
-            for each in partition.task_lists():
-                first = each.tasks.first
+            for task_list in partition.task_lists():
+                first = task_list.tasks.first
                 if first and _serves(worker, first.spec) and _state_of(view, first) == DUE:
                     remaining.has_work = True
                     return
         yield _LIST_WORK
 
 
-def _look_at_tasks(view: Viewpoint, worker: Worker, remaining: Remaining) -> Work:
+def _scan_tasks(view: Viewpoint, worker: Worker, remaining: Remaining) -> Work:
     for page in list(view.state.tables.listing.pages()):
         if remaining.has_work:
             return
@@ -109,8 +109,10 @@ def _waits_for(view: Viewpoint, worker: Worker, task: Task) -> bool:
 def _serves(worker: Worker, spec: SharedSpec) -> bool:
     if spec.queue not in worker.queues or (worker.types and spec.type not in worker.types):
         return False
-    able = ability_tags(steps=worker.runs_steps, large=worker.takes_large, replay=worker.replay)
-    return all(tag in worker.tags or tag in able for tag in spec.requires)
+    abilities = ability_tags(
+        steps=worker.runs_steps, large=worker.takes_large, replay=worker.replay
+    )
+    return all(tag in worker.tags or tag in abilities for tag in spec.requires)
 
 
 def _state_of(view: Viewpoint, task: Task) -> str:
@@ -144,10 +146,10 @@ def _is_about_to_wake(view: Viewpoint, task: Task) -> bool:
     if task.status is RETRYING:
         at_ms = None if task.run is None else task.run.retry_at_ms
         return at_ms is not None and at_ms <= view.wall_ms
-    own = steps_of(task)
-    assert own is not None, "a blocked task must have steps"
-    steps = filter(None, map(own.by_name.get, blocked_on(own)))
-    if any(step.attempts is not None and step.attempts.waits_for_limit for step in steps):
+    steps = steps_of(task)
+    assert steps is not None, "a blocked task must have steps"
+    awaited = filter(None, map(steps.by_name.get, blocked_on(steps)))
+    if any(step.attempts is not None and step.attempts.waits_for_limit for step in awaited):
         return True
-    until_ms = blocked_until_ms(view.state, own)
+    until_ms = blocked_until_ms(view.state, steps)
     return until_ms is not None and until_ms <= calendar_ms

@@ -14,7 +14,7 @@ from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.model import PROCESSING, RETRYING
 from quorate.cluster.state_machine.problems.census import (
     CHUNK,
-    Found,
+    Problems,
     Subject,
     Tally,
     Viewpoint,
@@ -47,7 +47,7 @@ from quorate.cluster.state_machine.workflows.records import Workflows
 
 REFUSED_STARTS: Final = "refused_starts"
 
-_COMPLETED_A_FAILURE_MAX: Final = 4  # So a fifth of the attempts must fail.
+_COMPLETED_PER_FAILURE_MAX: Final = 4  # So a fifth of the attempts must fail.
 _ATTEMPTS_ALONE: Final = 5  # A task that has failed this often is unusual whatever the others do.
 _TASK_WORK: Final = 6
 _LINES_MAX: Final = 10_000
@@ -85,7 +85,7 @@ class _Periods:
         self.work = 0
         self._periods = [(table.open_ms, table.steps_ms[0], pack(table.open))]
         for step_ms, tier in zip(table.steps_ms, table.tiers, strict=True):
-            self._periods += [(each.start_ms, step_ms, each.packed) for each in tier]
+            self._periods += [(period.start_ms, step_ms, period.packed) for period in tier]
         self._rows: dict[bytes, Rows] = {}
         self._by_minute: dict[int, Rows] = {}
 
@@ -106,7 +106,7 @@ class _Periods:
         return self._rows[packed]
 
 
-class _Count:
+class _Counter:
     """Adds retrying tasks and steps to their groups, and counts the work that this takes."""
 
     def __init__(self, view: Viewpoint, groups: dict[Group, Retrying], judge: Judge) -> None:
@@ -125,10 +125,10 @@ class _Count:
         is_step: bool,
         is_polling: bool,
     ) -> Retrying:
-        known = self._view.state.tables.listing.causes
-        cause = known.get(task.number) or self._cause_of(error)
-        if not is_step and len(known) < CAUSES_MAX:  # Finding it is most of the work.
-            known[task.number] = cause
+        cached = self._view.state.tables.listing.causes
+        cause = cached.get(task.number) or self._cause_of(error)
+        if not is_step and len(cached) < CAUSES_MAX:  # Finding it is most of the work.
+            cached[task.number] = cause
         key = Group(cause, task.spec.queue, task.spec.type, is_step)
         group = self._groups.get(key)
         if group is None:
@@ -217,11 +217,11 @@ def _failing_since_ms(view: Viewpoint, task: Task, run: Run) -> int:
     return task.created.wall_ms if is_cut else min(times, default=view.wall_ms)
 
 
-def count(view: Viewpoint, groups: dict[Group, Retrying], found: Found, judge: Judge) -> Work:
-    """Fill *groups*, and add the starts that workers have refused to *found*."""
-    counter = _Count(view, groups, judge)
-    yield from _tasks(view, counter)
-    yield from _steps(view, counter)
+def count(view: Viewpoint, groups: dict[Group, Retrying], problems: Problems, judge: Judge) -> Work:
+    """Fill *groups*, and add the starts that workers have refused to *problems*."""
+    counter = _Counter(view, groups, judge)
+    yield from _count_tasks(view, counter)
+    yield from _count_steps(view, counter)
     yield from _running_again(view, counter, judge)
     periods = _Periods(view)
     for key, group in groups.items():
@@ -235,20 +235,20 @@ def count(view: Viewpoint, groups: dict[Group, Retrying], found: Found, judge: J
         for names, row in periods.at(minute).items():
             if row.refused_starts and (view.sees_all if names == OTHER else view.sees(names[0])):
                 subject = Subject(REFUSED_STARTS, *names[:2])
-                tally_of(found, subject, Tally).count += row.refused_starts
+                tally_of(problems, subject, Tally).count += row.refused_starts
         yield periods.work
 
 
-def _tasks(view: Viewpoint, counter: _Count) -> Work:
-    for page in [each for each in view.state.tables.listing.pages() if each.statuses[RETRYING]]:
+def _count_tasks(view: Viewpoint, counter: _Counter) -> Work:
+    for page in [page for page in view.state.tables.listing.pages() if page.statuses[RETRYING]]:
         counter.work = len(page.tasks) // 4
-        for task in [each for each in page.tasks if each.status is RETRYING]:
+        for task in [task for task in page.tasks if task.status is RETRYING]:
             assert task.run is not None, "a retrying task must have a Run record"
             counter.add_task(task, task.run)
         yield counter.work
 
 
-def _steps(view: Viewpoint, counter: _Count) -> Work:
+def _count_steps(view: Viewpoint, counter: _Counter) -> Work:
     counted: dict[int, None] = {}
     for steps in chunks(list(view.state.of(Workflows).backoffs)):
         counter.work = CHUNK
@@ -264,11 +264,11 @@ def _steps(view: Viewpoint, counter: _Count) -> Work:
         yield counter.work
 
 
-def _running_again(view: Viewpoint, counter: _Count, judge: Judge) -> Work:
+def _running_again(view: Viewpoint, counter: _Counter, judge: Judge) -> Work:
     """A task that fails again and again also holds its key during its attempts."""
-    for some in chunks(judge.running):
+    for chunk in chunks(judge.running):
         counter.work = CHUNK
-        for task in [each.task for each in some if each.task.status is PROCESSING]:
+        for task in [running.task for running in chunk if running.task.status is PROCESSING]:
             run = task.run
             if run is not None and run.attempts > 1 and view.sees(task.spec.queue):
                 counter.check_key(task, run, is_polling=_task_polls(view, task, run))
@@ -278,4 +278,4 @@ def _running_again(view: Viewpoint, counter: _Count, judge: Judge) -> Work:
 def _is_unusual(view: Viewpoint, rows: Rows, key: Key, tasks: int) -> bool:
     """The statistics do not count the attempts of steps, so the *tasks* themselves count too."""
     row = rows.get(key) or (rows.get(OTHER) if view.sees_all else None) or Figures()
-    return max(tasks, row.failed_attempts) * _COMPLETED_A_FAILURE_MAX >= row.completed
+    return max(tasks, row.failed_attempts) * _COMPLETED_PER_FAILURE_MAX >= row.completed

@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.model import PENDING, WorkerStatus
 from quorate.cluster.state_machine.problems.census import (
     CHUNK,
-    Found,
+    Problems,
     Subject,
     Tally,
     Viewpoint,
@@ -59,53 +59,53 @@ class Unserved(Tally):
         return now_ms - max(self.since_ms or 0, self.served_ms) >= STARTING_MS
 
 
-def count(view: Viewpoint, found: Found, judge: Judge) -> Work:
-    """Add all problems of this module to *found*."""
+def count(view: Viewpoint, problems: Problems, judge: Judge) -> Work:
+    """Add all problems of this module to *problems*."""
     state = view.state
-    for queue in [each for each in state.tables.queues if view.sees(each.name)]:
-        yield from _in_queue(view, found, judge, queue)
-    yield from _held_keys(view, found)
-    yield from _crashing_tasks(view, found)
-    yield from _workers(view, found)
+    for queue in [queue for queue in state.tables.queues if view.sees(queue.name)]:
+        yield from _in_queue(view, problems, judge, queue)
+    yield from _held_keys(view, problems)
+    yield from _crashing_tasks(view, problems)
+    yield from _workers(view, problems)
     for name, queue_name, task_id, type_ in list_unknown(state, ListUnknownLimits(view.sees)):
-        tally = tally_of(found, Subject(UNKNOWN_LIMIT, queue_name, type_, name), Tally)
+        tally = tally_of(problems, Subject(UNKNOWN_LIMIT, queue_name, type_, name), Tally)
         tally.count, tally.task_id = 1, task_id
 
 
-def _in_queue(view: Viewpoint, found: Found, judge: Judge, queue: Queue) -> Work:
-    state, most = view.state, queue.settings.max_length
-    if most and queue.waiting * 100 > most * _FULL_PERCENT:
-        tally_of(found, Subject(FULL_QUEUE, queue.name), Tally).count = queue.waiting
+def _in_queue(view: Viewpoint, problems: Problems, judge: Judge, queue: Queue) -> Work:
+    state, max_length = view.state, queue.settings.max_length
+    if max_length and queue.waiting * 100 > max_length * _FULL_PERCENT:
+        tally_of(problems, Subject(FULL_QUEUE, queue.name), Tally).count = queue.waiting
     yield _LIST_WORK
     if not view.may_start(queue) or not queue.by_status[PENDING]:
         return
     for partition in list(state.ready.by_queue.get(queue.name, ())):
         served: dict[str, bool] = {}
-        for each in [*partition.task_lists(), *partition.suspects.values()]:
+        for task_list in [*partition.task_lists(), *partition.suspects.values()]:
             judge.work = _LIST_WORK
-            if (first := each.tasks.first) is not None:
+            if (first := task_list.tasks.first) is not None:
                 if first.spec.type not in served:
                     served[first.spec.type] = is_served(state, first.spec)
-                tally = _tally_for(view, found, judge, first, has_worker=served[first.spec.type])
+                tally = _tally_for(view, problems, judge, first, has_worker=served[first.spec.type])
                 if tally is not None:
-                    yield from _add_list(view, tally, first, each.tasks)
+                    yield from _add_list(view, tally, first, task_list.tasks)
             yield judge.work
 
 
 def _tally_for(
-    view: Viewpoint, found: Found, judge: Judge, task: Task, *, has_worker: bool
+    view: Viewpoint, problems: Problems, judge: Judge, task: Task, *, has_worker: bool
 ) -> Tally | None:
     """The problem of the list that begins with *task*, unless a user has asked for its wait."""
     state, spec, is_limited = view.state, task.spec, False
     for limiter, units in state.flow.limiters_of(spec) if spec.has_limiters else ():
         if limiter.concurrency is not None and units > limiter.concurrency > 0:
             subject = Subject(SMALL_LIMIT, spec.queue, spec.type, limiter.key[1])
-            return tally_of(found, subject, Tally)
+            return tally_of(problems, subject, Tally)
         is_limited = is_limited or _is_bottleneck(limiter, units, view.cluster_ms)
     # An autoscaler may stop all workers of a queue whose tasks wait for a limit.
     if not has_worker and (not is_limited or state.groups.by_queue.get(spec.queue)):
         subject = Subject(NO_WORKER, spec.queue, spec.type, ",".join(spec.plain.requires))
-        unserved = tally_of(found, subject, Unserved)
+        unserved = tally_of(problems, subject, Unserved)
         if not unserved.count and (seen_ms := judge.observations.last_served_ms(spec)) is not None:
             unserved.served_ms = view.as_wall_ms(seen_ms)
         return unserved
@@ -113,16 +113,16 @@ def _tally_for(
         return None
     if obstacle := judge.obstacle_of(task):
         return judge.stall_behind(obstacle, spec.queue)
-    return None if is_limited else tally_of(found, Subject(BACKLOG, spec.queue), Backlog)
+    return None if is_limited else tally_of(problems, Subject(BACKLOG, spec.queue), Backlog)
 
 
 def _add_list(view: Viewpoint, tally: Tally, first: Task, tasks: Ordered[Task]) -> Work:
     """Count a list at once, unless it may mix tenants: tasks can inherit one from their origin."""
     since_ms = view.due_since_ms(first)
-    some = [] if first.spec.tenant is not None else list(islice(tasks, CHUNK))
-    if not any(map(tenant_of, some)):
+    sample = [] if first.spec.tenant is not None else list(islice(tasks, CHUNK))
+    if not any(map(tenant_of, sample)):
         tally.add(first, len(tasks), since_ms)
-        yield len(some) // 4
+        yield len(sample) // 4
         return
     for part in chunks(list(tasks)):
         for task in part:
@@ -140,50 +140,52 @@ def _is_bottleneck(limiter: Limiter, units: int, now_ms: int) -> bool:
     return not limiter.admits(units + limiter.used, now_ms - interval_ms)
 
 
-def _held_keys(view: Viewpoint, found: Found) -> Work:
+def _held_keys(view: Viewpoint, problems: Problems) -> Work:
     """Count the tasks behind a failed task's key. Such a holder is never archived."""
     tables = view.state.tables
     for failed in chunks([*tables.dead, *tables.listing.failed_children.values()]):
-        for task in [each for each in failed if each.has_key and each.status.is_final]:
+        for task in [task for task in failed if task.has_key and task.status.is_final]:
             spec = task.spec
             line = spec.queue_record.keys[key_of(task) or ""].waiting
             if line is not None and line.first is not None and view.sees(spec.queue):
-                tally = tally_of(found, Subject(HELD_KEY, spec.queue, spec.type), Tally)
+                tally = tally_of(problems, Subject(HELD_KEY, spec.queue, spec.type), Tally)
                 tally.add(task, len(line), view.due_since_ms(line.first))
         yield CHUNK
 
 
-def _crashing_tasks(view: Viewpoint, found: Found) -> Work:
+def _crashing_tasks(view: Viewpoint, problems: Problems) -> Work:
     state = view.state
     busy = [
-        each for each in state.tables.workers.values() if each.number in state.groups.suspects_of
+        worker
+        for worker in state.tables.workers.values()
+        if worker.number in state.groups.suspects_of
     ]
-    tasks = [state.tables.tasks[task_id] for each in busy for task_id in each.leases.values()]
+    tasks = [state.tables.tasks[task_id] for worker in busy for task_id in worker.leases.values()]
     tasks += [task for sub_queue in state.ready.suspects for task in sub_queue.tasks]
-    for some in chunks(tasks):
-        for task in some:
+    for chunk in chunks(tasks):
+        for task in chunk:
             spec, run = task.spec, task.run
             is_on_trial = run is not None and run.losses > 0 and suspects.is_on_trial(run)
             if is_on_trial and view.sees(spec.queue):
-                tally = tally_of(found, Subject(CRASHING_TASKS, spec.queue, spec.type), Tally)
+                tally = tally_of(problems, Subject(CRASHING_TASKS, spec.queue, spec.type), Tally)
                 tally.add(task, 1, task.created.wall_ms)
         yield CHUNK
 
 
-def _workers(view: Viewpoint, found: Found) -> Work:
+def _workers(view: Viewpoint, problems: Problems) -> Work:
     """Lost workers with the same queues are one problem, which names the last of them."""
     lost: dict[tuple[str, ...], list[Worker]] = {}
-    for some in chunks(list(view.state.tables.workers.values())):
-        for worker in [each for each in some if all(map(view.sees, each.queues))]:
+    for chunk in chunks(list(view.state.tables.workers.values())):
+        for worker in [worker for worker in chunk if all(map(view.sees, worker.queues))]:
             if worker.status is WorkerStatus.LOST:
                 if view.wall_ms - worker.last_heartbeat_ms <= LOST_MS and not worker.is_stopping:
                     lost.setdefault(worker.queues, []).append(worker)
             elif worker.blocked_slots:
                 subject = Subject(BLOCKED_SLOTS, name=worker.name, worker_id=worker.id)
-                tally_of(found, subject, Tally).count = worker.blocked_slots
+                tally_of(problems, subject, Tally).count = worker.blocked_slots
         yield CHUNK
     for workers in lost.values():
         workers.sort(key=lambda worker: worker.last_heartbeat_ms)
         subject = Subject(LOST_WORKER, name=workers[-1].name, worker_id=workers[-1].id)
-        tally = tally_of(found, subject, Tally)
+        tally = tally_of(problems, subject, Tally)
         tally.count, tally.since_ms = len(workers), workers[0].last_heartbeat_ms

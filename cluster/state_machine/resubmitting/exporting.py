@@ -36,7 +36,7 @@ from quorate.cluster.state_machine.rule_versions import BULK_KEYS_FROM, RESUME_F
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import DORMANT, OPEN, StepKind, StepStatus
 from quorate.cluster.state_machine.tasks import compensations
-from quorate.cluster.state_machine.uploads.queries import whole
+from quorate.cluster.state_machine.uploads.queries import read_whole
 
 # The limits of one command. A larger record has a command of its own.
 RECORDS_MAX: Final = 500
@@ -135,7 +135,7 @@ def _tree(state: State, task: Task, *, is_awaited: bool) -> Iterator[list[_Recor
 
 def _new_task(state: State, task: Task) -> NewTask:
     extras = task.extras and task.extras._replace(debounce=None)
-    payload = state.answer(whole, task.payload, {})
+    payload = state.answer(read_whole, task.payload, {})
     run_at_ms = calendar.run_date_ms(state, task)
     spec = task.spec.plain._replace(is_urgent=False, implicit=None)
     return NewTask(task.id, payload, spec, 0, run_at_ms, extras)
@@ -200,4 +200,4 @@ def _interrupted(saved: SavedStep, step: Step, position: int) -> SavedStep:
 
 
 def _read(state: State, payload: Payload | None) -> bytes | None:
-    return None if payload is None else state.answer(whole, payload, {})
+    return None if payload is None else state.answer(read_whole, payload, {})

@@ -72,17 +72,17 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
             ("early_schedule", state.machine_version),
         )
     by_key, key = state.of(Schedules).by_key, command.name
-    known = by_key.get(key)
+    old = by_key.get(key)
     owners = claim(
-        () if known is None else known.owners,
+        () if old is None else old.owners,
         command.owners,
         item=f"schedule {command.name}",
-        is_change=known is None or known.definition != command.definition,
+        is_change=old is None or old.definition != command.definition,
         version=state.machine_version,
     )
     if isinstance(owners, Refused):
         return owners
-    reply = _define(state, command, known)
+    reply = _define(state, command, old)
     if not isinstance(reply, Refused):
         set_owners(state, by_key[key], owners)
     return reply
@@ -99,23 +99,21 @@ def set_owners(state: State, schedule: Schedule, owners: Owners) -> None:
     due_occurrences.emit_event(state, "owners_changed", schedule, text)
 
 
-def _define(
-    state: State, command: PutSchedule, known: Schedule | None
-) -> ScheduleChanged | Refused:
+def _define(state: State, command: PutSchedule, old: Schedule | None) -> ScheduleChanged | Refused:
     schedules = state.of(Schedules)
     definition = command.definition
-    if known is not None and known.definition == definition:
-        return ScheduleChanged(known.name, is_duplicate=True)
-    if known is None and len(schedules) >= SCHEDULES_MAX:
+    if old is not None and old.definition == definition:
+        return ScheduleChanged(old.name, is_duplicate=True)
+    if old is None and len(schedules) >= SCHEDULES_MAX:
         return Refused(
             Refusal.SCHEDULES_FULL,
             f"a cluster can have at most {SCHEDULES_MAX} schedules: delete one first",
             ("schedules_full", SCHEDULES_MAX),
         )
     now_ms = calendar.date_ms(state, state.now.wall_ms)
-    schedule = known or Schedule(command.name, definition, 0, now_ms)
+    schedule = old or Schedule(command.name, definition, 0, now_ms)
     size = definition_bytes(definition)
-    size += SCHEDULE_BYTES if known is None else -definition_bytes(known.definition)
+    size += SCHEDULE_BYTES if old is None else -definition_bytes(old.definition)
     refused = quota.claim_bytes(
         state,
         size,
@@ -125,14 +123,14 @@ def _define(
     if refused is not None:
         return refused
 
-    if known is None:
+    if old is None:
         schedules.newest_number += 1
         schedule.number = schedules.newest_number
         schedules.add(schedule)
     else:
         _redefine(state, schedule, definition, now_ms)
     due_occurrences.emit_event(state, "schedule_changed", schedule)
-    return ScheduleChanged(schedule.name, is_new=known is None)
+    return ScheduleChanged(schedule.name, is_new=old is None)
 
 
 def _redefine(state: State, schedule: Schedule, definition: Definition, now_ms: int) -> None:

@@ -65,14 +65,14 @@ def plan(state: State, command: PlanSchedules) -> Noted:
     """Store the occurrences that the leader computed, except for schedules that changed since."""
     if state.of(Maintenance).mode is not None:  # The leader proposed it before the mode began.
         return Noted(is_news=False)
-    is_news = False
-    for each in command.plans:
-        schedule = state.of(Schedules).by_key.get(each.name)
-        if schedule is None or (schedule.number, schedule.after_ms) != (each.number, each.after_ms):
+    has_changed = False
+    for new in command.plans:
+        schedule = state.of(Schedules).by_key.get(new.name)
+        if schedule is None or (schedule.number, schedule.after_ms) != (new.number, new.after_ms):
             continue
-        _set_occurrences(state, schedule, each)
-        is_news = True
-    return Noted(is_news)
+        _set_occurrences(state, schedule, new)
+        has_changed = True
+    return Noted(has_changed)
 
 
 def _set_occurrences(state: State, schedule: Schedule, new: Plan) -> None:
@@ -215,7 +215,7 @@ def _submit(state: State, schedule: Schedule, occurrence_ms: int, now_ms: int) -
     task_id = task_id_of(schedule.name, occurrence_ms)
     # A timer cannot read the archive. So a date that has passed before gets no task if the index
     # says that the archive may have one.
-    passed = [schedule.last_ms or 0, *[each.date_ms for each in calendar.set_backs(state)]]
+    passed = [schedule.last_ms or 0, *[jump.date_ms for jump in calendar.set_backs(state)]]
     if occurrence_ms <= max(passed) and lookups.is_undecided(state, task_id):
         return True
     reply = submit(state, schedule, occurrence_ms, task_id)

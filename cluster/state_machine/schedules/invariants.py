@@ -28,15 +28,15 @@ def _open_tasks(state: State) -> Iterator[str]:
     for task in state.tables.tasks.values():
         if task.spec.schedule is not None and not task.status.is_final:
             expected.setdefault(task.spec.schedule, []).append(task.id)
-    there = {key: sorted(tasks) for key, tasks in state.of(Schedules).open_tasks.items()}
-    if there != {key: sorted(tasks) for key, tasks in expected.items()}:
-        yield f"schedules.open_tasks is {there}, expected {expected}"
+    actual = {key: sorted(tasks) for key, tasks in state.of(Schedules).open_tasks.items()}
+    if actual != {key: sorted(tasks) for key, tasks in expected.items()}:
+        yield f"schedules.open_tasks is {actual}, expected {expected}"
 
 
 def _overruns(state: State) -> Iterator[str]:
     """`overruns` counts the runs of each schedule that have timed out but may go on."""
-    specs = [each.spec.plain for each in state.flow.overruns.by_deadline]
-    specs += [each.spec for each in state.of(Holds).by_number.values() if each.has_ended]
+    specs = [overrun.spec.plain for overrun in state.flow.overruns.by_deadline]
+    specs += [hold.spec for hold in state.of(Holds).by_number.values() if hold.has_ended]
     expected = Counter(spec.schedule for spec in specs if spec.schedule)
     if expected != state.of(Schedules).overruns:
         yield "the schedules do not match their overruns"
@@ -49,17 +49,19 @@ def _collections(state: State) -> Iterator[str]:
         timer = schedules.timer_of(schedule)
         if schedule.timer != timer:
             yield f"schedule {schedule.name} has timer {schedule.timer} instead of {timer}"
-    if list(schedules) != sorted(schedules.by_key.values(), key=lambda each: each.name):
+    if list(schedules) != sorted(schedules.by_key.values(), key=lambda schedule: schedule.name):
         yield "the listing of schedules does not match the table"
-    timed = [each for each in schedules if each.timer is not None]
+    timed = [schedule for schedule in schedules if schedule.timer is not None]
     if list(schedules.timers) != sorted(timed, key=by_timer):
         yield "the timers do not match the schedules"
-    if schedules.unplanned != {each.number: each for each in schedules if each.needs_occurrences}:
+    if schedules.unplanned != {
+        schedule.number: schedule for schedule in schedules if schedule.needs_occurrences
+    }:
         yield "schedules.unplanned does not match the schedules that need more run times"
-    paused = sum(each.is_paused for each in schedules)
+    paused = sum(schedule.is_paused for schedule in schedules)
     if schedules.paused != paused:
         yield f"{schedules.paused} schedules counted as paused, {paused} found"
-    numbers = [each.number for each in schedules]
+    numbers = [schedule.number for schedule in schedules]
     if (
         len(dict.fromkeys(numbers)) != len(numbers)
         or max(numbers, default=0) > schedules.newest_number

@@ -131,7 +131,7 @@ class ListZoned(Query[ZonedPage]):
     cursor: str = ""  # The `next` cursor of the previous page.
 
 
-@answers(GetSchedule, scope=no_queue, hides=Hides.ANSWER)
+@answers(GetSchedule, scope=no_queue, hides=Hides.RESULT)
 def get(state: State, query: GetSchedule) -> ScheduleView | None:
     """The schedule, if it exists."""
     schedule = state.of(Schedules).by_key.get(query.name)
@@ -143,13 +143,13 @@ def list_page(state: State, query: ListSchedules) -> SchedulePage:
     """A page of the schedules. Its cursor is the name of the last schedule."""
     sees, queue_of = query.sees, state.of(OptionsByType).queue_of
     later = state.of(Schedules).after(query.cursor or "")
-    schedules, following = page_of(
+    schedules, cursor = page_of(
         later,
         query.limit,
         key=lambda schedule: schedule.name,
         is_wanted=lambda schedule: sees is None or sees(queue_of(schedule.definition.spec)),
     )
-    return SchedulePage(tuple([_view(state, schedule) for schedule in schedules]), following)
+    return SchedulePage(tuple([_view(state, schedule) for schedule in schedules]), cursor)
 
 
 @answers(CountSchedules, scope=all_queues, hides=Hides.NOTHING)

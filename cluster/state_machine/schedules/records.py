@@ -199,7 +199,7 @@ class Schedules:
 
     def remove(self, schedule: Schedule) -> None:
         """Remove a schedule. Its tasks are kept."""
-        self._untie(schedule)
+        self._unindex(schedule)
         self._listing.remove(schedule)
         self.paused -= schedule.is_paused
         del self.by_key[schedule.name]
@@ -226,7 +226,7 @@ class Schedules:
 
     def begin_anew(self, schedule: Schedule, now_ms: int) -> None:
         """Drop the known occurrences, and continue with the first one after *now_ms*."""
-        self._untie(schedule)
+        self._unindex(schedule)
         self.newest_number += 1
         schedule.number = self.newest_number
         schedule.after_ms = now_ms
@@ -302,7 +302,7 @@ class Schedules:
         if schedule is not None and schedule.postponed_ms is not None:
             self.refresh(schedule)
 
-    def _untie(self, schedule: Schedule) -> None:
+    def _unindex(self, schedule: Schedule) -> None:
         """Remove *schedule* from `timers` and `unplanned`, whose keys contain its `number`."""
         self.unplanned.pop(schedule.number, None)
         if schedule.timer is not None:
@@ -334,7 +334,7 @@ def _start_ms(schedule: Schedule) -> int:
 
 def task_id_of(name: str, occurrence_ms: int) -> str:
     """The task id for an occurrence: a version 8 UUID (RFC 9562, §5.8), the same on every node."""
-    written = f"{len(DEFAULT_NAMESPACE)}:{DEFAULT_NAMESPACE}{name}:{occurrence_ms}".encode()
-    digits = blake2b(written, digest_size=16).hexdigest()
+    seed = f"{len(DEFAULT_NAMESPACE)}:{DEFAULT_NAMESPACE}{name}:{occurrence_ms}".encode()
+    digits = blake2b(seed, digest_size=16).hexdigest()
     variant = "89ab"[int(digits[16], 16) % 4]
     return f"{digits[:8]}-{digits[8:12]}-8{digits[13:16]}-{variant}{digits[17:20]}-{digits[20:]}"

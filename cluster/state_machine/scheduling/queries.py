@@ -98,7 +98,7 @@ class GetWorker(Query[WorkerView | None]):
     worker_id: str
 
 
-@answers(GetWorker, scope=no_queue, hides=Hides.ANSWER)
+@answers(GetWorker, scope=no_queue, hides=Hides.RESULT)
 def get_worker(state: State, query: GetWorker) -> WorkerView | None:
     """The worker, if it exists."""
     worker = state.tables.workers.get(query.worker_id)

@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import (
-    KEYS_AHEAD_FROM,
+    KEYS_PREFETCHED_FROM,
     ONE_ORDER_FROM,
     URGENCY_FROM,
 )
@@ -195,7 +195,7 @@ def _may_wait_in_worker(state: State, task: Task, takes_timeouts: bool = False) 
     if spec.notify is not None and notification_room.holds_back(state, task):
         return False
     # The waits of all tasks with one key would add up.
-    if task.has_key and (state.machine_version < KEYS_AHEAD_FROM or keys.is_awaited(task)):
+    if task.has_key and (state.machine_version < KEYS_PREFETCHED_FROM or keys.is_awaited(task)):
         return False
     run = task.run
     # A task whose last worker was lost may have caused the crash. Prefetched tasks are never

@@ -9,7 +9,7 @@ from quorate.cluster.state_machine.model import SLOTS_MAX, TaskStatus, WorkerSta
 from quorate.cluster.state_machine.records.tables import by_number
 from quorate.cluster.state_machine.records.tasks import Task, batch_of
 from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.rule_versions import AHEAD_FROM, HALVING_FROM
+from quorate.cluster.state_machine.rule_versions import HALVING_FROM, PREFETCH_FROM
 from quorate.cluster.state_machine.scheduling import workers
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases
@@ -56,7 +56,7 @@ def _check_slots(state: State) -> Iterator[str]:
     """Each worker's number of free slots is consistent with its latest `Offer` command."""
     for worker in state.all_workers():
         free = worker.slots - worker.slots_used
-        held_max = SLOTS_MAX if state.machine_version >= AHEAD_FROM else worker.slots
+        held_max = SLOTS_MAX if state.machine_version >= PREFETCH_FROM else worker.slots
         if worker.slots_used > held_max or worker.slots > SLOTS_MAX:
             yield (
                 f"worker {worker.id} holds {len(worker.leases)} tasks in {worker.slots} slots; "

@@ -34,11 +34,11 @@ from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
-    AHEAD_FROM,
     BATCH_HANDLERS_FROM,
     HALVING_FROM,
     LARGE_FROM,
     OPTIONS_KEPT_FROM,
+    PREFETCH_FROM,
     ROUND_ROBIN_FROM,
     STEPS_FROM,
     STOPPING_FROM,
@@ -173,7 +173,7 @@ def offer(state: State, command: Offer) -> Offered | Refused:
         worker.epoch_token = state.newest_token
         worker.asked = command.slots
         worker.is_standing = command.is_standing
-        if state.machine_version >= AHEAD_FROM:
+        if state.machine_version >= PREFETCH_FROM:
             state.bytes_used -= sizes.offer_bytes(worker)
             worker.ahead = command.ahead if command.is_standing else ()
             if state.machine_version >= TIMEOUTS_PREFETCHED_FROM:

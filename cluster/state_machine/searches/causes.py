@@ -42,7 +42,7 @@ from quorate.cluster.state_machine.state import State
 
 CAUSES_MAX: Final = 200_000  # For how many tasks in memory the cause is remembered.
 _TASKS_AT_ONCE: Final = 32
-_CLASSES_A_LOOK: Final = 16
+_CLASSES_PER_UNIT: Final = 16
 _SHARE_BYTES: Final = 700  # Without its texts and its tasks.
 _TASK_BYTES: Final = 24
 _ITEM_BYTES: Final = 100
@@ -60,7 +60,7 @@ class Share(NamedTuple):
     step: str | None = None  # The workflow step that their errors name.
 
 
-class Place(NamedTuple):
+class Cursor(NamedTuple):
     """The tasks and blocks to examine.
 
     They are listed at the start, so that a task that is archived meanwhile counts only once.
@@ -75,7 +75,7 @@ class Shares(NamedTuple):
     """What one step has found, and where the next goes on."""
 
     shares: list[Share]
-    next: Place | int | None
+    next: Cursor | int | None
     calendar_offset_ms: int
 
 
@@ -85,7 +85,7 @@ class ListCauses(Query[Shares]):
 
     skips_lost_bodies: ClassVar[bool] = True
     filter: TaskFilter = ANY_TASK
-    cursor: Place | int | None = None  # The `next` of the previous result.
+    cursor: Cursor | int | None = None  # The `next` of the previous result.
     of_children: bool = False  # As in `ListFailures`.
     sees: Sees | None = None
 
@@ -100,38 +100,40 @@ def list_causes(state: State, query: ListCauses) -> Shares:
     step, cursor = _Step(state, query), query.cursor
     if cursor is None:
         cursor = state.newest_number + 1 if query.filter.reads_content else _start(state, query)
-    following = step.search(cursor) if isinstance(cursor, int) else step.go_on(cursor)
+    next_cursor = step.search(cursor) if isinstance(cursor, int) else step.advance(cursor)
     shares = step.shares
     if query.sees is not None:
-        seen = dict.fromkeys(filter(query.sees, {each.queue: None for each in shares}))
-        shares = [each for each in shares if each.queue in seen]
-    return Shares(shares, following, state.calendar_offset_ms)
+        visible = dict.fromkeys(filter(query.sees, {share.queue: None for share in shares}))
+        shares = [share for share in shares if share.queue in visible]
+    return Shares(shares, next_cursor, state.calendar_offset_ms)
 
 
-def _start(state: State, query: ListCauses) -> Place:
+def _start(state: State, query: ListCauses) -> Cursor:
     archive = state.of(Archive)
     if not query.of_children:
-        return Place(list(state.tables.dead), [block.number for block in archive.dead])
-    has_any = any(each.is_child and each.status is FAILED for each in archive.classes)
-    others = [each.number for each in archive.blocks.values() if each.section > DEAD]
-    return Place(list(state.tables.listing.failed_children.values()), others if has_any else ())
+        return Cursor(list(state.tables.dead), [block.number for block in archive.dead])
+    has_any = any(
+        task_class.is_child and task_class.status is FAILED for task_class in archive.classes
+    )
+    others = [block.number for block in archive.blocks.values() if block.section > DEAD]
+    return Cursor(list(state.tables.listing.failed_children.values()), others if has_any else ())
 
 
-class KnownShares:
+class CachedShares:
     """An entry of the `SearchCache`: the shares of all queues for each block, and their size."""
 
     def __init__(self) -> None:
         self.size = 0
         self.by_block: dict[int, tuple[list[Share], int]] = {}
 
-    def add(self, block: int, shares: list[Share], room: int) -> None:
+    def add(self, block: int, shares: list[Share], size_max: int) -> None:
         """Keep the result for a block, if it fits."""
-        names = {name or "": None for each in shares for name in (*each.types, *each.tenants)}
-        texts = [*names, *[text for each in shares for text in each.cause]]
-        texts += [error for _, _, error in [each.last for each in shares]]
+        names = {name or "": None for share in shares for name in (*share.types, *share.tenants)}
+        texts = [*names, *[text for share in shares for text in share.cause]]
+        texts += [error for _, _, error in [share.last for share in shares]]
         size = _ITEM_BYTES * (2 + len(names)) + 2 * sum(map(len, texts))
-        size += sum([_SHARE_BYTES + _TASK_BYTES * len(each.times) for each in shares])
-        if self.size + size <= room:
+        size += sum([_SHARE_BYTES + _TASK_BYTES * len(share.times) for share in shares])
+        if self.size + size <= size_max:
             self.by_block[block] = shares, size
             self.size += size
 
@@ -147,42 +149,46 @@ class _Step:
     def __init__(self, state: State, query: ListCauses) -> None:
         self.shares: list[Share] = []
         self._state, self._query = state, query
-        self._wanted = query.filter.in_wall_time(state.calendar_offset_ms)._replace(status=FAILED)
-        self._by = BlockFilter(state, self._wanted, None)
-        self._by.classes = {of: None for of in self._by.classes if of.is_child == query.of_children}
+        self._filter = query.filter.in_wall_time(state.calendar_offset_ms)._replace(status=FAILED)
+        self._blocks = BlockFilter(state, self._filter, None)
+        self._blocks.classes = {
+            cls: None for cls in self._blocks.classes if cls.is_child == query.of_children
+        }
         self._work = 0
         self._causes: dict[Cause, Cause] = {}  # Makes equal causes share one object.
         self._by_line: dict[str, Cause] = {}
 
     def search(self, cursor: int) -> int | None:
-        state, wanted, found = self._state, self._wanted, dict[Cause, list[Task]]()
-        search = Search(state, wanted, sees=self._query.sees, among=self._by.classes.__contains__)
-        following = None
-        for look in with_content(search.newest_first(cursor), wanted, state.read):
-            self._sort([look.task] if look.task else [], found)
-            self._work += look.examined + look.surcharge
+        state, criteria, found = self._state, self._filter, dict[Cause, list[Task]]()
+        search = Search(
+            state, criteria, sees=self._query.sees, among=self._blocks.classes.__contains__
+        )
+        next_cursor = None
+        for step in with_content(search.newest_first(cursor), criteria, state.read):
+            self._group([step.task] if step.task else [], found)
+            self._work += step.examined + step.surcharge
             if self._work >= EXAMINED_MAX:
-                following = look.cursor
+                next_cursor = step.cursor
                 break
         self.shares += _shares(found)
-        return following
+        return next_cursor
 
-    def go_on(self, place: Place) -> Place | None:
-        tasks, numbers, done = place
+    def advance(self, cursor: Cursor) -> Cursor | None:
+        tasks, numbers, done = cursor
         found: dict[Cause, list[Task]] = {}
         while done < len(tasks) and self._work < EXAMINED_MAX:
-            some = tasks[done : done + _TASKS_AT_ONCE]
-            self._sort(some, found)
-            done += len(some)
+            chunk = tasks[done : done + _TASKS_AT_ONCE]
+            self._group(chunk, found)
+            done += len(chunk)
         self.shares += _shares(found)
         if done >= len(tasks):
             done += self._add_blocks(numbers[done - len(tasks) :])
-        return None if done == len(tasks) + len(numbers) else place._replace(done=done)
+        return None if done == len(tasks) + len(numbers) else cursor._replace(done=done)
 
     def _add_blocks(self, numbers: Sequence[int]) -> int:
         """Add the first blocks, up to one that has to be read. Return how many these are."""
-        state, room = self._state, search_cache.bytes_max(self._state.memory_bytes_max)
-        timeless = self._wanted._replace(
+        state, size_max = self._state, search_cache.bytes_max(self._state.memory_bytes_max)
+        timeless = self._filter._replace(
             created_from_ms=None,
             created_before_ms=None,
             finished_from_ms=None,
@@ -190,60 +196,62 @@ class _Step:
         )
         key = search_cache.key_of("shares", timeless, self._query.of_children)
         entry = state.search_cache.get(key)
-        known = entry if isinstance(entry, KnownShares) else KnownShares()
-        size, count = known.size, 0
+        cached = entry if isinstance(entry, CachedShares) else CachedShares()
+        size, count = cached.size, 0
         while count < len(numbers) and self._work < EXAMINED_MAX and not state.lacks_bodies():
             block = state.of(Archive).blocks.get(numbers[count])
             count += 1
-            shares = [] if block is None else self._of_block(block, known, room * 3 // 4)
+            shares = [] if block is None else self._of_block(block, cached, size_max * 3 // 4)
             self.shares += shares
             self._work += 1 + len(shares)
-        if known.size > size:
-            state.search_cache.put(key, known, room)
+        if cached.size > size:
+            state.search_cache.put(key, cached, size_max)
         return count
 
-    def _of_block(self, block: Block, known: KnownShares, room: int) -> list[Share]:
-        is_whole = self._by.covers(block)
-        if is_whole and block.number in known.by_block:
-            return known.by_block[block.number][0]
+    def _of_block(self, block: Block, cached: CachedShares, size_max: int) -> list[Share]:
+        is_whole = self._blocks.covers(block)
+        if is_whole and block.number in cached.by_block:
+            return cached.by_block[block.number][0]
         found: dict[Cause, list[Task]] = {}
-        self._work += len(block.classes) // _CLASSES_A_LOOK
-        if self._by.may_have(block):
+        self._work += len(block.classes) // _CLASSES_PER_UNIT
+        if self._blocks.may_have(block):
             packed = blocks.read(self._state, block).rows
-            chosen = Prefilter(self._wanted).choose(block, packed)
-            self._sort([rows.unpack(packed[at]) for at in chosen], found)
+            chosen = Prefilter(self._filter).choose(block, packed)
+            self._group([rows.unpack(packed[at]) for at in chosen], found)
             self._work += EXAMINED_MAX
             is_whole &= bool(packed)
         shares = _shares(found)
         if is_whole and not self._state.lacks_bodies():
-            known.add(block.number, shares, room)
+            cached.add(block.number, shares, size_max)
         return shares
 
-    def _sort(self, tasks: Sequence[Task], found: dict[Cause, list[Task]]) -> None:
+    def _group(self, tasks: Sequence[Task], found: dict[Cause, list[Task]]) -> None:
         """Add those *tasks* to *found* that match all filters but those for content."""
-        wanted, known = self._wanted, self._state.tables.listing.causes
-        group, variant = wanted.error_group, wanted.error_variant
-        self._work += len(tasks) * (1 + wanted.surcharge)
-        tasks = [t for t in wanted.select(tasks) if t.spec.is_child == self._query.of_children]
+        criteria, cached = self._filter, self._state.tables.listing.causes
+        group, variant = criteria.error_group, criteria.error_variant
+        self._work += len(tasks) * (1 + criteria.surcharge)
+        tasks = [
+            task for task in criteria.select(tasks) if task.spec.is_child == self._query.of_children
+        ]
         if self._query.of_children:  # See `kept_children.py`.
             tasks = [task for task in tasks if task.run is not None and task.run.is_kept]
-        if wanted.error is not None:
+        if criteria.error is not None:
             self._work += sum([PATTERN_WORK + surcharge_of_pattern(task) for task in tasks])
-            tasks = [task for task in tasks if has_pattern(task, wanted.error)]
-        if wanted.error_step is not None:
-            tasks = [task for task in tasks if step_in(_error_of(task)) == wanted.error_step]
+            tasks = [task for task in tasks if has_pattern(task, criteria.error)]
+        if criteria.error_step is not None:
+            tasks = [task for task in tasks if step_in(_error_of(task)) == criteria.error_step]
         for task in tasks:
-            cause = known.get(task.number) or self._cause_of(task)
+            cause = cached.get(task.number) or self._cause_of(task)
             if group in (None, cause.group) and variant in (None, cause.variant):
                 found.setdefault(cause, []).append(task)
 
     def _cause_of(self, task: Task) -> Cause:
         self._work += CAUSE_FACTOR * (PATTERN_WORK + surcharge_of_pattern(task))
-        line, known = first_line(_error_of(task)), self._state.tables.listing.causes
+        line, cached = first_line(_error_of(task)), self._state.tables.listing.causes
         cause = self._by_line.get(line) or cause_of(line)
         cause = self._by_line[line] = self._causes.setdefault(cause, cause)
-        if self._state.task(task.id) is task and len(known) < CAUSES_MAX:
-            known[task.number] = cause
+        if self._state.task(task.id) is task and len(cached) < CAUSES_MAX:
+            cached[task.number] = cause
         return cause
 
 

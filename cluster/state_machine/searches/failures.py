@@ -87,24 +87,24 @@ def list_failures(state: State, query: ListFailures) -> Failures:
     """
     newest = state.newest_number if query.of_children else state.newest_arrival
     bound = newest + 1 if query.cursor is None else query.cursor
-    wanted = query.filter.in_wall_time(state.calendar_offset_ms)
+    task_filter = query.filter.in_wall_time(state.calendar_offset_ms)
     groups: dict[tuple[str, str, bool], list[Task]] = {}
-    following = None
+    next_cursor = None
     examined = passed = 0  # The work for the matches of the simple filters, and for finding them.
-    looks = (
-        _children(state, wanted, bound, query.sees)
+    steps = (
+        _children(state, task_filter, bound, query.sees)
         if query.of_children
-        else Search(state, wanted, sees=query.sees).dead(bound, -1)
+        else Search(state, task_filter, sees=query.sees).dead(bound, -1)
     )
-    for look in looks:
+    for step in steps:
         if max(examined, passed) >= EXAMINED_MAX:
-            following = bound
+            next_cursor = bound
             break
-        bound, task = look.cursor, look.task
-        passed += look.examined + look.surcharge
+        bound, task = step.cursor, step.task
+        passed += step.examined + step.surcharge
         if task is None:
             continue
-        (checked,) = with_content(with_error([task], wanted), wanted, state.read)
+        (checked,) = with_content(with_error([task], task_filter), task_filter, state.read)
         examined += checked.examined + checked.surcharge
         if checked.task is None:
             continue
@@ -116,7 +116,7 @@ def list_failures(state: State, query: ListFailures) -> Failures:
         _group(state, pattern, failed, query.until_ms)._replace(is_apart=is_apart)
         for (_, pattern, is_apart), failed in groups.items()
     ]
-    return Failures(tuple(found), following)
+    return Failures(tuple(found), next_cursor)
 
 
 def joined(one: FailureGroup, other: FailureGroup) -> FailureGroup:
@@ -132,13 +132,15 @@ def joined(one: FailureGroup, other: FailureGroup) -> FailureGroup:
 
 
 def _children(
-    state: State, wanted: TaskFilter, bound: int, sees: Sees | None
+    state: State, task_filter: TaskFilter, bound: int, sees: Sees | None
 ) -> Iterator[SearchStep]:
     """Search the failed children that their parents keep: see `kept_children.py`."""
-    search = Search(state, wanted._replace(error=None), sees=sees, among=lambda of: of.is_child)
-    for look in search.newest_first(bound):
-        is_kept = look.task is not None and _run_of(look.task).is_kept
-        yield look if is_kept else look._replace(task=None)
+    search = Search(
+        state, task_filter._replace(error=None), sees=sees, among=lambda of: of.is_child
+    )
+    for step in search.newest_first(bound):
+        is_kept = step.task is not None and _run_of(step.task).is_kept
+        yield step if is_kept else step._replace(task=None)
 
 
 def _group(state: State, pattern: str, tasks: list[Task], until_ms: int) -> FailureGroup:
@@ -154,11 +156,11 @@ def _group(state: State, pattern: str, tasks: list[Task], until_ms: int) -> Fail
         steps[-1 - age] += 1
     lines = {first_line(_run_of(task).error) for task in tasks}
     line = lines.pop()
-    is_shown = not lines and len(line) <= PATTERN_CHARACTERS_MAX
+    is_common = not lines and len(line) <= PATTERN_CHARACTERS_MAX
     return FailureGroup(
         type=tasks[0].spec.type,
         pattern=pattern,
-        error=line if is_shown else pattern,
+        error=line if is_common else pattern,
         failures=len(tasks),
         first_ms=dates[-1],
         last_ms=dates[0],

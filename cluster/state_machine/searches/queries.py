@@ -95,7 +95,7 @@ class GetTask(Query[TaskView | None]):
     task_id: str
 
 
-@answers(GetTask, scope=no_queue, hides=Hides.ANSWER)
+@answers(GetTask, scope=no_queue, hides=Hides.RESULT)
 def get_task(state: State, query: GetTask) -> TaskView | None:
     """The task, if it exists."""
     task = lookups.read_task(state, query.task_id)
@@ -118,7 +118,7 @@ class GetStatus(Query[StatusView | None]):
     skips_archive: bool = False  # If true, it never raises `BodiesMissing`.
 
 
-@answers(GetStatus, scope=no_queue, hides=Hides.ANSWER)
+@answers(GetStatus, scope=no_queue, hides=Hides.RESULT)
 def get_status(state: State, query: GetStatus) -> StatusView | None:
     """The task's queue and status, if it exists."""
     task = state.task(query.task_id)
@@ -159,36 +159,38 @@ def list_tasks(state: State, query: ListTasks) -> TaskPage:
     """
     starts = {"newest": state.newest_number + 1, "last_failed": state.newest_arrival + 1}
     bound = starts.get(query.order, 0) if query.cursor is None else query.cursor
-    wanted = query.filter.in_wall_time(state.calendar_offset_ms)
-    search = Search(state, wanted, sees=query.sees)
+    task_filter = query.filter.in_wall_time(state.calendar_offset_ms)
+    search = Search(state, task_filter, sees=query.sees)
     found: list[TaskView] = []
     examined = 0
-    for look in with_content(_looks(search, wanted, query, bound), wanted, state.read):
-        if look.task is not None and not _is_skipped(state, query, look.task):
+    for step in with_content(
+        _search_in_order(search, task_filter, query, bound), task_filter, state.read
+    ):
+        if step.task is not None and not _is_skipped(state, query, step.task):
             if len(found) >= query.limit:
                 return TaskPage(tuple(found), bound)
-            found.append(_listed(state, look.task))
-        bound = look.cursor
-        examined += look.examined + look.surcharge
+            found.append(_view_for_list(state, step.task))
+        bound = step.cursor
+        examined += step.examined + step.surcharge
         if examined >= EXAMINED_MAX or state.has_read(READ_BYTES_MAX):
             is_last = query.order == "newest" and bound <= _lowest_number(state)
             return TaskPage(tuple(found), None if is_last else bound)
     return TaskPage(tuple(found), None)
 
 
-def _looks(
-    search: Search, wanted: TaskFilter, query: ListTasks, bound: int
+def _search_in_order(
+    search: Search, task_filter: TaskFilter, query: ListTasks, bound: int
 ) -> Iterator[SearchStep]:
     if query.order != "last_failed":
         yield from (search.newest_first if query.order == "newest" else search.oldest_first)(bound)
         return
-    for look in search.dead(bound, -1):
-        task, work = look.task, look.examined
+    for step in search.dead(bound, -1):
+        task, work = step.task, step.examined
         if task is not None:
-            (checked,) = with_error([task], wanted)
-            yield SearchStep(look.cursor, work + checked.examined, checked.task, checked.surcharge)
+            (checked,) = with_error([task], task_filter)
+            yield SearchStep(step.cursor, work + checked.examined, checked.task, checked.surcharge)
         else:
-            yield SearchStep(look.cursor, work, None)
+            yield SearchStep(step.cursor, work, None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,7 +210,7 @@ def get_searched(state: State, query: GetSearched) -> int:
 def _lowest_number(state: State) -> int:
     """Where the first page of the listing begins."""
     pages = state.of(Archive).pages.first, next(state.tables.listing.pages(), None)
-    return min([each.number << PAGE_BITS for each in pages if each is not None], default=0)
+    return min([page.number << PAGE_BITS for page in pages if page is not None], default=0)
 
 
 def _is_skipped(state: State, query: ListTasks, task: Task) -> bool:
@@ -244,9 +246,9 @@ def count_tasks(state: State, query: CountTasks) -> TaskCount:
     newest block of that moment, and a task number.
     """
     action = filtered_actions.ACTIONS[query.action]
-    wanted = query.filter.in_wall_time(state.calendar_offset_ms)
+    task_filter = query.filter.in_wall_time(state.calendar_offset_ms)
     among = action.applies_to_archived
-    search = Search(state, wanted, among=among, lost=query.lost())
+    search = Search(state, task_filter, among=among, lost=query.lost())
     if query.cursor is None:
         counted, bound = state.of(Archive).newest_block, state.newest_number + 1
     else:
@@ -254,12 +256,12 @@ def count_tasks(state: State, query: CountTasks) -> TaskCount:
     search.counted_until = counted
     matching = search.count_covered() if query.cursor is None else 0
     examined = 0
-    for look in with_content(search.newest_first(bound), wanted, state.read):
-        if look.task is not None and action.applies(state, look.task):
+    for step in with_content(search.newest_first(bound), task_filter, state.read):
+        if step.task is not None and action.applies(state, step.task):
             matching += 1
-        examined += look.examined + look.surcharge
+        examined += step.examined + step.surcharge
         if examined >= EXAMINED_MAX:
-            return TaskCount(matching, counted * _NUMBERS + look.cursor)
+            return TaskCount(matching, counted * _NUMBERS + step.cursor)
     return TaskCount(matching, None)
 
 
@@ -289,15 +291,15 @@ def list_dead(state: State, query: ListDead) -> DeadPage:
     search = Search(state, TaskFilter(FAILED, query.queue, query.type))
     views: list[TaskView] = []
     examined = cursor = 0
-    for look in search.dead(query.cursor or 0, 1):
+    for step in search.dead(query.cursor or 0, 1):
         is_full = len(views) >= query.limit or state.has_read(READ_BYTES_MAX)
-        if examined >= EXAMINED_MAX or (is_full and look.cursor > cursor):
+        if examined >= EXAMINED_MAX or (is_full and step.cursor > cursor):
             return DeadPage(tuple(views), total, cursor)
-        if look.task is not None:
-            views.append(_listed(state, look.task))
-        if look.task is not None or not views:  # The cursor names no task that was left out.
-            cursor = look.cursor
-        examined += look.examined
+        if step.task is not None:
+            views.append(_view_for_list(state, step.task))
+        if step.task is not None or not views:  # The cursor names no task that was left out.
+            cursor = step.cursor
+        examined += step.examined
     return DeadPage(tuple(views), total, None)
 
 
@@ -363,7 +365,7 @@ def likeness(state: State, new: NewTask) -> object:
     return (task.spec, task.created.wall_ms) if waits_like_others(state, task) else None
 
 
-def _listed(state: State, task: Task) -> TaskView:
+def _view_for_list(state: State, task: Task) -> TaskView:
     """Like `task_view`, without the bodies that are lost: see `Query.skips_lost_bodies`."""
     view, run = task_view(state, task), task.run or _NO_RUN
     if not state.has_read(0):
@@ -375,8 +377,12 @@ def _listed(state: State, task: Task) -> TaskView:
     if payloads.is_lost(run.result, view.result):
         view = view._replace(result=None, has_lost_bodies=True)
     pairs = zip(run.exceptions, view.exceptions, strict=True)
-    left = tuple(shown for kept, shown in pairs if not payloads.is_lost(kept[2], shown[2]))
-    return view if left == view.exceptions else view._replace(exceptions=left, has_lost_bodies=True)
+    intact = tuple(copy for kept, copy in pairs if not payloads.is_lost(kept[2], copy[2]))
+    return (
+        view
+        if intact == view.exceptions
+        else view._replace(exceptions=intact, has_lost_bodies=True)
+    )
 
 
 def _exceptions(state: State, run: Run) -> tuple[RaisedException, ...]:

@@ -71,7 +71,7 @@ class Parent(NamedTuple):
     root: str  # The match that it descends from, or its own id.
 
 
-class Place(NamedTuple):
+class Cursor(NamedTuple):
     """Where the count goes on."""
 
     cursor: int = 0  # The number of the last match, or how many of the ids are done.
@@ -83,7 +83,7 @@ class Reach(NamedTuple):
 
     figures: Counter[Figure]
     counted: tuple[int, ...]  # The numbers to add to `CountReach.counted`.
-    next: Place | None
+    next: Cursor | None
     spared: tuple[str, ...] = ()  # The names of the compensations that a cancel lets go on.
     unguarded: tuple[str, ...] = ()  # The matches whose retry may not stop at a hidden descendant.
     arrival: int = 0  # For `ActOnTasks.ended_by`.
@@ -97,7 +97,7 @@ class CountReach(Query[Reach]):
     action: OperationKind
     filter: TaskFilter | None = None
     ids: tuple[str, ...] = ()
-    place: Place = Place()  # noqa: RUF009 - It is a tuple.
+    place: Cursor = Cursor()  # noqa: RUF009 - It is a tuple.
     counted: Container[int] = ()  # Tasks that earlier steps have counted, and that may come again.
     lost: Callable[[], Collection[Stored]] = tuple  # The bodies that no member has.
     sees: Sees | None = None
@@ -115,15 +115,15 @@ def count_reach(state: State, query: CountReach) -> Reach:
     count = _Count(state, query)
     cursor = query.place.cursor
     count.descend()
-    for look in () if count.is_tired else count.candidates(cursor):
-        cursor = look.cursor
-        count.examined += look.examined + look.surcharge
-        if look.task is not None:
-            count.add_candidate(look.task)
+    for step in () if count.is_exhausted else count.candidates(cursor):
+        cursor = step.cursor
+        count.examined += step.examined + step.surcharge
+        if step.task is not None:
+            count.add_candidate(step.task)
             count.descend()
-        if count.is_tired:
+        if count.is_exhausted:
             break
-    place = Place(cursor, tuple(count.parents)) if count.is_tired else None
+    place = Cursor(cursor, tuple(count.parents)) if count.is_exhausted else None
     return Reach(
         count.figures,
         tuple(count.counted),
@@ -147,61 +147,61 @@ class _Count:
         self._state, self._query = state, query
         self._relatives = child_retries.Relatives(state, lookups.read_task)
         self._action = filtered_actions.ACTIONS[query.action]
-        self._wanted = query.filter and query.filter.in_wall_time(state.calendar_offset_ms)
+        self._filter = query.filter and query.filter.in_wall_time(state.calendar_offset_ms)
         self._operation = Operation("", query.action, None, None, 0, NEVER, 0)
         self._operation.filter = query.filter
         if query.action is OperationKind.DELETE:
             self._operation.descendants_in = ("*",)
 
     @property
-    def is_tired(self) -> bool:
+    def is_exhausted(self) -> bool:
         relatives = self._relatives
         work = relatives.scanned // steps.STEPS_A_UNIT + BLOCK_WORK * len(relatives.archived)
         return self.examined + work >= EXAMINED_MAX
 
     def candidates(self, cursor: int) -> Iterator[SearchStep]:
-        state, wanted = self._state, self._wanted
-        if wanted is None:
+        state, criteria = self._state, self._filter
+        if criteria is None:
             for at, task_id in enumerate(self._query.ids[cursor:], start=cursor + 1):
                 task = lookups.read_task(state, task_id)
                 yield SearchStep(at, BLOCK_WORK, task if task and self._sees(task) else None)
-        elif state.machine_version >= TREES_FROM and (wanted := self._worth_a_search(wanted)):
+        elif state.machine_version >= TREES_FROM and (criteria := self._filter_to_search(criteria)):
             among, lost = self._action.applies_to_archived, self._query.lost()
-            search = Search(state, wanted, among=among, lost=lost)
-            yield from with_content(search.oldest_first(cursor), wanted, state.read)
+            search = Search(state, criteria, among=among, lost=lost)
+            yield from with_content(search.oldest_first(cursor), criteria, state.read)
 
     def add_candidate(self, task: Task) -> None:
         applies = self._action.applies(self._state, task)
-        if self._wanted is None:
+        if self._filter is None:
             # A task that is being cancelled can still be cancelled by force.
             applies |= self._query.action is OperationKind.CANCEL and not task.status.is_final
             applies |= self._query.action is OperationKind.RETRY and self._is_retryable(task)
             if applies and self._is_new(task):
                 self.figures["named"] += 1
                 self._add_match(task)
-        elif task.spec.is_child and not self._is_own(task, self._wanted):
+        elif task.spec.is_child and not self._is_target(task, self._filter):
             self.figures["not_own"] += applies
         elif applies:
             self._add_match(task)
 
     def descend(self) -> None:
-        while self.parents and not self.is_tired:
+        while self.parents and not self.is_exhausted:
             self._count_children(self.parents.pop())
 
-    def _worth_a_search(self, wanted: TaskFilter) -> TaskFilter | None:
+    def _filter_to_search(self, criteria: TaskFilter) -> TaskFilter | None:
         """The filter to search by, or None. If no child exists, only `half_undone` is counted."""
         if _has_children(self._state):
-            return wanted
-        has_use = self._query.action is OperationKind.DELETE and wanted.status in (None, FAILED)
-        return wanted._replace(status=FAILED) if has_use else None
+            return criteria
+        has_use = self._query.action is OperationKind.DELETE and criteria.status in (None, FAILED)
+        return criteria._replace(status=FAILED) if has_use else None
 
     def _add_match(self, task: Task) -> None:
         parent = None if self._query.sees is None else self._relatives.parent_of(task)
         if parent is not None and not self._sees(parent):
             self.figures["of_hidden"] += 1
-        self._turn_to(task, task.id, is_compensating=False)
+        self._push_parent(task, task.id, is_compensating=False)
 
-    def _is_own(self, child: Task, wanted: TaskFilter) -> bool:
+    def _is_target(self, child: Task, criteria: TaskFilter) -> bool:
         """Whether the action would take a matching child by itself. Count it if it is skipped."""
         state, operation = self._state, self._operation
         if child.number in self.counted or child.number in self._query.counted:
@@ -213,11 +213,13 @@ class _Count:
             self.figures["skipped"] += not is_retryable
             return is_retryable
         line = ancestors.lineage(state, operation, child)
-        selected = iter([SearchStep(0, 0, each) for each in ancestors.selected(wanted, line[:-1])])
-        looks = list(with_content(selected, wanted, state.read))
+        selected = iter(
+            [SearchStep(0, 0, task) for task in ancestors.selected(criteria, line[:-1])]
+        )
+        checked = list(with_content(selected, criteria, state.read))
         self.examined += len(line) * ancestors.LOOKS_AN_ANCESTOR
-        self.examined += sum([look.examined + look.surcharge for look in looks])
-        above = [look.task for look in looks if look.task]
+        self.examined += sum([step.examined + step.surcharge for step in checked])
+        above = [step.task for step in checked if step.task]
         target = filtered_actions.target_of(state, operation, line, above)
         self.figures["skipped"] += target.is_skipped
         return target.task is child
@@ -228,51 +230,62 @@ class _Count:
         path = retries.check(self._state, self._relatives, task, retry)
         return isinstance(path, child_retries.Path)
 
-    def _turn_to(self, task: Task, root: str, *, is_compensating: bool) -> None:
-        own = steps_of(task)
-        if own is None or not task.spec.has_steps or self._state.machine_version < TREES_FROM:
+    def _push_parent(self, task: Task, root: str, *, is_compensating: bool) -> None:
+        task_steps = steps_of(task)
+        if (
+            task_steps is None
+            or not task.spec.has_steps
+            or self._state.machine_version < TREES_FROM
+        ):
             return
-        self.examined += len(own.by_name) // _TASK_WORK
+        self.examined += len(task_steps.by_name) // _TASK_WORK
         if self._query.action is OperationKind.CANCEL and not is_compensating:
-            self.spared |= dict.fromkeys(cancellation.spared_steps(own))
-            self.figures["failed"] += sum(map(_has_failed_midway, own.by_name.values()))
+            self.spared |= dict.fromkeys(cancellation.spared_steps(task_steps))
+            self.figures["failed"] += sum(map(_has_failed_midway, task_steps.by_name.values()))
         if self._query.action is OperationKind.DELETE:
             self.figures["half_undone"] += compensations.is_unfinished(task)
-        undoing = [step for step in own.open_steps() if ancestors.is_compensation(task, step)]
+        undoing = [
+            step for step in task_steps.open_steps() if ancestors.is_compensation(task, step)
+        ]
         retried: list[str] = []
         if self._query.action in _RETRIES:
-            retried = children_of(step_retries.lost_steps(own, None)) + own.resumable_children()
-            if self._query.sees is not None and not self._stops_at_hidden(task, own):
+            retried = (
+                children_of(step_retries.lost_steps(task_steps, None))
+                + task_steps.resumable_children()
+            )
+            if self._query.sees is not None and not self._stops_at_hidden(task, task_steps):
                 self.unguarded[root] = None
         ids = dict.fromkeys(children_of(undoing)), dict.fromkeys(retried)
         self.parents.append(
             Parent(task.id, task.number, task.id == root, is_compensating, *ids, root)
         )
 
-    def _stops_at_hidden(self, task: Task, own: Steps) -> bool:
+    def _stops_at_hidden(self, task: Task, task_steps: Steps) -> bool:
         """Whether a retry of *task* would stop at a hidden descendant.
 
         Only `workflows/resuming.py` stops there, and not below a child that it replaces.
         """
-        if not (own.children or own.resumable):
+        if not (task_steps.children or task_steps.resumable):
             return True
-        resumes = task.spec.plain.replay >= THIRD_REPLAY and own.dormant_at is None
-        replaces = any(each and each.anew for each in map(steps_of, self._relatives.lineage(task)))
+        resumes = task.spec.plain.replay >= THIRD_REPLAY and task_steps.dormant_at is None
+        replaces = any(
+            other and other.anew for other in map(steps_of, self._relatives.lineage(task))
+        )
         return resumes and not replaces and self._query.visible is not None
 
     def _count_children(self, parent: Parent) -> None:
         is_cancel = self._query.action is OperationKind.CANCEL
-        wanted = TaskFilter(parent=parent.id)
-        search = Search(self._state, wanted, among=lambda _of: not is_cancel)
+        criteria = TaskFilter(parent=parent.id)
+        search = Search(self._state, criteria, among=lambda _of: not is_cancel)
         self.examined += _PARENT_WORK
-        for look in search.children(parent.after):
-            self.examined += look.examined
-            if look.task is not None and self._is_reached(parent, look.task):
+        for step in search.children(parent.after):
+            self.examined += step.examined
+            if step.task is not None and self._is_reached(parent, step.task):
                 self.figures["workflows"] += parent.is_uncounted
                 parent = parent._replace(is_uncounted=False)
-                self._add_child(parent, look.task)
-            if self.is_tired and look.cursor > parent.after:
-                self.parents.append(parent._replace(after=look.cursor))
+                self._add_child(parent, step.task)
+            if self.is_exhausted and step.cursor > parent.after:
+                self.parents.append(parent._replace(after=step.cursor))
                 return
 
     def _is_reached(self, parent: Parent, child: Task) -> bool:
@@ -293,13 +306,13 @@ class _Count:
         self.figures["children"] += 1
         self.figures["compensating"] += is_unfinished and is_compensating
         self.figures["unfinished"] += is_unfinished
-        self._turn_to(child, parent.root, is_compensating=is_compensating)
+        self._push_parent(child, parent.root, is_compensating=is_compensating)
 
     def _is_new(self, task: Task) -> bool:
         """Whether *task* was not counted yet. From now on it is."""
         if task.number in self.counted or task.number in self._query.counted:
             return False
-        if self._wanted is None or self._wanted._replace(is_damaged=False).select([task]):
+        if self._filter is None or self._filter._replace(is_damaged=False).select([task]):
             self.counted[task.number] = None
         return True
 
@@ -313,4 +326,4 @@ def _has_failed_midway(step: Step) -> bool:
 
 def _has_children(state: State) -> bool:
     in_memory = state.tables.listing.children
-    return bool(in_memory) or any(each.is_child for each in state.of(Archive).classes)
+    return bool(in_memory) or any(task_class.is_child for task_class in state.of(Archive).classes)

@@ -79,7 +79,7 @@ class PreviewResume(Query[Candidate | None]):
     retry: Retry
 
 
-@answers(PreviewResume, scope=no_queue, hides=Hides.ANSWER)
+@answers(PreviewResume, scope=no_queue, hides=Hides.RESULT)
 def preview_resume(state: State, query: PreviewResume) -> Candidate | None:
     """With a step, this also takes a task that has not compensated."""
     task = lookups.read_task(state, query.retry.task_id)
@@ -115,19 +115,19 @@ class ListResumable(Query[Candidates]):
 def list_resumable(state: State, query: ListResumable) -> Candidates:
     """Search oldest first, so that an ancestor comes before its descendants."""
     action = ACTIONS[OperationKind.RESUME]
-    wanted = query.resume.filter.in_wall_time(state.calendar_offset_ms)
-    search = Search(state, wanted, among=action.applies_to_archived)
+    task_filter = query.resume.filter.in_wall_time(state.calendar_offset_ms)
+    search = Search(state, task_filter, among=action.applies_to_archived)
     relatives = Relatives(state, lookups.read_task)
     found, examined = [], 0
-    for look in with_content(search.oldest_first(query.cursor), wanted, state.read):
-        examined += look.examined + look.surcharge
-        if (task := look.task) is not None and action.applies(state, task):
+    for visit in with_content(search.oldest_first(query.cursor), task_filter, state.read):
+        examined += visit.examined + visit.surcharge
+        if (task := visit.task) is not None and action.applies(state, task):
             retry = resumes.retry_of(query.resume, task.id)
             found.append(_candidate(state, relatives, task, retry, query.resume.group))
             examined += _TASK_WORK + _STEP_WORK * len((steps_of(task) or Steps(0)).by_name)
             examined += ancestors.LOOKS_AN_ANCESTOR * len(found[-1].ancestors)
         if examined + BLOCK_WORK * len(relatives.archived) >= EXAMINED_MAX:
-            return Candidates(tuple(found), look.cursor, state.newest_arrival)
+            return Candidates(tuple(found), visit.cursor, state.newest_arrival)
     return Candidates(tuple(found), None, state.newest_arrival)
 
 
@@ -153,22 +153,24 @@ def list_stranded(state: State, query: ListStranded) -> Stranded:
     search = Search(state, TaskFilter(TaskStatus.CANCELLED, skips_children=True), sees=query.sees)
     found: list[tuple[str, str]] = []
     examined = 0
-    for look in search.oldest_first(query.cursor):
-        examined += look.examined + look.surcharge
-        if (task := look.task) and task.run and BY_DEPENDENCY.matches(task.run.error):
-            steps = (steps_of(task) or Steps(0)).by_name.values()
-            ended = [step for step in steps if step.is_dependency and step.outcome is not None]
-            found += [(task.id, e.task_id or "") for e in ended if e.status is not _COMPLETED]
-            examined += len(steps)
+    for visit in search.oldest_first(query.cursor):
+        examined += visit.examined + visit.surcharge
+        if (task := visit.task) and task.run and BY_DEPENDENCY.matches(task.run.error):
+            all_steps = (steps_of(task) or Steps(0)).by_name.values()
+            ended = [step for step in all_steps if step.is_dependency and step.outcome is not None]
+            found += [
+                (task.id, step.task_id or "") for step in ended if step.status is not _COMPLETED
+            ]
+            examined += len(all_steps)
         if examined >= EXAMINED_MAX:
-            return Stranded(tuple(found), look.cursor)
+            return Stranded(tuple(found), visit.cursor)
     return Stranded(tuple(found), None)
 
 
 def _candidate(
     state: State, relatives: Relatives, task: Task, retry: Retry, group: str | None
 ) -> Candidate:
-    own = steps_of(task) or Steps(0)
+    steps = steps_of(task) or Steps(0)
     path = resumes.plan(state, relatives, task, retry, group)
     checked = retries.check(state, relatives, task, retry) if isinstance(path, str) else path
     lineage, forward = list(relatives.lineage(task)), compensations.forward_step(task)
@@ -183,11 +185,11 @@ def _candidate(
         refused=checked if isinstance(checked, Refused) else None,
         group=compensations.group_of(task, state.machine_version) if has_group else None,
         ancestors=tuple([ancestor.id for ancestor in lineage[1:]]),
-        has_children=bool(own.children or own.resumable),
-        is_from_backup=own.dormant_at is not None,
+        has_children=bool(steps.children or steps.resumable),
+        is_from_backup=steps.dormant_at is not None,
         is_cancelled=task.status is TaskStatus.CANCELLED,
         overrides_cancel=compensations.overrides_cancel(task, retry.from_step),
-        steps=_lists(own, retries.start_of(task, retry), retry, goes_on=goes_on),
+        steps=_lists(steps, retries.start_of(task, retry), retry, goes_on=goes_on),
         causes=tuple(compensations.causes_of(task)[: NAMES_MAX + 1]),
         forward_from=forward.name if forward and can_go_forward else None,
         run=None if isinstance(path, str) else resumes.exclusive_run(state, task, path),
@@ -200,28 +202,30 @@ def _is_undone(task: Task, retry: Retry) -> bool:
     return retry.from_step is None and compensations.has_compensated(task)
 
 
-def _lists(own: Steps, start: Step | None, retry: Retry, *, goes_on: bool) -> StepLists:
+def _lists(steps: Steps, start: Step | None, retry: Retry, *, goes_on: bool) -> StepLists:
     if start is not None and retry.goes_forward:
-        lost = dict.fromkeys(step_retries.unfinished_steps(own, start))
+        lost = dict.fromkeys(step_retries.unfinished_steps(steps, start))
     else:
-        lost = dict.fromkeys(step_retries.lost_steps(own, start, is_resume=True) if goes_on else ())
-    begun = dict(compensations.listed(own))
+        lost = dict.fromkeys(
+            step_retries.lost_steps(steps, start, is_resume=True) if goes_on else ()
+        )
+    begun = dict(compensations.listed(steps))
     # A workflow that starts over does not come to its compensations again.
     repeats_them = start is None or start.compensates is not None
-    shown = [step for step in _of_handler(own) if step.name not in begun or step in lost]
+    listed = [step for step in _of_handler(steps) if step.name not in begun or step in lost]
     lists = (
-        [e.name for e in shown if e in lost and (repeats_them or e.name not in begun)],
-        [step.name for step in shown if step not in lost],
+        [step.name for step in listed if step in lost and (repeats_them or step.name not in begun)],
+        [step.name for step in listed if step not in lost],
         [name for name, is_completed in begun.items() if is_completed],
         [name for name, is_completed in begun.items() if not is_completed],
-        [] if start is None else [step.name for step in later_signals.since(own, start)],
+        [] if start is None else [step.name for step in later_signals.since(steps, start)],
     )
     return StepLists(*[tuple(names[: NAMES_MAX + 1]) for names in lists])
 
 
-def _of_handler(own: Steps) -> Iterator[Step]:
+def _of_handler(steps: Steps) -> Iterator[Step]:
     """The steps that a user can name in `from_step`, without signals and Quorate's notes."""
-    for step in own.by_name.values():
+    for step in steps.by_name.values():
         is_wait = step.kind is StepKind.SLEEP and not step.name.startswith(TIMER_PREFIX)
         if step.name.startswith(_TIMEOUT_PREFIX):  # It matters only if it has passed.
             is_wait = step.status is _COMPLETED

@@ -66,7 +66,7 @@ class Child(NamedTuple):
     has_compensated: bool = False
 
 
-class Place(NamedTuple):
+class Cursor(NamedTuple):
     """Where the preview goes on."""
 
     queue: str
@@ -80,7 +80,7 @@ class RetryPreview(NamedTuple):
     queue: str
     children: tuple[Child, ...] = ()
     discarded: int = 0  # Completed steps.
-    next: Place | None = None
+    next: Cursor | None = None
     refused: Refused | None = None
     alone: str | None = None  # The refusal that only `may_be_alone` overcomes.
     ancestors: tuple[str, ...] = ()  # Those that have failed, and would go on too.
@@ -95,10 +95,10 @@ class PreviewRetry(Query[RetryPreview | None]):
     """What this retry would do; None if the task does not exist."""
 
     retry: Retry
-    place: Place | None = None
+    place: Cursor | None = None
 
 
-@answers(PreviewRetry, scope=no_queue, hides=Hides.ANSWER)
+@answers(PreviewRetry, scope=no_queue, hides=Hides.RESULT)
 def preview_retry(state: State, query: PreviewRetry) -> RetryPreview | None:
     """The first query previews the task itself. Later ones list its descendants, depth first."""
     if query.place is None:
@@ -115,21 +115,21 @@ def preview_retry(state: State, query: PreviewRetry) -> RetryPreview | None:
         elif not matches(query.retry.visible, task.spec.queue):
             found.append(child._replace(status="hidden"))
         else:
-            own = steps_of(task) or Steps(0)
-            examined += len(own.by_name)
-            count = step_retries.completed_work(own.by_name.values())
+            steps = steps_of(task) or Steps(0)
+            examined += len(steps.by_name)
+            count = step_retries.completed_work(steps.by_name.values())
             discarded += count if child.action == "anew" else 0
             described = child._replace(
                 status=task.status,
                 type=task.spec.type,
                 tenant=tenant_of(task),
                 completed_steps=count,
-                has_compensated=_last_compensation(own) is not None,
+                has_compensated=_last_compensation(steps) is not None,
             )
             found.append(described)
-            pending += list(_below(task, own, child, anew, query.retry))[::-1]
-    following = Place(queue, anew, tuple(pending)) if pending else None
-    return RetryPreview(queue, tuple(found), discarded, following)
+            pending += list(_below(task, steps, child, anew, query.retry))[::-1]
+    cursor = Cursor(queue, anew, tuple(pending)) if pending else None
+    return RetryPreview(queue, tuple(found), discarded, cursor)
 
 
 def _begin(state: State, task: Task, retry: Retry) -> RetryPreview:
@@ -138,51 +138,58 @@ def _begin(state: State, task: Task, retry: Retry) -> RetryPreview:
     if isinstance(path, Refused):
         return RetryPreview(queue, refused=path)
     plain = retries.check(state, relatives, task, replace(retry, may_be_alone=False))
-    remembered = [own.anew for own in map(steps_of, relatives.lineage(task)) if own is not None]
+    remembered = [
+        steps.anew for steps in map(steps_of, relatives.lineage(task)) if steps is not None
+    ]
     anew = {id_: None for ids in (retry.anew, *remembered) for id_ in ids}
-    own, start = steps_of(task) or Steps(0), retries.start_of(task, retry)
-    pending = tuple(_children(task, own, start, anew, retry))[::-1]
-    kept = None if start is None else step_retries.kept_before_compensation(own, start)
+    steps, start = steps_of(task) or Steps(0), retries.start_of(task, retry)
+    pending = tuple(_children(task, steps, start, anew, retry))[::-1]
+    kept = None if start is None else step_retries.kept_before_compensation(steps, start)
     return RetryPreview(
         queue,
-        discarded=step_retries.completed_work(step_retries.lost_steps(own, start)),
-        next=Place(queue, anew, pending) if pending else None,
+        discarded=step_retries.completed_work(step_retries.lost_steps(steps, start)),
+        next=Cursor(queue, anew, pending) if pending else None,
         alone=plain.detail if isinstance(plain, Refused) else None,
-        ancestors=tuple([each.id for each in path.ancestors if each.status.is_final]),
-        is_from_backup=own.dormant_at is not None,
-        undone=None if start else _last_compensation(own),
-        was_cancelled=CANCEL in own.by_name,
+        ancestors=tuple([task.id for task in path.ancestors if task.status.is_final]),
+        is_from_backup=steps.dormant_at is not None,
+        undone=None if start else _last_compensation(steps),
+        was_cancelled=CANCEL in steps.by_name,
         kept_before_compensation=kept,
     )
 
 
-def _last_compensation(own: Steps) -> str | None:
-    made = (step for step in reversed(own.by_name.values()) if step.inputs or step.compensates)
+def _last_compensation(steps: Steps) -> str | None:
+    candidates = (
+        step for step in reversed(steps.by_name.values()) if step.inputs or step.compensates
+    )
     # A retry adds its traces at the end, although their steps came earlier.
-    last = next((e for e in made if e.compensates or not e.name.startswith(BEGUN_PREFIX)), None)
+    last = next(
+        (step for step in candidates if step.compensates or not step.name.startswith(BEGUN_PREFIX)),
+        None,
+    )
     return None if last is None or last.compensates in (None, CLEANUP) else last.name
 
 
 def _below(
-    task: Task, own: Steps, above: Child, anew: dict[str, None], retry: Retry
+    task: Task, steps: Steps, above: Child, anew: dict[str, None], retry: Retry
 ) -> Iterator[Child]:
-    start = next(iter(own.by_name.values()), None) if above.action == "anew" else None
-    for child in () if above.action == "stay" else _children(task, own, start, anew, retry):
+    start = next(iter(steps.by_name.values()), None) if above.action == "anew" else None
+    for child in () if above.action == "stay" else _children(task, steps, start, anew, retry):
         action = "anew" if above.action == "anew" else child.action
         yield child._replace(step=f"{above.step}/{child.step}", action=action)
 
 
 def _children(
-    task: Task, own: Steps, start: Step | None, anew: dict[str, None], retry: Retry
+    task: Task, steps: Steps, start: Step | None, anew: dict[str, None], retry: Retry
 ) -> Iterator[Child]:
     """The children that have not completed, and those that a retry from *start* discards."""
-    lost = dict.fromkeys(step_retries.lost_steps(own, start, is_resume=retry.is_resume))
-    is_revived = start is None and own.dormant_at is not None
+    lost = dict.fromkeys(step_retries.lost_steps(steps, start, is_resume=retry.is_resume))
+    is_revived = start is None and steps.dormant_at is not None
     if start is not None and retry.goes_forward and task.id == retry.task_id:
-        lost, start = dict.fromkeys(step_retries.unfinished_steps(own, start)), None
+        lost, start = dict.fromkeys(step_retries.unfinished_steps(steps, start)), None
     if is_revived:
-        lost = dict.fromkeys(own.interrupted_steps() + dormancy.replaced_steps(own, anew))
-    for step in own.by_name.values():
+        lost = dict.fromkeys(steps.interrupted_steps() + dormancy.replaced_steps(steps, anew))
+    for step in steps.by_name.values():
         is_completed = step.status is StepStatus.COMPLETED
         if step.task_id is None or step.is_dependency or (is_completed and step not in lost):
             continue
@@ -205,12 +212,12 @@ def _children(
             step.fate == WITHDRAWN,
             is_revived,
         )
-    last = step_retries.place_of(own, start)
-    for name, each in (own.resumable or {}).items():
-        if name not in own.by_name:
-            is_later = start is not None and each.place > last
-            action = "anew" if is_later else _action(task, each.task_id, each.stake, anew)
-            yield Child(each.task_id, task.id, name, each.stake, action)
+    last = step_retries.place_of(steps, start)
+    for name, child in (steps.resumable or {}).items():
+        if name not in steps.by_name:
+            is_later = start is not None and child.place > last
+            action = "anew" if is_later else _action(task, child.task_id, child.stake, anew)
+            yield Child(child.task_id, task.id, name, child.stake, action)
 
 
 def _action(parent: Task, child_id: str, stake: int, anew: dict[str, None]) -> Action:

@@ -29,7 +29,7 @@ class Waiting(NamedTuple):
     detail: str | None = None
 
 
-_FOR_NOTHING = Waiting()
+_NO_REASON = Waiting()
 _REPLAYS = {SECOND_REPLAY: " as Quorate 0.4 does", THIRD_REPLAY: " as Quorate 0.5 does"}
 BLOCKED_ON_MAX = 10
 _NAMED_MAX = 3  # How many steps the message names.
@@ -45,11 +45,11 @@ def waiting(state: State, task: Task) -> Waiting:
     if task.status is BLOCKED:
         return _for_steps(task)
     if task.status is not PENDING:
-        return _for_retry(task) if task.status is RETRYING else _FOR_NOTHING
+        return _for_retry(task) if task.status is RETRYING else _NO_REASON
     spec = task.spec
     if spec.queue_record.is_paused:
         return Waiting("paused", f"the queue {spec.queue} is paused")
-    groups = _telling_groups(state, spec)
+    groups = _sample_groups(state, spec)
     if not groups:
         tags = f" with the tags {', '.join(spec.plain.requires)}" if spec.plain.requires else ""
         how = _REPLAYS.get(spec.plain.replay, "")
@@ -83,21 +83,21 @@ def waits_like_others(state: State, task: Task) -> bool:
 
 def is_served(state: State, spec: SharedSpec) -> bool:
     """Whether any worker could run such tasks, if it had a free slot."""
-    return bool(_telling_groups(state, spec))
+    return bool(_sample_groups(state, spec))
 
 
-def blocked_on(own: Steps) -> tuple[str, ...]:
+def blocked_on(steps: Steps) -> tuple[str, ...]:
     """The names of the first steps that a task waits for."""
-    return () if own.wait is None else tuple(islice(own.wait.lists, BLOCKED_ON_MAX))
+    return () if steps.wait is None else tuple(islice(steps.wait.lists, BLOCKED_ON_MAX))
 
 
-def blocked_until_ms(state: State, own: Steps) -> int | None:
+def blocked_until_ms(state: State, steps: Steps) -> int | None:
     """The calendar time at which one of the steps in `blocked_on` ends the wait by itself."""
-    if own.wait is None:
+    if steps.wait is None:
         return None
-    ends, missing = [], own.wait.missing
-    for name, lists in islice(own.wait.lists.items(), BLOCKED_ON_MAX):
-        step = own.by_name.get(name)
+    ends, missing = [], steps.wait.missing
+    for name, lists in islice(steps.wait.lists.items(), BLOCKED_ON_MAX):
+        step = steps.by_name.get(name)
         # A sleep or a backoff, which is the last step of a list.
         if step is not None and step.task_id is None and missing[lists[0]] == 1:
             attempts = step.attempts or NO_ATTEMPTS
@@ -106,7 +106,7 @@ def blocked_until_ms(state: State, own: Steps) -> int | None:
     return min(ends, default=None)
 
 
-def _telling_groups(state: State, spec: SharedSpec) -> list[WorkerGroup]:
+def _sample_groups(state: State, spec: SharedSpec) -> list[WorkerGroup]:
     """Enough of the groups that serve a task to explain why it waits. There may be thousands.
 
     These are one group of each pool, and all that have blocked slots or reserved workers.
@@ -117,27 +117,27 @@ def _telling_groups(state: State, spec: SharedSpec) -> list[WorkerGroup]:
         found = groups.by_queue.get(spec.queue, [])
         found = [group for group in found if all(tag in group.tags for tag in spec.requires)]
     else:
-        special = [*groups.blocked_slots, *[groups.of_worker[each] for each in groups.reserved]]
+        special = [*groups.blocked_slots, *[groups.of_worker[number] for number in groups.reserved]]
         found = [group for group in special if partition in group.partitions]
         found += [next(iter(pool.groups)) for pool in partition.pools.values()]
     return [group for group in dict.fromkeys(found) if group.serves(spec.type)]
 
 
 def _for_steps(task: Task) -> Waiting:
-    own = steps_of(task)
-    assert own is not None, "a blocked task must have steps"
-    assert own.wait is not None, "a blocked task must wait for steps"
-    named = [_step_text(own, name) for name in blocked_on(own)[:_NAMED_MAX]]
-    if others := len(own.wait.lists) - len(named):
+    steps = steps_of(task)
+    assert steps is not None, "a blocked task must have steps"
+    assert steps.wait is not None, "a blocked task must wait for steps"
+    named = [_step_text(steps, name) for name in blocked_on(steps)[:_NAMED_MAX]]
+    if others := len(steps.wait.lists) - len(named):
         named.append(f"{others:,} more")
     last = named.pop()
-    word = "and" if len(own.wait.missing) == 1 else "or"
+    word = "and" if len(steps.wait.missing) == 1 else "or"
     listed = f"{', '.join(named)} {word} {last}" if named else last
     return Waiting(None, f"the task waits for {listed}")  # Frozen: see `frozen_texts.js`.
 
 
-def _step_text(own: Steps, name: str) -> str:
-    step = own.by_name.get(name)
+def _step_text(steps: Steps, name: str) -> str:
+    step = steps.by_name.get(name)
     if step is None:
         return f"the signal {name.removeprefix(SIGNAL_PREFIX).partition('#')[0]!r}"
     if step.is_dependency:
@@ -153,7 +153,7 @@ def _for_retry(task: Task) -> Waiting:
     assert task.run is not None, "a retrying task must have a Run record"
     kind, why = event_history.newest(task.run.timeline)
     if kind != "snoozed":
-        return _FOR_NOTHING
+        return _NO_REASON
     return Waiting("snooze", "its handler asked to run again later" + (f": {why}" if why else ""))
 
 
@@ -278,7 +278,7 @@ def _for_slot(state: State, task: Task, groups: list[WorkerGroup]) -> Waiting:
         reason, detail = "free_worker", _why_suspect_waits(task.run)
     else:
         reason, detail = "slot", "no worker that can run this task has a free slot"
-    reserved = [each for each in isolation.reserved_in(state, groups) if each.free_slots]
+    reserved = [worker for worker in isolation.reserved_in(state, groups) if worker.free_slots]
     if reserved and state.machine_version >= HALVING_FROM:
         until_ms = min(isolation.reserved_until_ms(worker) for worker in reserved)
         seconds = -(-(until_ms - state.now.cluster_ms) // 1_000)

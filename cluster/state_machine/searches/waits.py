@@ -102,19 +102,19 @@ def list_waits(state: State, query: ListWaits) -> Waits:
     bound = state.newest_number + 1 if query.cursor is None else query.cursor
     listing = state.tables.listing
     tasks: list[Task] = []
-    examined, following = 0, None
-    for look in listing.search(bound, TaskFilter(BLOCKED, query.queue, query.type), query.sees):
-        examined += look.examined
-        if look.task is not None:
+    examined, cursor = 0, None
+    for step in listing.search(bound, TaskFilter(BLOCKED, query.queue, query.type), query.sees):
+        examined += step.examined
+        if step.task is not None:
             examined += _WORK
-            tasks.append(look.task)
+            tasks.append(step.task)
         if examined >= EXAMINED_MAX:
-            following = look.cursor
+            cursor = step.cursor
             break
     groups: dict[tuple[object, ...], WaitGroup] = {}
     for key, found in _by_step(state, tasks).items():
         add(groups, _group_of(state, key, found, query.apart))
-    return Waits(tuple(groups.values()), following)
+    return Waits(tuple(groups.values()), cursor)
 
 
 def add(groups: dict[tuple[object, ...], WaitGroup], new: WaitGroup) -> None:
@@ -141,21 +141,21 @@ def _by_step(state: State, tasks: list[Task]) -> dict[_Key, list[_Found]]:
     for task in tasks:
         run = task.run
         assert run is not None, "a blocked task must have a Run record"
-        own = run.steps
-        assert own is not None, "a blocked task must have steps"
-        names = blocked_on(own)
+        steps = run.steps
+        assert steps is not None, "a blocked task must have steps"
+        names = blocked_on(steps)
         name = names[0]
         if name.startswith(_DEADLINES):
-            name = next((each for each in names if not each.startswith(_DEADLINES)), name)
-        if (step := own.by_name.get(name)) is not None:
+            name = next((other for other in names if not other.startswith(_DEADLINES)), name)
+        if (step := steps.by_name.get(name)) is not None:
             kind, since_ms = step.kind, step.created_ms
         else:  # A wait for a signal is not saved.
-            began_ms = run.started_at_ms if own.restarts else task.run_at_ms
+            began_ms = run.started_at_ms if steps.restarts else task.run_at_ms
             kind = _SIGNAL
-            since_ms = _last_progress_ms(own) or max(task.created.wall_ms, began_ms or 0)
+            since_ms = _last_progress_ms(steps) or max(task.created.wall_ms, began_ms or 0)
         base = "" if name.startswith(DEPENDENCY_PREFIX) else (name.rpartition("#")[0] or name)
         key = task.spec.type, kind, base, task.spec.queue
-        found[key].append((since_ms, task.id, blocked_until_ms(state, own)))
+        found[key].append((since_ms, task.id, blocked_until_ms(state, steps)))
     return found
 
 
@@ -182,10 +182,10 @@ def _group_of(state: State, key: _Key, found: list[_Found], apart: tuple[str, ..
     )
 
 
-def _last_progress_ms(own: Steps) -> int | None:
+def _last_progress_ms(steps: Steps) -> int | None:
     """When the handler last made progress. Being woken for nothing does not count."""
-    for step in islice(reversed(own.changes), _CHANGES_MAX):
-        is_unread = step.kind is _SIGNAL and step.position > (own.seen or 0)
+    for step in islice(reversed(steps.changes), _CHANGES_MAX):
+        is_unread = step.kind is _SIGNAL and step.position > (steps.seen or 0)
         if not (is_unread or step is SUPERSEDED or step.name.startswith(PATCH_PREFIX)):
             return step.finished_ms or step.created_ms
     return None

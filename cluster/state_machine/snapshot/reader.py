@@ -26,15 +26,15 @@ class Loader:
     def __init__(self, bodies: Bodies | None = None) -> None:
         self._machine = StateMachine(bodies=bodies)
         self._fed = 0
-        self._is_whole = False
+        self._is_complete = False
         self._loading = Loading(self._machine.state)
-        self._read: dict[str, Callable[..., None]] = {
+        self._loaders: dict[str, Callable[..., None]] = {
             "header": self._header,
             "space": self._open_tables,  # Short for namespace. Only the default one is written.
             "end": self._end,
         }
         for section in self._machine.state.parts.sections:
-            self._read[section.name] = partial(section.load, self._loading)
+            self._loaders[section.name] = partial(section.load, self._loading)
 
     def feed(self, section: NumberedSection) -> None:
         """Read the next section, which takes a few milliseconds at most.
@@ -44,7 +44,7 @@ class Loader:
             ValueError: the section is damaged or not the next one.
         """
         try:
-            self._take_in(*section)
+            self._load_section(*section)
         except UnknownVersion:
             raise
         except (TypeError, ValueError, LookupError, AttributeError) as error:
@@ -57,14 +57,14 @@ class Loader:
         Raises:
             ValueError: the snapshot is incomplete.
         """
-        if not self._is_whole:
+        if not self._is_complete:
             raise ValueError(f"it is incomplete: it ends after {self._fed} sections")
         return self._machine
 
-    def _take_in(self, number: int, name: str, *content: Any) -> None:
-        if self._is_whole or number != self._fed or (name == "header") != (number == 0):
+    def _load_section(self, number: int, name: str, *content: Any) -> None:
+        if self._is_complete or number != self._fed or (name == "header") != (number == 0):
             raise ValueError(f"unexpected section {number} ({name})")
-        self._read[name](*content)
+        self._loaders[name](*content)
 
     def _header(self, version: int, state_hash: bytes, *values: int) -> None:
         if version > SNAPSHOT_VERSION:
@@ -91,4 +91,4 @@ class Loader:
         for part in self._machine.state.parts:
             if part.loaded is not None:
                 part.loaded(self._loading)
-        self._is_whole = True
+        self._is_complete = True

@@ -105,10 +105,10 @@ class Table:
                 start_ms = unmerged[0].start_ms // step_ms * step_ms
                 if start_ms + step_ms > now_ms:
                     break
-                parts = [each for each in unmerged if each.start_ms < start_ms + step_ms]
-                samples = sum([each.samples for each in parts])
+                parts = [period for period in unmerged if period.start_ms < start_ms + step_ms]
+                samples = sum([period.samples for period in parts])
                 if len(parts) > 1:
-                    packed = self._trimmed(merged([each.packed for each in parts]))
+                    packed = self._trimmed(merged([period.packed for period in parts]))
                     self.tiers[tier].append(Period(start_ms, samples, packed))
                     return
                 self.tiers[tier].append(Period(start_ms, samples, parts[0].packed))
@@ -116,11 +116,11 @@ class Table:
     def _trimmed(self, rows: Rows) -> bytes:
         """Pack the most active rows that fit, and the sum of all others."""
         kept: Rows = {}
-        room = self.bytes_max
+        bytes_left = self.bytes_max
         for key, row in sorted(rows.items(), key=lambda item: -item[1].activity):
-            if room >= 0:
-                room -= len(msgspec.msgpack.encode((key, row.plain)))
-            if room >= 0:
+            if bytes_left >= 0:
+                bytes_left -= len(msgspec.msgpack.encode((key, row.plain)))
+            if bytes_left >= 0:
                 kept[key] = row
             else:
                 row_in(kept, OTHER).add(row.plain)

@@ -35,12 +35,12 @@ class RefusedStarts:
     def add(self, type_: str, code_version: str, now_ms: int) -> None:
         """Count one refused start."""
         key = type_, code_version
-        if key not in self.rows and not self._make_room(now_ms):
+        if key not in self.rows and not self._make_space(now_ms):
             key = _OTHER_PAIR
         before = self.rows.pop(key, None)
         self.rows[key] = RefusedRow(*key, 1 if before is None else before.starts + 1, now_ms)
 
-    def _make_room(self, now_ms: int) -> bool:
+    def _make_space(self, now_ms: int) -> bool:
         named = [key for key in self.rows if key != _OTHER_PAIR]
         if len(named) < PAIRS_MAX:
             return True

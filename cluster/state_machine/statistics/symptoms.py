@@ -50,8 +50,8 @@ def get_symptoms(state: State, query: GetSymptoms) -> Symptoms:
     unchecked = (EXPIRED, SKIPPED, MISSED) if state.machine_version < SYMPTOMS_FROM else ()
     if query.sees is None:
         return Symptoms(dict(counts), unchecked)
-    seen = {group: n for group, n in counts.items() if group.queue and query.sees(group.queue)}
-    return Symptoms(seen, (*unchecked, *[group.kind for group in counts if not group.queue]))
+    visible = {group: n for group, n in counts.items() if group.queue and query.sees(group.queue)}
+    return Symptoms(visible, (*unchecked, *[group.kind for group in counts if not group.queue]))
 
 
 def _failed_children(state: State) -> Iterator[tuple[str, str, int]]:
@@ -62,6 +62,6 @@ def _failed_children(state: State) -> Iterator[tuple[str, str, int]]:
         yield spec.queue, spec.type, count
     section = state.of(Archive).sections.get(KEPT)
     for block in () if section is None else section.blocks:
-        for each, count in block.classes.items():
-            if each.status is FAILED:
-                yield each.queue, each.type, count
+        for task_class, count in block.classes.items():
+            if task_class.status is FAILED:
+                yield task_class.queue, task_class.type, count

@@ -81,7 +81,9 @@ def _check(state: State) -> Iterator[str]:
 
 
 def _derived(store: Store) -> object:
-    buckets = [(each.name, each.count, each.size, [*each.items]) for each in store.buckets]
+    buckets = [
+        (bucket.name, bucket.count, bucket.size, [*bucket.items]) for bucket in store.buckets
+    ]
     return buckets, [*store.expiring], [*store.eviction_order], store.kept, store.evictable
 
 

@@ -107,7 +107,7 @@ def list_buckets(state: State, query: ListBuckets) -> BucketPage:
         key=by_name,
         is_wanted=lambda bucket: query.sees is None or query.sees(bucket.name),
     )
-    views = [BucketView(each.name, each.count, each.size) for each in found]
+    views = [BucketView(bucket.name, bucket.count, bucket.size) for bucket in found]
     return BucketPage(tuple(views), cursor)
 
 

@@ -54,13 +54,13 @@ def next_evicted(state: State) -> Item | None:
     Values go first if they take more space than ended tasks. Dead letters go after all values.
     """
     store = state.of(Store)
-    oldest, own = store.eviction_order.first, store.evictable
+    oldest, evictable = store.eviction_order.first, store.evictable
     if oldest is None:
         return None
     if quota.is_memory_short(state):
-        size, total = own.memory, state.bytes_ended
+        size, total = evictable.memory, state.bytes_ended
     elif quota.is_disk_short(state):
-        size = disk_quota.need_of(own.memory, own.stored)
+        size = disk_quota.need_of(evictable.memory, evictable.stored)
         total = disk_quota.used(state) - disk_quota.unended(state)
     else:
         return None
@@ -76,7 +76,7 @@ def _refuse_kept(state: State, memory: int, stored: int) -> Refused | None:
     """Values that may stay for ever get half of each quota, so that tasks can always run."""
     store, on_disk = state.of(Store), disk_quota.need_of
     kept = store.kept.memory + BUCKET_BYTES * len(store.buckets)
-    for need, used, most, setting in (
+    for need, used, limit, setting in (
         (memory, kept, state.memory_bytes_max, "memory_bytes_max"),
         (
             on_disk(memory, stored),
@@ -85,11 +85,11 @@ def _refuse_kept(state: State, memory: int, stored: int) -> Refused | None:
             "disk_bytes_max",
         ),
     ):
-        left = max(0, most // 2 - used)
+        left = max(0, limit // 2 - used)
         if need > left:
             return Refused(
                 Refusal.CLUSTER_FULL,
-                f"the value needs {need:,} bytes, and {left:,} are left of the {most // 2:,} that "
+                f"the value needs {need:,} bytes, and {left:,} are left of the {limit // 2:,} that "
                 f"the store may keep ({setting}): delete keys, or make them evictable",
             )
     return None

@@ -76,7 +76,7 @@ def add_chunk(state: State, command: AddChunk) -> Uploaded | Refused:
     if state.machine_version < LARGE_FROM:
         return too_early(state.machine_version, "an upload", LARGE_FROM)
     upload = state.of(Uploads).by_name.get((command.owner, command.upload_id))
-    if refused := _misfit(upload, command):
+    if refused := _check_chunk(upload, command):
         return refused
     if upload is None or command.number >= len(upload.chunks):
         grown = _append(state, upload, command)
@@ -104,7 +104,7 @@ def drop_upload(state: State, command: DropUpload) -> Noted:
     return Noted(is_news=upload is not None)
 
 
-def _misfit(upload: Upload | None, command: AddChunk) -> Refused | None:
+def _check_chunk(upload: Upload | None, command: AddChunk) -> Refused | None:
     number, size = command.number, len(command.content)
     chunk = f"chunk {number} of upload {command.upload_id}"
     if not (0 <= number < CHUNKS_MAX and 0 < size <= CHUNK_BYTES):

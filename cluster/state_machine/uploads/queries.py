@@ -39,7 +39,7 @@ class GetChunk(Query[Chunk | None]):
     skips_large: bool = False  # Do not read a chunk of a large body.
 
 
-@answers(GetChunk, scope=no_queue, hides=Hides.ANSWER)
+@answers(GetChunk, scope=no_queue, hides=Hides.RESULT)
 def get_chunk(state: State, query: GetChunk) -> Chunk | None:
     """The chunk, if the task exists."""
     task = lookups.read_task(state, query.task_id)
@@ -64,8 +64,8 @@ def get_chunk(state: State, query: GetChunk) -> Chunk | None:
 
 def _body_of(task: Task, query: GetChunk) -> StepOutcome:
     if query.step is not None:
-        own = steps_of(task)
-        step = None if own is None else own.named(query.step)
+        steps = steps_of(task)
+        step = None if steps is None else steps.named(query.step)
         return StepOutcome() if step is None or step.outcome is None else step.outcome
     if not query.is_result:
         return StepOutcome(task.payload, task.spec.content_type)
@@ -73,6 +73,6 @@ def _body_of(task: Task, query: GetChunk) -> StepOutcome:
     return StepOutcome() if run is None else StepOutcome(run.result, run.result_content_type)
 
 
-def whole(state: State, payload: Payload | None) -> bytes:
+def read_whole(state: State, payload: Payload | None) -> bytes:
     """The content of all chunks of a payload. Call it through `State.answer`, outside a node."""
     return b"".join([state.read(chunk) for chunk in payloads.chunks_of(payload)])

@@ -73,7 +73,7 @@ def _payload(state: State, members: dict[str, Any], run: Run) -> tuple[Payload, 
     """The data of a notification, and its content type. It shares a stored result."""
     size = payloads.size_of(run.result)
     if size > RESULT_BYTES_MAX or payloads.is_large(run.result):
-        content, content_type = payloads.of_members({**members, "result_bytes": size})
+        content, content_type = payloads.of_fields({**members, "result_bytes": size})
         return state.store(content), content_type
     before, after, content_type = payloads.around(
         members, "result", run.result, run.result_content_type

@@ -39,7 +39,7 @@ class GetSteps(Query[StepPage | None]):
     limit: int = BATCH_STEPS_MAX
 
 
-@answers(GetSteps, scope=no_queue, hides=Hides.ANSWER)
+@answers(GetSteps, scope=no_queue, hides=Hides.RESULT)
 def get_steps(state: State, query: GetSteps) -> StepPage | None:
     """The next page of the steps, if the task exists."""
     task = lookups.read_task(state, query.task_id)
@@ -62,7 +62,7 @@ class GetLaterSignals(Query[LaterSignals | None]):
     from_step: str
 
 
-@answers(GetLaterSignals, scope=no_queue, hides=Hides.ANSWER)
+@answers(GetLaterSignals, scope=no_queue, hides=Hides.RESULT)
 def get_later_signals(state: State, query: GetLaterSignals) -> LaterSignals | None:
     """The signals that arrived after the step."""
     task = lookups.read_task(state, query.task_id)
@@ -97,7 +97,7 @@ class GetNewKeys(Query[StepNames | None]):
     visible: Patterns = None  # Descendants in other queues are left out.
 
 
-@answers(GetNewKeys, scope=no_queue, hides=Hides.ANSWER)
+@answers(GetNewKeys, scope=no_queue, hides=Hides.RESULT)
 def get_new_keys(state: State, query: GetNewKeys) -> StepNames | None:
     """Search the task and its descendants breadth-first, for up to `NEW_KEYS_MAX` functions."""
     root = lookups.read_task(state, query.task_id)
@@ -135,7 +135,7 @@ class GetStrangers(Query[StepNames | None]):
     ids: tuple[str, ...]
 
 
-@answers(GetStrangers, scope=no_queue, hides=Hides.ANSWER)
+@answers(GetStrangers, scope=no_queue, hides=Hides.RESULT)
 def get_strangers(state: State, query: GetStrangers) -> StepNames | None:
     """The ids that are not those of descendants, or whose tasks have completed."""
     root = lookups.read_task(state, query.task_id)

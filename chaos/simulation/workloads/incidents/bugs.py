@@ -7,7 +7,7 @@ from contextlib import ExitStack
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap
 from quorate.cluster.state_machine.records import task_index
 from quorate.cluster.state_machine.records.argument_search import Argument
-from quorate.cluster.state_machine.searches.causes import KnownShares
+from quorate.cluster.state_machine.searches.causes import CachedShares
 from quorate.cluster.state_machine.tasks import running_now
 
 PROFILE = "incidents"
@@ -35,4 +35,4 @@ def _backoffs_go_on(stack: ExitStack) -> None:
 
 @planted("deleted-failures-count", removes="the cache forgets a changed block", profile=PROFILE)
 def _deleted_failures_count(stack: ExitStack) -> None:
-    replace(stack, KnownShares, "forget", constant(None))
+    replace(stack, CachedShares, "forget", constant(None))

@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.scope import UsesTask
 from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Complete, Retry, Submit
 from quorate.cluster.state_machine.uploads.changes import KEPT_MS, RESULTS_MAX, AddChunk, DropUpload
-from quorate.cluster.state_machine.uploads.queries import GetChunk, whole
+from quorate.cluster.state_machine.uploads.queries import GetChunk, read_whole
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from tests.cluster.state_machine.archive.archiving import Archiving
 from tests.cluster.state_machine.copying import copy_of
@@ -201,4 +201,4 @@ def test_uploaded_data_can_be_read_as_a_whole(newest):
     submit(newest, upload(newest))
     state = newest.machine.state
 
-    assert state.answer(whole, state.task("a").payload, {}) == b"".join(CHUNKS)
+    assert state.answer(read_whole, state.task("a").payload, {}) == b"".join(CHUNKS)
