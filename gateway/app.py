@@ -31,7 +31,7 @@ from quorate.gateway.routing.calls import exchange, header_of, weight
 from quorate.gateway.routing.resource import Route, StreamHandler
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
-from quorate.gateway.server.listener import EDGE, Edge, HttpHandler, answer_problems
+from quorate.gateway.server.listener import EDGE, Edge, HttpHandler, handle_errors
 from quorate.gateway.server.measurements import NO_ROUTE, Measures
 from quorate.gateway.server.member_views import url_of
 from quorate.gateway.server.outages import send_away_when_out
@@ -82,7 +82,7 @@ def create_app(
     fault-injection reports that the dashboard lists. *authenticator* checks access tokens.
     """
     app = web.Application(
-        middlewares=[_measure_duration, answer_problems], client_max_size=BODY_BYTES_MAX
+        middlewares=[_measure_duration, handle_errors], client_max_size=BODY_BYTES_MAX
     )
     state = app[_STATE] = _State(
         defaults=defaults,
@@ -283,7 +283,7 @@ async def _end_connections(app: web.Application) -> None:
             if isinstance(closed, Exception):
                 _log.error("closing a connection failed", exc_info=closed)
     if (submissions := app[_STATE].submissions) is not None:
-        await submissions.answered()
+        await submissions.wait_idle()
 
 
 async def _close(app: web.Application) -> None:

@@ -31,7 +31,7 @@ async def next_step() -> None:
     loop.call_soon(_deadlines.pop, loop)
 
 
-async def each(convert: Callable[[T], R], records: Iterable[T]) -> list[R]:
+async def convert_all(convert: Callable[[T], R], records: Iterable[T]) -> list[R]:
     """Convert each record as a step of its own. What the caller does next is a step too."""
     converted = []
     for record in records:

@@ -18,7 +18,7 @@ from quorate.gateway.access.permits import current_caller, current_permit, uncha
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server import streams
 from quorate.gateway.server.bodies import Arriving
-from quorate.gateway.server.listener import EDGE, arriving, can_upgrade, has_room, receive
+from quorate.gateway.server.listener import EDGE, arriving, can_upgrade, has_capacity, receive
 from quorate.gateway.server.service import Service
 from quorate.gateway.websocket_calls import STOPPING, CallsInFlight
 from quorate.protocol.wire import frames
@@ -39,7 +39,7 @@ CLOSE_SECONDS = 2.0  # How long the peer may take for the closing handshake.
 EXPIRY_NOTICE_SECONDS = 10.0
 REVOKED = "the token was revoked or changed, or has expired: connect again"
 
-_PEERS_DOING = (ConnectionError, TimeoutError)  # The peer disconnected or did not read.
+_PEER_ERRORS = (ConnectionError, TimeoutError)  # The peer disconnected or did not read.
 
 _log = logging.getLogger(__name__)
 
@@ -87,7 +87,11 @@ class ServedConnection:
 
     async def serve(self) -> None:
         """Read messages and answer their calls until either side closes."""
-        with arriving(self._request) as counted, _token_changed() as changed, self._leader_told():
+        with (
+            arriving(self._request) as counted,
+            _token_changed() as changed,
+            self._pushing_leader(),
+        ):
             listeners = self._service.replica.slow_write_listeners
             listeners[self._show_progress] = None
             try:
@@ -101,27 +105,27 @@ class ServedConnection:
             self._request.transport.write(frames.PACKED_ARRIVING)
 
     @contextmanager
-    def _leader_told(self) -> Iterator[None]:
+    def _pushing_leader(self) -> Iterator[None]:
         """If the peer has asked for it, send the leader now and after each change."""
         if frames.WATCH_LEADER not in self._request.headers:
             yield
             return
         replica = self._service.replica
-        is_welcome = has_room(self._request)
+        accepts_more = has_capacity(self._request)
 
-        def tell() -> None:
-            known = frames.Leadership(
-                replica.cluster_id, replica.node_id, *replica.term_and_leader, is_welcome
+        def push_leader() -> None:
+            leadership = frames.Leadership(
+                replica.cluster_id, replica.node_id, *replica.term_and_leader, accepts_more
             )
             if not self._calls.is_leaving:
-                self._buffer.put(frames.packed_push("leader", frames.packed(known)))
+                self._buffer.put(frames.packed_push("leader", frames.packed(leadership)))
 
-        tell()
-        replica.leader_listeners.append(tell)
+        push_leader()
+        replica.leader_listeners.append(push_leader)
         try:
             yield
         finally:
-            replica.leader_listeners.remove(tell)
+            replica.leader_listeners.remove(push_leader)
 
     async def _serve(self, counted: Arriving, changed: asyncio.Future[Problem]) -> None:
         reading = asyncio.create_task(self._read(counted))
@@ -140,7 +144,7 @@ class ServedConnection:
             for task in tasks:
                 task.cancel()
             for ended in await asyncio.gather(*tasks, return_exceptions=True):
-                if isinstance(ended, Exception) and not isinstance(ended, _PEERS_DOING):
+                if isinstance(ended, Exception) and not isinstance(ended, _PEER_ERRORS):
                     _log.error("a connection failed", exc_info=ended)
         if changed.done():
             # The peer can delay the closing handshake, so its calls and offers have ended first.
@@ -162,7 +166,7 @@ class ServedConnection:
         self._calls.is_leaving = True
         self._calls.why_leaving = reason or STOPPING
         self._buffer.put(frames.packed_push("leaving", frames.packed(reason) if reason else None))
-        answering = asyncio.create_task(self._answer_all())
+        answering = asyncio.create_task(self._finish_calls())
         ended = asyncio.create_task(self._ended.wait())  # The peer may close first.
         try:
             await asyncio.wait(
@@ -180,9 +184,9 @@ class ServedConnection:
         except TimeoutError:
             self._abort()
 
-    async def _answer_all(self) -> None:
+    async def _finish_calls(self) -> None:
         """Wait until every call in flight is answered and all replies are written to the socket."""
-        await self._calls.answered()
+        await self._calls.wait_idle()
         await self._buffer.flushed()
 
     async def _refuse(self, problem: Problem) -> None:
@@ -198,7 +202,7 @@ class ServedConnection:
                 size = counted.size
                 await starts.wait()
                 await self._calls.take(message.data)
-                counted.taken(size)
+                counted.mark_processed(size)
                 await self._buffer.wait_writable()
                 await asyncio.sleep(0)  # Let other connections run between two messages.
             if message.type is WSMsgType.TEXT:

@@ -67,7 +67,7 @@ class CallsInFlight:
         self._buffer = buffer
         self._permit = current_permit()
         self._token = None if self._permit is None else token or self._permit
-        self._variables = copy_context()
+        self._context = copy_context()
         self._loop = asyncio.get_running_loop()
         self._in_flight: dict[int, asyncio.Future[None]] = {}  # By call number.
         self._gathered: Group[_Lone] | None = None  # The group of an unanswered lone call.
@@ -82,7 +82,7 @@ class CallsInFlight:
         """The asyncio tasks that have not ended. The connection cancels them when it closes."""
         return {*self._in_flight.values(), *self._cancelled, *self._groups}
 
-    async def answered(self) -> None:
+    async def wait_idle(self) -> None:
         """Wait until every call in flight is answered."""
         while running := [task for task in self._in_flight.values() if not task.done()]:
             await asyncio.gather(*running, return_exceptions=True)
@@ -153,20 +153,20 @@ class CallsInFlight:
     def _start(
         self, called: Called, handler: Handler | None = None, *, is_large: bool = False
     ) -> None:
-        answering = self._answer(called, handler, is_large=is_large)
+        answering = self._run_call(called, handler, is_large=is_large)
         self._in_flight[called.number] = asyncio.Task(answering, loop=self._loop, name="call")
 
     def _begin_group(self, name: str, calls: Iterable[ClientFrame]) -> None:
         """Start several calls of the operation *name* in one asyncio task."""
         admitted: list[Called] = []
-        task = asyncio.Task(self._answer_group(name, admitted), loop=self._loop, name="calls")
+        task = asyncio.Task(self._run_group(name, admitted), loop=self._loop, name="calls")
         self._groups.add(task)
         for called in calls:
             if isinstance(called, Called) and self._admit(called.number):
                 admitted.append(called)
                 self._in_flight[called.number] = task
 
-    async def _answer_group(self, name: str, calls: list[Called]) -> None:
+    async def _run_group(self, name: str, calls: list[Called]) -> None:
         started = self._service.now()
         outcomes = await self._commit(name, calls)
         seconds = self._service.now() - started
@@ -179,22 +179,22 @@ class CallsInFlight:
     def _gather(self, called: Called, size: int) -> None:
         """Let a lone submission join those of other connections with the same token."""
         if self._admit(called.number):
-            answered = self._in_flight[called.number] = self._loop.create_future()
+            replied = self._in_flight[called.number] = self._loop.create_future()
             self._gathered = self._service.lone_calls.add(
-                (self, called, answered), self._token, size, self._answer_gathered
+                (self, called, replied), self._token, size, self._run_gathered
             )
 
-    async def _answer_gathered(self, group: Group[_Lone]) -> None:
+    async def _run_gathered(self, group: Group[_Lone]) -> None:
         """Answer the calls of all connections in *group*, even if this one has ended."""
         self._service.lone_calls.close(group)
         outcomes = await self._commit("submit", [called for _, called, _ in group.requests])
         seconds = self._service.now() - group.started
-        for (owner, called, answered), outcome in zip(group.requests, outcomes, strict=True):
+        for (owner, called, replied), outcome in zip(group.requests, outcomes, strict=True):
             if owner._gathered is group:
                 owner._gathered = None
-            if not answered.cancelled():
-                answered.set_result(None)
-                owner._variables.run(owner._finish, called, outcome, seconds)
+            if not replied.cancelled():
+                replied.set_result(None)
+                owner._context.run(owner._finish, called, outcome, seconds)
 
     def _commit(self, name: str, calls: list[Called]) -> Awaitable[list[Outcome]]:
         _fits, run = _GROUPED[name]
@@ -225,7 +225,7 @@ class CallsInFlight:
             self._cancelled.add(task)
             task.add_done_callback(self._cancelled.discard)
 
-    async def _answer(self, called: Called, handler: Handler | None, *, is_large: bool) -> None:
+    async def _run_call(self, called: Called, handler: Handler | None, *, is_large: bool) -> None:
         """Run *handler*, or else that of the call's route, and send its reply or problem."""
         service, buffer, number = self._service, self._buffer, called.number
         task = self._in_flight[number]
@@ -281,16 +281,16 @@ class CallsInFlight:
 def _parts(split: list[bytes]) -> Iterator[list[bytes]]:
     """Yield each large frame alone, and the others in runs that can be decoded in one call."""
     part: list[bytes] = []
-    room = 0
+    space = 0
     for frame in split:
         size = len(frame) if len(frame) <= INLINE_BYTES_MAX else PART_BYTES_MAX
-        if size > room:
+        if size > space:
             if part:
                 yield part
             part = []
-            room = PART_BYTES_MAX
+            space = PART_BYTES_MAX
         part.append(frame)
-        room -= size
+        space -= size
     yield part
 
 

@@ -52,7 +52,9 @@ class _RatedProblem(NamedTuple):
 
 async def list_problems(counts: Counts, limit: int) -> types.WorkProblems:
     """The *limit* most serious problems of each kind, and the numbers of the others."""
-    judged = await time_slices.each(lambda problem: (problem.rank, problem), _rate_problems(counts))
+    judged = await time_slices.convert_all(
+        lambda problem: (problem.rank, problem), _rate_problems(counts)
+    )
     kept, taken = [], Counter[str]()
     omitted = Counter[tuple[types.WorkProblemKind, types.WorkProblemLevel]]()
     for _, problem in sorted(judged, key=lambda pair: pair[0]):
@@ -62,7 +64,7 @@ async def list_problems(counts: Counts, limit: int) -> types.WorkProblems:
         else:
             omitted[problem.kind, problem.level] += 1
     return {
-        "problems": await time_slices.each(
+        "problems": await time_slices.convert_all(
             lambda problem: _serialize_problem(problem, counts), kept
         ),
         "omitted": [

@@ -33,7 +33,7 @@ from quorate.gateway.resources.catalogue import route_of
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server import streams
 from quorate.gateway.server.bodies import BODY_BYTES_MAX, HEAD_BYTES, Reader, bodies
-from quorate.gateway.server.listener import EDGE, Edge, answer_problems
+from quorate.gateway.server.listener import EDGE, Edge, handle_errors
 
 # How long to retry if no node responds. This matches how long a node waits for a leader.
 PATIENCE_SECONDS = 5.0
@@ -289,7 +289,7 @@ def create_proxy(
     to the nodes. Tokens are forwarded with the requests, and the nodes check them.
     """
     proxy = Proxy(urls, trust)
-    app = web.Application(middlewares=[answer_problems], client_max_size=BODY_BYTES_MAX)
+    app = web.Application(middlewares=[handle_errors], client_max_size=BODY_BYTES_MAX)
     app.router.add_get("/livez", proxy.livez)
     # Forward requests for fault-injection reports, because the files are on the nodes.
     app.router.add_get(f"{reports.PATH}{{rest:.*}}", proxy.forward)

@@ -155,7 +155,7 @@ async def _pass_on(
     while message.type in _DATA:
         size = counted.size
         await _send(node, message)
-        counted.taken(size)
+        counted.mark_processed(size)
         message = await receive(client, counted)
     await _end(client, node, message)
 

@@ -121,7 +121,7 @@ async def all_nodes(service: Service) -> list[types.Node]:
 @resource.get("/cluster/history", roles=MONITOR, scope=ALL_QUEUES)
 async def get_cluster_history(call: Call) -> Reply[types.History]:
     """Get the throughput and the elections of the last hour."""
-    return Reply(call.service.recorder.history.shown())
+    return Reply(call.service.recorder.history.serialize())
 
 
 def _own_view(service: Service) -> types.Cluster:
@@ -265,7 +265,7 @@ async def get_cluster_log(call: Call, query: FieldValues) -> Reply[types.LogPage
         limit=queries.limit_of(query),
         has_events=has_events,
     )
-    shown = await time_slices.each(
+    shown = await time_slices.convert_all(
         lambda view: _shown_entry(view, replica.commit_seconds(view.index), has_events=has_events),
         await run_on_thread(raw.views),
     )

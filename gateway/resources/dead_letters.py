@@ -57,7 +57,7 @@ async def list_dead_letters(
     answered = await searches.page(
         call.service, lambda limit: replace(query, limit=limit), query.limit, reading
     )
-    tasks = await time_slices.each(serialize_task, answered.value.tasks)
+    tasks = await time_slices.convert_all(serialize_task, answered.value.tasks)
     total, following = answered.value.total, PAGING.written(answered.value.next)
     return Reply(
         {"total": total, "tasks": tasks, "count": len(tasks), "next": following},

@@ -329,7 +329,9 @@ def _wanted_slots(service: Service, views: Iterable[QueueView]) -> dict[str, int
 async def _all_shown(service: Service, views: Sequence[QueueView]) -> list[types.Queue]:
     await time_slices.next_step()
     wanted = _wanted_slots(service, views)
-    return await time_slices.each(lambda view: _shown(service, view, wanted[view.name]), views)
+    return await time_slices.convert_all(
+        lambda view: _shown(service, view, wanted[view.name]), views
+    )
 
 
 def _shown(service: Service, view: QueueView, wanted_slots: int) -> types.Queue:

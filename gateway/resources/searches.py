@@ -106,7 +106,7 @@ async def list_tasks(call: Call, listing: tuple[ListTasks, Reading]) -> Reply[ty
     """List tasks, by default newest first."""
     query, reading = listing
     answered = await _found(call.service, query, reading)
-    tasks = await time_slices.each(serialize_task, answered.value.tasks)
+    tasks = await time_slices.convert_all(serialize_task, answered.value.tasks)
     cursor = answered.value.next
     listed: types.TaskPage = {"tasks": tasks, "count": len(tasks), "next": PAGING.written(cursor)}
     if cursor is not None and len(tasks) < query.limit and query.order == "newest":

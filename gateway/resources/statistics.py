@@ -113,7 +113,7 @@ async def _answer(
         return Reply(summary, headers=read_headers(answered, wanted.reading))
 
     key = summarize, wanted, renewed_caller()
-    return await service.costly_answers.get(key, compute, may_reuse=wanted.reading == STALE)
+    return await service.costly_statistics.get(key, compute, may_reuse=wanted.reading == STALE)
 
 
 @resource.metrics

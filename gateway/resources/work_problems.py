@@ -124,7 +124,9 @@ async def _problems(service: Service, limit: int) -> types.WorkProblems:
         query, index = ListCauses(recent, of_children=kind == FAILED_CHILDREN), 0
         while True:
             answered = await next_step(service, query, index, until)
-            await time_slices.each(partial(incidents.add_failed, kind), answered.value.shares)
+            await time_slices.convert_all(
+                partial(incidents.add_failed, kind), answered.value.shares
+            )
             if answered.value.next is None:
                 break
             query, index = replace(query, cursor=answered.value.next), answered.index

@@ -365,7 +365,7 @@ def _distinct(items: tuple[T, ...]) -> tuple[T, ...]:
 async def list_workers(call: Call, page: PageRequest[int]) -> Reply[types.WorkerPage]:
     """List workers. Lost workers stay listed for an hour."""
     answered = await call.service.read(ListWorkers(page.limit, page.cursor), page.reading)
-    workers = await time_slices.each(_shown, answered.value.workers)
+    workers = await time_slices.convert_all(_shown, answered.value.workers)
     return Reply(
         {"workers": workers, "count": len(workers), "next": PAGING.written(answered.value.next)},
         headers=read_headers(answered, page.reading),
@@ -507,7 +507,7 @@ async def lease(call: Call, worker_id: str, request: PollRequest) -> Reply[types
     service.registrations.enable(worker_id, request.abilities)
     async with service.while_visible(GetWorker(worker_id), unknown_worker(worker_id)):
         committed = await service.polls.lease(worker_id, request, service.timeout_seconds)
-    tasks = await time_slices.each(serialize_lease, committed.reply)
+    tasks = await time_slices.convert_all(serialize_lease, committed.reply)
     return Reply({"tasks": tasks}, headers=write_headers(committed))
 
 

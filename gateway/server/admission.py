@@ -39,7 +39,7 @@ from quorate.gateway.schema.problems import CONTENT_TYPE, Problem
 REFUSALS_MAX = 64
 LOG_SECONDS = 60.0  # The shortest time between two log lines about refused clients.
 # Monitoring must work even if too many clients are connected.
-_ALWAYS_ANSWERED = frozenset({"/livez", "/metrics"})
+_ALWAYS_SERVED = frozenset({"/livez", "/metrics"})
 _SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 STARTS_MAX = 64  # How many requests start in one iteration, which then takes about 30 ms.
 
@@ -67,7 +67,7 @@ class ConnectionLimit:
             oldest = next(iter(self._surplus))
             # Send the error before closing, because an unread request may have arrived.
             if oldest.transport is not None:
-                oldest.transport.write(_packed(self._problem()))
+                oldest.transport.write(_raw_response(self._problem()))
             oldest.force_close()
 
     def closed(self, connection: web.RequestHandler) -> None:
@@ -78,7 +78,7 @@ class ConnectionLimit:
             self._accepted -= 1
 
     @property
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         """Whether to invite clients to move here. Half of the limit is kept for other clients."""
         return 2 * self._accepted <= self.connections_max
 
@@ -92,12 +92,12 @@ class ConnectionLimit:
         Raises:
             Problem: `connections_full`; the request was not processed.
         """
-        if self.is_surplus(request) and request.path not in _ALWAYS_ANSWERED:
+        if self.is_surplus(request) and request.path not in _ALWAYS_SERVED:
             raise self._problem()
 
     def _problem(self) -> Problem:
-        said = f"{self.connections_max:,} clients are connected, which is the limit"
-        return Problem("connections_full", f"{said}: use another node")
+        detail = f"{self.connections_max:,} clients are connected, which is the limit"
+        return Problem("connections_full", f"{detail}: use another node")
 
     def _log_refusal(self) -> None:
         now = asyncio.get_running_loop().time()
@@ -111,7 +111,7 @@ class ConnectionLimit:
         )
 
 
-def _packed(problem: Problem) -> bytes:
+def _raw_response(problem: Problem) -> bytes:
     """Encode *problem* as a raw HTTP response, for a connection whose request was not read."""
     body = json.dumps(problem.body()).encode()
     headers = {
@@ -153,7 +153,7 @@ def check_origin(request: web.Request, allowed_hosts: Collection[str] | None) ->
         Problem: `forbidden_host` or `forbidden_origin`; the request was not processed.
     """
     host = request.headers.get("Host", "")
-    if _came_over_loopback(request) and not _is_known(_hostname(host), allowed_hosts):
+    if _came_over_loopback(request) and not _is_allowed_host(_hostname(host), allowed_hosts):
         raise Problem(
             "forbidden_host",
             f"Host {host!r:.100} is not a loopback address: use localhost or 127.0.0.1, or"
@@ -177,7 +177,7 @@ def _came_over_loopback(request: web.Request) -> bool:
     return name is not None and _is_loopback(str(name[0]))
 
 
-def _is_known(name: str, allowed_hosts: Collection[str] | None) -> bool:
+def _is_allowed_host(name: str, allowed_hosts: Collection[str] | None) -> bool:
     return allowed_hosts is None or _is_loopback(name) or name.rstrip(".") in allowed_hosts
 
 

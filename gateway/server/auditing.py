@@ -40,7 +40,7 @@ KEPT_FIELDS = frozenset({
     # The cluster.
     "raft", "to", "reason", "days",
 })  # fmt: skip
-_OF_THE_REQUEST = ("id", "dry_run", "wait")  # These say nothing about the action.
+_IGNORED_FIELDS = ("id", "dry_run", "wait")  # These say nothing about the action.
 _TARGETS = ("tenant", "queue", "type", "to", "id")  # The first one set, if the path has no target.
 _MENTIONS = ("tenant", "queue", "type", "parent", "origin", "schedule", "worker")
 
@@ -86,7 +86,7 @@ def audited(command: Command[R], *, rules: int) -> Command[R]:
 def subject_of(fields: Mapping[str, Any], path_parameter: str | None = None) -> Subject:
     """What the trail keeps of a request."""
     target = next(filter(None, [path_parameter, *map(fields.get, _TARGETS)]), None)
-    return target, _json(_kept(fields))
+    return target, _json(_kept_fields(fields))
 
 
 def mentions_of(target: str) -> tuple[str, ...]:
@@ -98,17 +98,17 @@ def _subjects(action: Action, command: Command[Any]) -> tuple[Subject, ...]:
     fields = action.fields
     if isinstance(command, SetTypeOptions):
         options = fields.get("options") or {}
-        types = dict.fromkeys([*command.types, *(each.type for each in command.options)])
-        return tuple((each, _json(_kept(options.get(each) or {}))) for each in types)
+        types = dict.fromkeys([*command.types, *(entry.type for entry in command.options)])
+        return tuple((type_, _json(_kept_fields(options.get(type_) or {}))) for type_ in types)
     return (subject_of(fields, action.path_parameter),)
 
 
-def _kept(fields: Mapping[str, Any]) -> dict[str, object]:
+def _kept_fields(fields: Mapping[str, Any]) -> dict[str, object]:
     kept: dict[str, object] = {}
     for name, value in fields.items():
         if name == "task":
-            kept[name] = _kept(value)
-        elif value not in (None, []) and name not in _OF_THE_REQUEST:
+            kept[name] = _kept_fields(value)
+        elif value not in (None, []) and name not in _IGNORED_FIELDS:
             is_kept = name in KEPT_FIELDS and len(_json(value)) <= VALUE_CHARACTERS_MAX
             kept[name] = value if is_kept else NOT_KEPT
     return kept

@@ -99,19 +99,19 @@ class Reader:
             raise too_large(STREAMED_BYTES_MAX)
         return part
 
-    async def _read(self, wanted: int, *, bytes_max: int) -> bytes:
+    async def _read(self, enough_bytes: int, *, bytes_max: int) -> bytes:
         if (self._request.content_length or 0) > bytes_max:
             raise too_large(bytes_max)
         if self._request.content.is_eof():  # Small bodies arrive with the headers.
-            return self._held(self._request.content.read_nowait())
+            return self._count_memory(self._request.content.read_nowait())
         ask_for_body(self._request)
         content = bytearray()
-        while len(content) <= wanted and (part := await self.more()):
+        while len(content) <= enough_bytes and (part := await self.more()):
             content += part
-            self._held(content)
+            self._count_memory(content)
         return bytes(content)
 
-    def _held(self, content: B) -> B:
+    def _count_memory(self, content: B) -> B:
         """Return *content*, the part received so far. If it is large, count its memory first."""
         size = len(content)
         if size <= INLINE_BYTES_MAX:
@@ -138,7 +138,7 @@ class Arriving:
         # `overloaded` or `request_timeout` error.
         self.refused: asyncio.Future[Problem] = self._loop.create_future()
 
-    def came(self, size: int) -> bool:
+    def add(self, size: int) -> bool:
         """Add *size* bytes that have arrived. Returns whether to send the client a pong."""
         self.size += size
         if self.size <= INLINE_BYTES_MAX:
@@ -153,7 +153,7 @@ class Arriving:
         self._pong_at = now + PONG_SECONDS
         return True
 
-    def dropped(self, size: int) -> None:
+    def subtract(self, size: int) -> None:
         """Subtract *size* bytes.
 
         The count never goes below zero: *size* may include bytes of control frames that were
@@ -163,7 +163,7 @@ class Arriving:
         if self.bytes_held:
             self._hold(self.size if self.size > INLINE_BYTES_MAX else 0)
 
-    def taken(self, size: int) -> None:
+    def mark_processed(self, size: int) -> None:
         """Subtract *size* bytes that were processed.
 
         The time limit starts again for the data that is still unprocessed.
@@ -171,11 +171,11 @@ class Arriving:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        self.dropped(size)
+        self.subtract(size)
 
     def end(self) -> None:
         """Subtract everything, because the connection has ended."""
-        self.taken(self.size)
+        self.mark_processed(self.size)
         self.refused.cancel()
 
     def _hold(self, size: int) -> None:

@@ -82,12 +82,12 @@ def _by_name(rule: EncryptionRule, data: Any, argument: str | None) -> Any:
 @lru_cache(maxsize=256)
 def _places_of(rule: EncryptionRule) -> tuple[Set[str], Set[str]]:
     """The places that may be clear, and those that contain one. Each begins with a dot."""
-    clear = {f".{each}" for each in rule.clear}
-    around = {each[: end.start()] for each in clear for end in _BEFORE_SEPARATOR.finditer(each)}
-    return clear, around | {""}
+    clear = {f".{place}" for place in rule.clear}
+    parents = {place[: end.start()] for place in clear for end in _BEFORE_SEPARATOR.finditer(place)}
+    return clear, parents | {""}
 
 
-def _first_in_clear(value: Any, place: str, clear: Set[str], around: Set[str]) -> str | None:
+def _first_in_clear(value: Any, place: str, clear: Set[str], parents: Set[str]) -> str | None:
     """The first place at or below *place* that is not encrypted although it must be."""
     if value is None or place in clear:
         return None
@@ -97,11 +97,11 @@ def _first_in_clear(value: Any, place: str, clear: Set[str], around: Set[str]) -
         parts = ((f"{place}[]", item) for item in value)
     elif type(value) is not dict:
         return place
-    elif (anywhere := f"{place}.*") in around or anywhere in clear:
+    elif (anywhere := f"{place}.*") in parents or anywhere in clear:
         parts = ((anywhere, item) for item in value.values())
     else:
         parts = ((f"{place}.{key}", item) for key, item in value.items())
-    results = (_first_in_clear(item, path, clear, around) for path, item in parts)
+    results = (_first_in_clear(item, path, clear, parents) for path, item in parts)
     found = next(filter(None, results), None)
     # Inside a place that has nothing in clear, the keys may be secret too.
-    return found if found is None or place in around else place
+    return found if found is None or place in parents else place

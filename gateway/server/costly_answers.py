@@ -10,14 +10,14 @@ T = TypeVar("T")
 
 REUSE_FACTOR = 500  # A result is reused for this many times as long as it took to compute.
 SECONDS_MAX = 30.0
-ANSWERS_MAX = 16
+RESULTS_MAX = 16
 
 
-class CostlyAnswers:
+class ResultCache:
     """The newest results, each with the time until which it may be reused."""
 
     def __init__(self) -> None:
-        self._answers: dict[Hashable, tuple[float, Any]] = {}
+        self._results: dict[Hashable, tuple[float, Any]] = {}
         self._computing = asyncio.Lock()  # One at a time, which limits the memory in use.
 
     async def get(
@@ -27,11 +27,11 @@ class CostlyAnswers:
         now = asyncio.get_running_loop().time
         async with self._computing:
             started = now()
-            until, answer = self._answers.pop(key, (started, None))
+            until, result = self._results.pop(key, (started, None))
             if not may_reuse or until <= started:
-                answer = await compute()
+                result = await compute()
                 until = now() + min(SECONDS_MAX, (now() - started) * REUSE_FACTOR)
-            self._answers[key] = until, answer
-            if len(self._answers) > ANSWERS_MAX:
-                del self._answers[next(iter(self._answers))]
-            return cast("T", answer)
+            self._results[key] = until, result
+            if len(self._results) > RESULTS_MAX:
+                del self._results[next(iter(self._results))]
+            return cast("T", result)

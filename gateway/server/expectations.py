@@ -36,7 +36,7 @@ def deferring(factory: RequestFactory) -> RequestFactory:
 def expecting(handler: Handler) -> Handler:
     """Wrap *handler* to refuse other expectations, and to close after a body that was not sent."""
 
-    async def answer(request: web.BaseRequest) -> web.StreamResponse:
+    async def handle(request: web.BaseRequest) -> web.StreamResponse:
         expected = request.headers.get(hdrs.EXPECT)
         if expected is None:
             return await handler(request)
@@ -49,7 +49,7 @@ def expecting(handler: Handler) -> Handler:
             response.force_close()
         return response
 
-    return answer
+    return handle
 
 
 def ask_for_body(request: web.BaseRequest) -> None:

@@ -28,7 +28,7 @@ class Group(Struct, Generic[T], eq=False):
     """The requests with one token that are committed together."""
 
     token: Hashable
-    answer: Callable[[Group[T]], Awaitable[None]]  # It must first `close` the group.
+    respond: Callable[[Group[T]], Awaitable[None]]  # It must first `close` the group.
     started: float
     requests: list[T]
     size: int = 0
@@ -48,12 +48,12 @@ class Gathering(Generic[T]):
         self._expected_until = 0.0
 
     def add(
-        self, request: T, token: Hashable, size: int, answer: Callable[[Group[T]], Awaitable[None]]
+        self, request: T, token: Hashable, size: int, respond: Callable[[Group[T]], Awaitable[None]]
     ) -> Group[T]:
         """Add a request of *size* bytes to the group of *token*. A lone caller never waits."""
         group = self._growing.get(token)
         if group is None:
-            group = self._growing[token] = Group(token, answer, self._loop.time(), [])
+            group = self._growing[token] = Group(token, respond, self._loop.time(), [])
             if group.started > self._expected_until:
                 self._expected = 0
         group.requests.append(request)
@@ -84,7 +84,7 @@ class Gathering(Generic[T]):
             del self._growing[group.token]
         self._closed.add(group)
 
-    async def answered(self) -> None:
+    async def wait_idle(self) -> None:
         """Wait until all requests are answered."""
         self._start_all()
         await asyncio.gather(*self.running.values())
@@ -102,7 +102,7 @@ class Gathering(Generic[T]):
 
     async def _run(self, group: Group[T]) -> None:
         try:
-            await group.answer(group)
+            await group.respond(group)
         finally:
             del self.running[group]
             self._closed.discard(group)

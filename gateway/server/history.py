@@ -31,7 +31,7 @@ from quorate.protocol.wire.ids import wall_ms
 STEP_MS = 10_000
 STEPS_MAX = 360
 MARKS_MAX = 200
-LOOK_SECONDS = 1.0  # How often the recorder checks the cluster's status.
+SAMPLE_SECONDS = 1.0  # How often the recorder checks the cluster's status.
 RATE_STEPS = 6  # A queue's rate is averaged over this many ten-second steps (one minute).
 # After its start, a node asks the others for their history once a second, at most this many times.
 ADOPT_TRIES = 20
@@ -73,7 +73,7 @@ class History:
     def add(self, number: int, step: Step) -> None:
         """Add a step, and forget steps that are more than an hour old."""
         self._steps[number] = step
-        for old in [each for each in self._steps if each <= number - STEPS_MAX]:
+        for old in [key for key in self._steps if key <= number - STEPS_MAX]:
             del self._steps[old]
 
     def mark(self, mark: Mark) -> None:
@@ -82,14 +82,14 @@ class History:
         if mark.kind == "leader_changed":
             self.leader_since_ms = mark.time_ms
 
-    def adopt(self, shown: Mapping[str, Any]) -> None:
+    def adopt(self, other: Mapping[str, Any]) -> None:
         """Add another node's history for the time before this node's first step.
 
         Raises:
             KeyError, TypeError, ValueError: the argument is not in the format of `serialize`.
         """
-        end = _unix_ms(shown["until"]) // STEP_MS
-        rows = list(zip(*(shown["steps"][name] for name in Step._fields), strict=True))[-STEPS_MAX:]
+        end = _unix_ms(other["until"]) // STEP_MS
+        rows = list(zip(*(other["steps"][name] for name in Step._fields), strict=True))[-STEPS_MAX:]
         steps = {
             number: Step(*row)
             for number, row in enumerate(rows, start=end - len(rows))
@@ -97,17 +97,17 @@ class History:
         }
         marks = [
             Mark(_unix_ms(mark["time"]), str(mark["kind"]), str(mark["node"]))
-            for mark in shown["marks"]
+            for mark in other["marks"]
         ]
         started_ms = self._marks[0].time_ms
         if not any(mark.kind == "leader_changed" for mark in self._marks):
-            self.leader_since_ms = min(self.leader_since_ms, _unix_ms(shown["leader_since"]))
+            self.leader_since_ms = min(self.leader_since_ms, _unix_ms(other["leader_since"]))
         self._steps = steps | self._steps
         earlier = [mark for mark in marks if mark.time_ms < started_ms]
         self._marks = deque([*earlier, *self._marks], maxlen=MARKS_MAX)
-        self.queues.adopt(shown["queues"])
+        self.queues.adopt(other["queues"])
 
-    def shown(self) -> types.History:
+    def serialize(self) -> types.History:
         """The history as the API describes it. Steps without data are null."""
         last = max(self._steps, default=self._marks[-1].time_ms // STEP_MS - 1)
         first = min(self._steps, default=last + 1)
@@ -130,7 +130,7 @@ class History:
                 for mark in self._marks
                 if mark.time_ms >= oldest_ms
             ],
-            "queues": self.queues.shown((last + 1) * STEP_MS - 1),
+            "queues": self.queues.serialize((last + 1) * STEP_MS - 1),
         }
 
 
@@ -157,8 +157,8 @@ class Recorder:
         """Record until cancelled."""
         tries = ADOPT_TRIES
         while True:
-            await asyncio.sleep(LOOK_SECONDS)
-            await self.look()
+            await asyncio.sleep(SAMPLE_SECONDS)
+            await self.sample()
             if tries > 0:
                 tries = 0 if self._adopt(await views.read("/cluster/history")) else tries - 1
 
@@ -173,7 +173,7 @@ class Recorder:
         """How long the syncs of the log took in the last minute."""
         return self._replica.sync_seconds.since(self._syncs[0])
 
-    async def look(self) -> None:
+    async def sample(self) -> None:
         """Record changes of the cluster, and add a step once its ten seconds are over."""
         now_ms = self._clock_ms()
         for kind, node in self._changes(self._replica.status()):
@@ -186,9 +186,9 @@ class Recorder:
                 self.history.add(number - 1, await self._step(now_ms))
             self._number = number
 
-    def _adopt(self, answers: Iterable[Mapping[str, Any]]) -> bool:
+    def _adopt(self, histories: Iterable[Mapping[str, Any]]) -> bool:
         """Copy the longest of the other nodes' histories. Returns False if all are empty."""
-        longest = max(answers, key=_length, default={})
+        longest = max(histories, key=_length, default={})
         if not _length(longest):
             return False
         with contextlib.suppress(KeyError, TypeError, ValueError):
@@ -215,14 +215,14 @@ class Recorder:
     async def _step(self, now_ms: int) -> Step:
         before, self._counted = self._counted, self._counts()
         submitted, completed, failed, retrying = map(sub, self._counted, before)
-        answered = await self._replica.read(
-            ListQueues(LIST_LIMIT_MAX), consistency=STALE.consistency
-        )
-        queues = answered.value.queues
+        result = await self._replica.read(ListQueues(LIST_LIMIT_MAX), consistency=STALE.consistency)
+        queues = result.value.queues
         cluster_ms = self._replica.cluster_now_ms()
         waiting = {queue.name: dict(queue.by_status)[TaskStatus.PENDING] for queue in queues}
         self.history.queues.add(now_ms - 1, waiting)
-        since_ms = [q.pending_since_ms for q in queues if q.pending_since_ms is not None]
+        since_ms = [
+            queue.pending_since_ms for queue in queues if queue.pending_since_ms is not None
+        ]
         oldest_seconds = max(0, cluster_ms - min(since_ms, default=cluster_ms)) / 1000
         return Step(submitted, completed, failed, retrying, sum(waiting.values()), oldest_seconds)
 
@@ -230,14 +230,14 @@ class Recorder:
         return [self._notifier.event_counts[kind] for kind in _COUNTED]
 
 
-def _unix_ms(written: str) -> int:
-    parsed = timestamps.parse(written)
+def _unix_ms(text: str) -> int:
+    parsed = timestamps.parse(text)
     if parsed is None:
-        raise ValueError(f"{written!r} is not a time")
+        raise ValueError(f"{text!r} is not a time")
     return parsed
 
 
-def _length(shown: Mapping[str, Any]) -> int:
+def _length(history: Mapping[str, Any]) -> int:
     with contextlib.suppress(KeyError, TypeError):
-        return len(shown["steps"]["submitted"])
+        return len(history["steps"]["submitted"])
     return 0

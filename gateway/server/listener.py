@@ -38,7 +38,7 @@ HEADERS_SECONDS = 10.0
 IDLE_SECONDS = 75.0  # How long a connection may be idle between two requests.
 SHUTDOWN_SECONDS = 10.0  # How long open requests may take at shutdown; proposals take 5 s at most.
 LINGER_SECONDS = 0.5  # How long a stopping server still answers requests of connected clients.
-LINGER_LOOK_SECONDS = 0.02  # Pause between two checks for open connections.
+LINGER_POLL_SECONDS = 0.02  # Pause between two checks for open connections.
 _DETAIL_CHARACTERS_MAX = 200
 _CONTROL_HEADER_BYTES = 6  # Includes the mask of frames from clients (RFC 6455, §5.2).
 
@@ -60,9 +60,9 @@ def arriving(request: web.Request) -> Iterator[Arriving]:
         counted.end()
 
 
-def has_room(request: web.Request) -> bool:
+def has_capacity(request: web.Request) -> bool:
     """`ConnectionLimit.has_capacity` of the server that got *request*."""
-    return _connection_of(request).limit.has_room
+    return _connection_of(request).limit.has_capacity
 
 
 def can_upgrade(request: web.Request, socket: web.WebSocketResponse) -> bool:
@@ -81,7 +81,7 @@ async def receive(socket: web.WebSocketResponse, counted: Arriving) -> WSMessage
             await socket.pong(message.data)
         elif message.type is not WSMsgType.PONG:
             return message
-        counted.dropped(_CONTROL_HEADER_BYTES + len(message.data))
+        counted.subtract(_CONTROL_HEADER_BYTES + len(message.data))
 
 
 class HttpServer(web.Server):
@@ -127,7 +127,7 @@ class _Connection(ShortcutConnection):
 
     def data_received(self, data: bytes) -> None:
         super().data_received(data)
-        if self.arriving is not None and self.arriving.came(len(data)) and self.transport:
+        if self.arriving is not None and self.arriving.add(len(data)) and self.transport:
             self.transport.write(PACKED_ARRIVING)
         if not self._is_between_requests:
             self._end_timer()
@@ -151,9 +151,9 @@ class _Connection(ShortcutConnection):
                 f" and {TOKEN_BYTES_MAX:,} for a token"
             )
         code = "bad_request" if status < 500 else "internal"
-        answer = Problem(code, detail or "the request is not valid HTTP").response()
-        answer.force_close()
-        return answer
+        response = Problem(code, detail or "the request is not valid HTTP").response()
+        response.force_close()
+        return response
 
     def _begin_timer(self) -> asyncio.TimerHandle:
         return asyncio.get_running_loop().call_later(HEADERS_SECONDS, self._give_up)
@@ -280,7 +280,7 @@ class _Runner(web.AppRunner):
         while self.server is not None and self.server.connections:
             if asyncio.get_running_loop().time() >= until:
                 return
-            await asyncio.sleep(LINGER_LOOK_SECONDS)
+            await asyncio.sleep(LINGER_POLL_SECONDS)
 
 
 def _is_logged(record: logging.LogRecord) -> bool:
@@ -293,16 +293,16 @@ _http_log.addFilter(_is_logged)
 
 
 @web.middleware
-async def answer_problems(request: web.Request, handler: HttpHandler) -> web.StreamResponse:
+async def handle_errors(request: web.Request, handler: HttpHandler) -> web.StreamResponse:
     """Turn every error into a problem response. Unexpected errors become a 500 and are logged."""
     limit = _connection_of(request).limit
-    answer = streams.reconnecting(request, await _answer(request, handler, limit))
+    response = streams.reconnecting(request, await _respond(request, handler, limit))
     if request.app[EDGE].is_stopping or limit.is_surplus(request):
-        answer.force_close()
-    return answer
+        response.force_close()
+    return response
 
 
-async def _answer(
+async def _respond(
     request: web.Request, handler: HttpHandler, limit: ConnectionLimit
 ) -> web.StreamResponse:
     edge = request.app[EDGE]

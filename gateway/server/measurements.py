@@ -36,7 +36,7 @@ class Measures:
 
     def request(self, method: str, route: str, status: int, seconds: float) -> None:
         """Record an HTTP response. *route* is a path template, such as `/tasks/{id}`."""
-        self.requests[_known(method), route, status].add(seconds)
+        self.requests[_method_label(method), route, status].add(seconds)
 
     def problem(self, code: str) -> None:
         """Count an error response that was sent over HTTP or a WebSocket."""
@@ -51,6 +51,6 @@ class Measures:
             self.lag_seconds.add(max(0.0, loop.time() - due))
 
 
-def _known(method: str) -> str:
+def _method_label(method: str) -> str:
     """Return *method*, or `OTHER` if it is unusual, so that clients cannot create new labels."""
     return method if method in ("GET", "HEAD", "POST", "PUT", "DELETE", "OPTIONS") else OTHER

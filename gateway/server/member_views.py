@@ -20,7 +20,7 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.replication.status import MemberStatus
 from quorate.gateway.access.peers import Peers
 
-ANSWER_SECONDS = 1.0  # How long a node may take to answer.
+TIMEOUT_SECONDS = 1.0  # How long a node may take to answer.
 ANY_HOSTS = ("0.0.0.0", "::")  # noqa: S104 - Nodes that listen on all addresses announce these.
 
 
@@ -29,7 +29,7 @@ class MemberView(NamedTuple):
 
     id: str
     url: str | None
-    answer: dict[str, Any] | None
+    response: dict[str, Any] | None
     error: str | None
 
 
@@ -59,12 +59,12 @@ class MemberViews:
 
     async def read(self, path: str) -> list[dict[str, Any]]:
         """Send `GET path` to the other members, and return the successful responses."""
-        return [view.answer for view in await self._ask_all(path) if view.answer is not None]
+        return [view.response for view in await self._ask_all(path) if view.response is not None]
 
     async def committed(self, index: int) -> tuple[str, float] | None:
         """The node that appended this log entry, and how long a majority took to store it."""
         for view in await self._ask_all(f"/cluster/log?from={index}&limit=1"):
-            for entry in (view.answer or {}).get("entries", ()):
+            for entry in (view.response or {}).get("entries", ()):
                 seconds = entry.get("commit_seconds")
                 if entry["index"] == index and seconds is not None:
                     return view.id, seconds
@@ -73,14 +73,14 @@ class MemberViews:
     async def _ask_all(self, path: str) -> list[MemberView]:
         if self._http is None:
             self._http = aiohttp.ClientSession(
-                timeout=aiohttp.ClientTimeout(total=ANSWER_SECONDS),
+                timeout=aiohttp.ClientTimeout(total=TIMEOUT_SECONDS),
                 response_class=SentOnce,
                 cookie_jar=aiohttp.DummyCookieJar(),
             )
         members = self._replica.status().members
         others = [member for member in members if member.id != self._replica.node_id]
-        asked = (_ask(self._http, member, members, path, self._peers) for member in others)
-        return await asyncio.gather(*asked)
+        requests = (_ask(self._http, member, members, path, self._peers) for member in others)
+        return await asyncio.gather(*requests)
 
     async def _ask_cluster(self) -> list[MemberView]:
         return [
@@ -96,7 +96,7 @@ def url_of(member: MemberStatus, members: Iterable[MemberStatus]) -> str | None:
     url = urlsplit(member.http or "")
     if url.scheme not in ("http", "https"):
         return None
-    is_shared = any(each.http == member.http and each.id != member.id for each in members)
+    is_shared = any(other.http == member.http and other.id != member.id for other in members)
     if url.hostname not in ANY_HOSTS and not is_shared:
         return member.http
     host = member.raft.rpartition(":")[0]
@@ -118,9 +118,9 @@ async def _ask(
         async with http.get(
             f"{url}{path}", headers=headers, ssl=peers.tls, allow_redirects=False
         ) as response:
-            answer = json.loads(await response.read())
+            body = json.loads(await response.read())
     except TimeoutError:
-        error = f"it did not answer within {ANSWER_SECONDS:g} s"
+        error = f"it did not answer within {TIMEOUT_SECONDS:g} s"
     except aiohttp.ClientConnectorCertificateError as refusal:
         error = why_untrusted(refusal)
     except aiohttp.ClientConnectorError as refusal:
@@ -130,20 +130,20 @@ async def _ask(
     except (aiohttp.ClientError, OSError, ValueError) as failure:
         error = f"its answer is invalid: {failure}"
     else:
-        if response.status == 200 and isinstance(answer, dict):
-            return MemberView(member.id, url, answer, None)
+        if response.status == 200 and isinstance(body, dict):
+            return MemberView(member.id, url, body, None)
         if response.status == 401:  # Its detail would ask the user for a token.
             error = "it runs, but refuses this node: give all nodes the same --secret-file"
             return MemberView(member.id, url, None, error)
-        error = str(answer.get("detail")) if isinstance(answer, dict) else "its answer is invalid"
+        error = str(body.get("detail")) if isinstance(body, dict) else "its answer is invalid"
     return MemberView(member.id, url, None, error)
 
 
 def _checked(view: MemberView, cluster_id: str) -> MemberView:
     """Return *view*, with an error instead of its response if the wrong node answered."""
-    theirs = (view.answer or {}).get("cluster_id")
+    theirs = (view.response or {}).get("cluster_id")
     if theirs and cluster_id and theirs != cluster_id:
-        return view._replace(answer=None, error=f"it belongs to the cluster {theirs}")
-    if view.answer is None or view.answer.get("node_id") == view.id:
+        return view._replace(response=None, error=f"it belongs to the cluster {theirs}")
+    if view.response is None or view.response.get("node_id") == view.id:
         return view
-    return view._replace(answer=None, error="another program answers at its address")
+    return view._replace(response=None, error="another program answers at its address")

@@ -29,27 +29,27 @@ class QueueHistory:
         step = self._steps.get(number, {})
         highest = {name: max(count, step.get(name, 0)) for name, count in waiting.items() if count}
         self._steps[number] = _largest(step | highest)
-        for old in [each for each in self._steps if each <= number - STEPS_MAX]:
+        for old in [key for key in self._steps if key <= number - STEPS_MAX]:
             del self._steps[old]
 
-    def adopt(self, shown: Mapping[str, Any]) -> None:
+    def adopt(self, other: Mapping[str, Any]) -> None:
         """Fill the gaps in this node's history from another node's history.
 
         Raises:
             KeyError, TypeError, ValueError: the argument is not in the format of `serialize`.
         """
-        end = timestamps.parse(shown["until"])
+        end = timestamps.parse(other["until"])
         if end is None:
-            raise ValueError(f"{shown['until']!r} is not a time")
+            raise ValueError(f"{other['until']!r} is not a time")
         first = end // STEP_MS - STEPS_MAX
         steps: dict[int, dict[str, int]] = {}
-        for name, counts in shown["waiting"].items():
+        for name, counts in other["waiting"].items():
             for number, count in enumerate(counts[-STEPS_MAX:], start=first):
                 if count is not None:
                     steps.setdefault(number, {})[str(name)] = int(count)
         self._steps = {number: _largest(step) for number, step in steps.items()} | self._steps
 
-    def shown(self, now_ms: int) -> types.QueueHistory:
+    def serialize(self, now_ms: int) -> types.QueueHistory:
         """The history as the API describes it. Steps without data are null."""
         last = now_ms // STEP_MS
         steps = [self._steps.get(number) for number in range(last - STEPS_MAX + 1, last + 1)]

@@ -16,7 +16,7 @@ from quorate.gateway.delivery.notifier import Notifier
 
 CHECK_SECONDS = 2.0  # Pause between two checks.
 # The time limit for each of a check's two steps: reaching a leader, and catching up.
-ANSWER_SECONDS = 30.0
+TIMEOUT_SECONDS = 30.0
 # A node is ready only if it knows that it has applied all commits that are older than this.
 BEHIND_SECONDS = 10.0
 CATCHING_UP = "this node is catching up"
@@ -67,10 +67,10 @@ class Readiness:
         """
         if self._replica.is_out:
             return
-        index = await self._replica.committed_index(timeout_seconds=ANSWER_SECONDS)
+        index = await self._replica.committed_index(timeout_seconds=TIMEOUT_SECONDS)
         asked_at = asyncio.get_running_loop().time()
         if not self.has_caught_up:
             self._notifier.count_after(index)
-        await self._replica.wait_applied(index, timeout_seconds=ANSWER_SECONDS)
+        await self._replica.wait_applied(index, timeout_seconds=TIMEOUT_SECONDS)
         self.has_caught_up = True
         self._complete_until = asked_at

@@ -44,22 +44,22 @@ def of_task(task_id: str) -> Read:
     return Read(READ_TASK, subject_of({}, task_id))
 
 
-def of_query(query: Query[Any], answer: Any) -> Read | None:
+def of_query(query: Query[Any], result: Any) -> Read | None:
     """The read to record for this query; None if its *result* has no content of tasks."""
     if isinstance(query, GetTask | GetSteps | GetOutput | GetLogs | GetChunk):
-        return None if answer is None else of_task(query.task_id)
-    if isinstance(query, ListTasks) and answer.tasks:
+        return None if result is None else of_task(query.task_id)
+    if isinstance(query, ListTasks) and result.tasks:
         return _of_list({"worker": query.filter.worker_id, **query.filter._asdict()})
-    if isinstance(query, ListDead) and answer.tasks:
+    if isinstance(query, ListDead) and result.tasks:
         return _of_list({"status": "failed", "queue": query.queue, "type": query.type})
     return None
 
 
-def queues_in(query: Query[Any], answer: Any) -> set[str]:
+def queues_in(query: Query[Any], result: Any) -> set[str]:
     """The queues of the whole tasks in *result*."""
     if isinstance(query, ListTasks | ListDead):
-        return {task.queue for task in answer.tasks}
-    return {answer.queue} if isinstance(query, GetTask) and answer is not None else set()
+        return {task.queue for task in result.tasks}
+    return {result.queue} if isinstance(query, GetTask) and result is not None else set()
 
 
 def _of_list(filters: Mapping[str, object]) -> Read:
@@ -91,11 +91,13 @@ class RecordedReads:
             raise Problem("no_quorum", detail) from None
 
     def _is_recorded(self, by: str, read: Read) -> bool:
-        room = self._replica.machine.state.of(Trail).by_action.get(read.action)
-        own = () if room is None else room.by_caller.get(by, ())
+        section = self._replica.machine.state.of(Trail).by_action.get(read.action)
+        records = () if section is None else section.by_caller.get(by, ())
         now_ms = wall_ms()
-        recent = takewhile(lambda each: abs(now_ms - each.date_ms) < REPEAT_MS, reversed(own))
-        return any((each.target, each.details) == read.subject for each in recent)
+        recent = takewhile(
+            lambda record: abs(now_ms - record.date_ms) < REPEAT_MS, reversed(records)
+        )
+        return any((record.target, record.details) == read.subject for record in recent)
 
     def _write(self, by: str, read: Read, timeout_seconds: float) -> asyncio.Future[Any]:
         if not self._replica.status().has_quorum:  # A stale read must not hang.

@@ -49,7 +49,7 @@ from quorate.gateway.schema.queries import FRESH, Reading
 from quorate.gateway.server import clear_values, recorded_reads
 from quorate.gateway.server.arrival_order import ArrivalOrder
 from quorate.gateway.server.auditing import audited, current_actions
-from quorate.gateway.server.costly_answers import CostlyAnswers
+from quorate.gateway.server.costly_answers import ResultCache
 from quorate.gateway.server.event_readers import Readers
 from quorate.gateway.server.gathering import Gathering
 from quorate.gateway.server.history import Recorder
@@ -127,9 +127,9 @@ class Service:
     notifier: Notifier = field(default_factory=Notifier)
     # Caches for `resources/statistics.py`, `work_problems.py` and `waits.py`, in this order. They
     # are separate because the second kind of result may take seconds, and the third even longer.
-    costly_answers: CostlyAnswers = field(default_factory=CostlyAnswers)
-    costly_counts: CostlyAnswers = field(default_factory=CostlyAnswers)
-    counted_waits: CostlyAnswers = field(default_factory=CostlyAnswers)
+    costly_statistics: ResultCache = field(default_factory=ResultCache)
+    costly_counts: ResultCache = field(default_factory=ResultCache)
+    counted_waits: ResultCache = field(default_factory=ResultCache)
     observations: Observations = field(default_factory=Observations)  # Of running tasks.
     readers: Readers = field(default_factory=Readers)
     lone_calls: Gathering[Any] = field(default_factory=Gathering)  # See `websocket_calls.py`.
@@ -212,7 +212,7 @@ class Service:
             QuorateError: as `Replica.read`.
         """
         if not self.knows_rules or self.rules < self.replica.settings.newest_version:
-            await self._answer(GetEventSpan(), FRESH)
+            await self._read_unchecked(GetEventSpan(), FRESH)
             until = self.now() + NEW_CLUSTER_SECONDS
             while self.rules == FIRST_VERSION and self.now() < until:  # noqa: ASYNC110 - No event.
                 await asyncio.sleep(NEW_CLUSTER_PAUSE_SECONDS)
@@ -250,7 +250,7 @@ class Service:
             if scopes.is_allowed_as_given(self.replica, caller, command):
                 break
             if scopes.needs_fresh_state(command):
-                await self._answer(GetEventSpan(), FRESH)
+                await self._read_unchecked(GetEventSpan(), FRESH)
             allowed = await scopes.allowed(self.replica, caller, command)
             if renewed_caller() == caller:  # The token may change while the check waits.
                 return allowed
@@ -307,15 +307,15 @@ class Service:
                 proposed[-1].set_exception(error)
         results: list[Committed[R] | Exception] = []
         try:
-            for each in proposed:  # `gather` would schedule a callback for each one.
+            for future in proposed:  # `gather` would schedule a callback for each one.
                 try:
-                    results.append(await each)
+                    results.append(await future)
                     self.measures.commit_seconds.add(self.now() - started)
                 except QuorateError as error:
                     results.append(error.with_traceback(None))
         finally:
-            for each in proposed[len(results) :]:
-                each.cancel()
+            for future in proposed[len(results) :]:
+                future.cancel()
         return results
 
     async def learn_of_audit(self) -> None:
@@ -386,12 +386,12 @@ class Service:
         """
         while True:
             caller = renewed_caller()
-            answered = await self._read(caller, query, reading)
+            result = await self._read(caller, query, reading)
             if self.shared.audit_reads_by:
-                listed = recorded_reads.queues_in(query, answered.value)
-                await self.record_read(recorded_reads.of_query(query, answered.value), listed)
+                listed = recorded_reads.queues_in(query, result.value)
+                await self.record_read(recorded_reads.of_query(query, result.value), listed)
             if renewed_caller() == caller:  # The token may change while the read waits.
-                return answered
+                return result
 
     async def read_after(self, query: Query[A], index: int) -> QueryResult[A]:
         """Read what this request has written at *index*, with the rights that allowed the write."""
@@ -439,7 +439,9 @@ class Service:
         machine = self.replica.machine
         types = [new.spec.type for new in command.tasks]
         if machine.state.of(Maintenance).refuse_submission(types):
-            await self._answer(GetEventSpan(), FRESH)  # The operator may just have allowed it.
+            await self._read_unchecked(
+                GetEventSpan(), FRESH
+            )  # The operator may just have allowed it.
             if refused := machine.state.of(Maintenance).refuse_submission(types):
                 raise of_refusal(refused, {})
 
@@ -447,10 +449,10 @@ class Service:
         self, caller: Caller | None, query: Query[A], reading: Reading
     ) -> QueryResult[A]:
         if caller is None or not caller.is_limited:
-            return await self._answer(query, reading)
-        return await scopes.read_visible(self.replica, caller, query, reading, self._answer)
+            return await self._read_unchecked(query, reading)
+        return await scopes.read_visible(self.replica, caller, query, reading, self._read_unchecked)
 
-    async def _answer(self, query: Query[A], reading: Reading) -> QueryResult[A]:
+    async def _read_unchecked(self, query: Query[A], reading: Reading) -> QueryResult[A]:
         replica = self.replica
         await replica.wait_readable(reading.consistency, reading.min_index, self.timeout_seconds)
         await time_slices.next_step()

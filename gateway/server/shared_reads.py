@@ -12,28 +12,28 @@ T = TypeVar("T")
 
 
 @dataclass
-class _Line:
+class _Entry:
     """The requests with one key."""
 
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     newest: int = 0  # The highest log index that one of the requests needs.
     index: int = -1  # `result` includes the log up to this index.
-    answer: Any = None
+    result: Any = None
 
 
 class SharedReads:
     """The requests in progress, by key. An entry disappears with its last request."""
 
     def __init__(self) -> None:
-        self._lines: WeakValueDictionary[Hashable, _Line] = WeakValueDictionary()
+        self._entries: WeakValueDictionary[Hashable, _Entry] = WeakValueDictionary()
 
     async def get(self, key: Hashable, index: int, compute: Callable[[], Awaitable[T]]) -> T:
         """A result of *compute* that includes the log up to *index*, which the node has applied."""
-        line = self._lines.setdefault(key, _Line())
-        line.newest = max(line.newest, index)
-        async with line.lock:
-            if line.index < index:
-                newest = line.newest  # Requests that arrive during `compute` may raise it.
-                line.answer = await compute()
-                line.index = newest
-            return cast("T", line.answer)
+        entry = self._entries.setdefault(key, _Entry())
+        entry.newest = max(entry.newest, index)
+        async with entry.lock:
+            if entry.index < index:
+                newest = entry.newest  # Requests that arrive during `compute` may raise it.
+                entry.result = await compute()
+                entry.index = newest
+            return cast("T", entry.result)

@@ -68,16 +68,16 @@ def is_event_source(request: web.Request) -> bool:
     return request.headers.get("Accept") == EVENT_STREAM
 
 
-def reconnecting(request: web.Request, answer: web.StreamResponse) -> web.StreamResponse:
+def reconnecting(request: web.Request, response: web.StreamResponse) -> web.StreamResponse:
     """If the client is an `EventSource`, turn a temporary error into a stream that ends at once.
 
     An `EventSource` reconnects after the end of a stream, but never after a status other than 200
     (HTML standard, §9.2.3).
     """
-    if answer.status not in _TRY_AGAIN or answer.prepared or not is_event_source(request):
-        return answer
+    if response.status not in _TRY_AGAIN or response.prepared or not is_event_source(request):
+        return response
     return web.Response(
-        text=f"retry: {RETRY_MS}\n: {answer.status} {answer.reason}\n\n",
+        text=f"retry: {RETRY_MS}\n: {response.status} {response.reason}\n\n",
         content_type=EVENT_STREAM,
         headers={"Cache-Control": "no-store"},
     )

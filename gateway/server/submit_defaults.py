@@ -58,11 +58,11 @@ class SubmitDefaults(NamedTuple):
 
 
 def _read(environment: Mapping[str, str], variable: str, check: Check[T], default: T) -> T:
-    written = environment.get(variable, "").strip()
-    if not written:
+    text = environment.get(variable, "").strip()
+    if not text:
         return default
     try:
-        return check(written)
+        return check(text)
     except Invalid as error:
         _, message = error.errors[0]
         raise ConfigurationError(f"{variable} {message}") from None

@@ -27,7 +27,7 @@ BUSY_PER_SECOND = 10  # With more submissions and leases than this, the cluster 
 SAMPLE_SECONDS = 0.25
 
 
-class Places:
+class ConcurrencyLimit:
     """Counts the requests of one kind, and refuses those beyond a limit."""
 
     def __init__(self, count_max: int, what: str) -> None:
@@ -39,8 +39,8 @@ class Places:
     def taken(self) -> Iterator[None]:
         """Hold a place, or raise the problem `overloaded`."""
         if self._count >= self._count_max:
-            said = f"{self._count} {self._what} are in progress, which is the limit: retry later"
-            raise Problem("overloaded", said)
+            detail = f"{self._count} {self._what} are in progress, which is the limit: retry later"
+            raise Problem("overloaded", detail)
         self._count += 1
         try:
             yield
@@ -56,7 +56,7 @@ class Lane:
         self._is_busy = is_busy
         self._loop = asyncio.get_running_loop()
         self._lock = asyncio.Lock()
-        self._waiting = Places(WAITING_MAX, "chunks")
+        self._waiting = ConcurrencyLimit(WAITING_MAX, "chunks")
 
     @asynccontextmanager
     async def turn(self, *, is_stream: bool) -> AsyncIterator[None]:
@@ -67,8 +67,8 @@ class Lane:
                 async with asyncio.timeout(seconds):
                     await self._lock.acquire()
         except TimeoutError:
-            said = f"a chunk has waited {seconds:g} s for its turn: retry later"
-            raise Problem("overloaded", said) from None
+            detail = f"a chunk has waited {seconds:g} s for its turn: retry later"
+            raise Problem("overloaded", detail) from None
         began = self._loop.time()
         try:
             yield
@@ -89,8 +89,8 @@ class Transfers:
     """The transfers of one node."""
 
     def __init__(self, machine: StateMachine) -> None:
-        self.requests = Places(STREAMS_MAX, "large requests")
-        self.responses = Places(STREAMS_MAX, "large responses")
+        self.requests = ConcurrencyLimit(STREAMS_MAX, "large requests")
+        self.responses = ConcurrencyLimit(STREAMS_MAX, "large responses")
         self.writing = Lane(self._is_busy, WRITE_REST_SECONDS)
         self.reading = Lane(self._is_busy, READ_REST_SECONDS)
         self.parsing = Lane(self._is_busy, PARSE_REST_SECONDS)

@@ -10,7 +10,7 @@ from quorate.cluster.state_machine.flow_control.queries import ListUnknownLimits
 
 _log = logging.getLogger(__name__)
 
-LOOK_SECONDS = 1.0
+CHECK_SECONDS = 1.0
 
 
 class UnknownLimits:
@@ -23,11 +23,11 @@ class UnknownLimits:
     async def run(self) -> None:
         """Check for unknown limits until cancelled."""
         while True:
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(CHECK_SECONDS)
             if not self._replica.is_out:
-                self.look()
+                self.check()
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Warn of the limits that have become unknown since the last call."""
         uses = {use.name: use for use in self._replica.machine.answer(ListUnknownLimits())}
         for name in sorted(uses.keys() - self._warned):

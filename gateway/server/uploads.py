@@ -37,12 +37,12 @@ class RequestUpload:
     """Takes one *field* out of a request's body, if it is large. Call `close` in the end."""
 
     def __init__(
-        self, service: Service, member: str, written_in: Format, *, result_of: str | None
+        self, service: Service, field: str, body_format: Format, *, result_of: str | None
     ) -> None:
         self.ticket: str | None = None  # Names the upload, once a large value is complete.
         self._service = service
-        self._member = member
-        self._written_in = written_in
+        self._field = field
+        self._format = body_format
         self._result_of = result_of
         self._owner = owner()
         self._id = new_id()
@@ -63,8 +63,8 @@ class RequestUpload:
                 raise too_large(bytes_max)
 
         transfers = self._service.transfers
-        copier = JsonCopier if self._written_in is Format.JSON else MsgpackCopier
-        diversion = Diversion(self._member, self._write, self._end)
+        copier = JsonCopier if self._format is Format.JSON else MsgpackCopier
+        diversion = Diversion(self._field, self._write, self._end)
         try:
             with transfers.requests.taken():
                 await copier(read, keep, transfers.parsing.pause, diversion).copy()
@@ -84,8 +84,8 @@ class RequestUpload:
         self._unsent += piece
         self._size += len(piece)
         if self._size > LARGE_BYTES_MAX:
-            detail = f"{self._member} has more than {LARGE_BYTES_MAX:,} bytes, which is the limit"
-            raise Problem("too_large", detail, errors=[FieldError(self._member, detail)])
+            detail = f"{self._field} has more than {LARGE_BYTES_MAX:,} bytes, which is the limit"
+            raise Problem("too_large", detail, errors=[FieldError(self._field, detail)])
         while self._size > PAYLOAD_BYTES_MAX and len(self._unsent) > CHUNK_BYTES:
             await self._send()
 
@@ -94,7 +94,7 @@ class RequestUpload:
             return bytes(self._unsent)
         committed = await self._send()
         self.ticket = tickets.format_ticket(self._id, committed.reply.digest)
-        return encode(None, self._written_in)
+        return encode(None, self._format)
 
     async def _send(self) -> Committed[Uploaded]:
         if self._service.is_stopping:

@@ -40,7 +40,7 @@ class _Group:
             "type": self.name,
             "queues": sorted(self.queues)[self._kept],
             **self._row(),
-            "versions": [self._version(name) for name in self._shown_versions()],
+            "versions": [self._version(name) for name in self._listed_versions()],
             "change": change_of(self.versions, self._window),
         }
 
@@ -50,7 +50,7 @@ class _Group:
     def as_queue(self) -> types.QueueFigures:
         return {"queue": self.name, **self._row()}
 
-    def _shown_versions(self) -> list[str]:
+    def _listed_versions(self) -> list[str]:
         """The versions that have run, and then those without attempts, each newest first."""
         refusing = [name for name, row in self.versions.items() if row.last_ms and not row.attempts]
         refusing.sort(key=lambda name: -self.versions[name].last_ms)
@@ -60,15 +60,15 @@ class _Group:
         row = self.versions[name]
         return {
             "code_version": name or None,
-            "first_seen": self._window.written(row.first_ms),
-            "last_seen": self._window.written(row.last_ms),
-            **_shown(row),
+            "first_seen": self._window.format_time(row.first_ms),
+            "last_seen": self._window.format_time(row.last_ms),
+            **_serialize_figures(row),
         }
 
     def _row(self) -> types.SeriesFigures:
         steps = [self._steps[step] for step in range(self._window.steps)]
         return {
-            **_shown(_sum(self.versions.values())),
+            **_serialize_figures(_sum(self.versions.values())),
             "steps": {
                 "attempts": [row.attempts for row in steps],
                 "failed_attempts": [row.failed_attempts for row in steps],
@@ -84,19 +84,19 @@ class _Group:
 async def by_type(view: TableView, window: Window, limit: int) -> types.TypeStatistics:
     """Add up the table of types."""
     common, groups = await _grouped(view, window, limit, _NAME)
-    return {**common, "types": await time_slices.each(_Group.as_type, groups)}
+    return {**common, "types": await time_slices.convert_all(_Group.as_type, groups)}
 
 
 async def by_tenant(view: TableView, window: Window, limit: int) -> types.TenantStatistics:
     """Add up the table of tenants."""
     common, groups = await _grouped(view, window, limit, _NAME)
-    return {**common, "tenants": await time_slices.each(_Group.as_tenant, groups)}
+    return {**common, "tenants": await time_slices.convert_all(_Group.as_tenant, groups)}
 
 
 async def by_queue(view: TableView, window: Window, limit: int) -> types.QueueStatistics:
     """Add up the table of types by queue."""
     common, groups = await _grouped(view, window, limit, _QUEUE)
-    return {**common, "queues": await time_slices.each(_Group.as_queue, groups)}
+    return {**common, "queues": await time_slices.convert_all(_Group.as_queue, groups)}
 
 
 async def _grouped(
@@ -121,10 +121,10 @@ async def _grouped(
             else:
                 other.add(plain)
     common: types.Breakdown = {
-        **window.shown(view.since_ms),
-        "total": _shown(_sum(steps)),
-        "steps": [_shown(row) for row in steps],
-        "other": _shown(other) if other.activity else None,
+        **window.serialize(view.since_ms),
+        "total": _serialize_figures(_sum(steps)),
+        "steps": [_serialize_figures(row) for row in steps],
+        "other": _serialize_figures(other) if other.activity else None,
     }
     return common, list(groups.values())
 
@@ -146,7 +146,7 @@ def _sum(rows: Iterable[Figures]) -> Figures:
     return total
 
 
-def _shown(row: Figures) -> types.Figures:
+def _serialize_figures(row: Figures) -> types.Figures:
     return {
         "completed": row.completed,
         "failed": row.failed,

@@ -34,9 +34,11 @@ def summarize(found: Symptoms) -> types.Symptoms:
     symptoms: list[types.Symptom] = []
     for kind, level in LEVELS.items():
         if groups := _largest_first(found, kind):
-            shown = [_shown(group, count) for group, count in groups if group.queue][:GROUPS_MAX]
+            largest = [_serialize_group(group, count) for group, count in groups if group.queue][
+                :GROUPS_MAX
+            ]
             total = sum(count for _, count in groups)
-            symptoms.append({"kind": kind, "level": level, "count": total, "groups": shown})
+            symptoms.append({"kind": kind, "level": level, "count": total, "groups": largest})
     return {"symptoms": symptoms, "unchecked": [kind for kind in LEVELS if kind in found.unchecked]}
 
 
@@ -53,8 +55,8 @@ def metric(found: Symptoms) -> Metric:
             continue
         counts = Counter({OTHER: 0})
         for group, count in _largest_first(found, kind):
-            has_room = group.type in counts or len(counts) <= TYPES_MAX
-            counts[group.type if group.type and has_room else OTHER] += count
+            has_space = group.type in counts or len(counts) <= TYPES_MAX
+            counts[group.type if group.type and has_space else OTHER] += count
         for type_, count in counts.items():
             family.add_metric([kind, type_], count)
     return family
@@ -65,6 +67,6 @@ def _largest_first(found: Symptoms, kind: str) -> list[tuple[Group, int]]:
     return sorted(groups, key=lambda pair: (-pair[1], pair[0]))
 
 
-def _shown(group: Group, count: int) -> types.SymptomGroup:
+def _serialize_group(group: Group, count: int) -> types.SymptomGroup:
     schedule = group.schedule or None
     return {"queue": group.queue, "type": group.type, "schedule": schedule, "count": count}

@@ -46,12 +46,14 @@ async def summarize(view: TableView, window: Window, limit: int) -> types.Statis
     chart = _Chart(window, window.step_of(view.since_ms), samples)
     has_previous = view.since_ms <= window.start_ms - window.range_ms
     return {
-        **window.shown(view.since_ms),
+        **window.serialize(view.since_ms),
         "steps": chart.all_steps(total),
         "now": _now(total.now),
         "totals": _totals(total, range(window.steps)),
         "previous": _previous(total, window) if has_previous else None,
-        "queues": await time_slices.each(lambda name: chart.queue(name, queues[name]), names),
+        "queues": await time_slices.convert_all(
+            lambda name: chart.queue(name, queues[name]), names
+        ),
         "other_queues": len(totals) - len(names),
     }
 

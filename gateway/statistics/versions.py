@@ -34,7 +34,7 @@ def change_of(versions: Mapping[str, Figures], window: Window) -> types.VersionC
     return {
         "code_version": names[0] or None,
         "previous_version": names[1] or None,
-        "since": window.written(new.first_ms),
+        "since": window.format_time(new.first_ms),
         "run_median_ratio": _ratio(new, old, 50),
         "run_p95_ratio": _ratio(new, old, 95),
         "failure_rate_difference": round(_more_failures(new, old), 4),

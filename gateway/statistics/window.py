@@ -31,15 +31,15 @@ class Window(NamedTuple):
         """The index of the step with this time; negative before the first."""
         return (time_ms - self.start_ms) // self.step_ms
 
-    def written(self, time_ms: int) -> str:
+    def format_time(self, time_ms: int) -> str:
         """The date of a wall time."""
         return timestamps.format_ms(time_ms + self.calendar_offset_ms)
 
-    def shown(self, counted_since_ms: int) -> types.Window:
+    def serialize(self, counted_since_ms: int) -> types.Window:
         return {
             "range": self.name,
-            "since": self.written(self.start_ms),
-            "until": self.written(self.now_ms),
+            "since": self.format_time(self.start_ms),
+            "until": self.format_time(self.now_ms),
             "step_seconds": self.step_ms // 1000,
-            "counted_since": self.written(counted_since_ms),
+            "counted_since": self.format_time(counted_since_ms),
         }

@@ -78,9 +78,9 @@ class HttpSubmissions:
         sender = _Sender(connection, permit, token, written_in, accepted, bool(preferences), lines)
         connection.open_shortcut(request, partial(self._take, sender))
 
-    async def answered(self) -> None:
+    async def wait_idle(self) -> None:
         """Wait until all requests are answered. A stopping node takes no new ones."""
-        await self._gathering.answered()
+        await self._gathering.wait_idle()
 
     def _take(self, sender: _Sender, headers: Mapping[str, str], body: bytes) -> None:
         if self._service.is_stopping:

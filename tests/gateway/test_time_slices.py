@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 from quorate.gateway.server.admission import STARTS_MAX, StartLimit
-from quorate.gateway.time_slices import SECONDS_MAX, each
+from quorate.gateway.time_slices import SECONDS_MAX, convert_all
 
 STEP_SECONDS = 0.003
 
@@ -52,7 +52,9 @@ class WorkLoop(asyncio.SelectorEventLoop):
 @pytest.mark.parametrize(("requests", "records"), [(1, 100), (100, 1), (20, 20)])
 def test_all_requests_share_the_time_of_an_iteration(requests, records):
     async def pages(loop):
-        return await asyncio.gather(*(each(loop.work, range(records)) for _ in range(requests)))
+        return await asyncio.gather(
+            *(convert_all(loop.work, range(records)) for _ in range(requests))
+        )
 
     with closing(WorkLoop()) as loop:
         converted = loop.run_until_complete(pages(loop))

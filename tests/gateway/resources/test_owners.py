@@ -53,8 +53,8 @@ async def test_an_unknown_limit_is_listed_and_logged_until_it_exists(http, queue
     warnings = UnknownLimits(replica)
 
     caplog.clear()
-    warnings.look()
-    warnings.look()
+    warnings.check()
+    warnings.check()
     logged = [each for each in caplog.messages if "names the limit crn, which does not" in each]
     _, before = await call(http, "GET", "/limits")
     await call(http, "PUT", "/limits/crn", concurrency=1)

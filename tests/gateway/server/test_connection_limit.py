@@ -14,7 +14,7 @@ from aiohttp import web
 
 from quorate.gateway.server import admission
 from quorate.gateway.server.admission import ConnectionLimit
-from quorate.gateway.server.listener import EDGE, Edge, answer_problems, serve
+from quorate.gateway.server.listener import EDGE, Edge, handle_errors, serve
 
 
 async def _nothing(_app: web.Application) -> None:
@@ -28,7 +28,7 @@ async def _hello(_request: web.Request) -> web.Response:
 @pytest.fixture
 async def url() -> AsyncIterator[str]:
     """A server that accepts two clients."""
-    app = web.Application(middlewares=[answer_problems])
+    app = web.Application(middlewares=[handle_errors])
     app[EDGE] = Edge(end_connections=_nothing, note_problem=lambda _code: None)
     app.router.add_get("/", _hello)
     app.router.add_get("/livez", _hello)

@@ -32,7 +32,7 @@ def history(*steps: tuple[int, int], started_ms: int = NOW_MS) -> History:
 
 
 def submitted(made: History) -> Any:
-    shown: Any = made.shown()
+    shown: Any = made.serialize()
     return shown["steps"]["submitted"]
 
 
@@ -43,7 +43,7 @@ def test_it_keeps_an_hour() -> None:
 
 
 def test_without_steps_it_ends_when_the_node_started() -> None:
-    shown: Any = history().shown()
+    shown: Any = history().serialize()
 
     assert submitted(history()) == []
     assert shown["until"] == shown["marks"][0]["time"]
@@ -57,25 +57,25 @@ def test_a_restarted_node_takes_the_time_before_from_another() -> None:
     other = history((FIRST, 1), (FIRST + 1, 2), (FIRST + 2, 3), started_ms=NOW_MS - STEP_MS)
     made = history((FIRST + 2, 30), (FIRST + 3, 40), started_ms=NOW_MS + STEP_MS)
 
-    made.adopt(other.shown())
+    made.adopt(other.serialize())
 
-    shown: Any = made.shown()
+    shown: Any = made.serialize()
     assert submitted(made) == [1, 2, 30, 40]
     assert [mark["kind"] for mark in shown["marks"]] == ["node_started", "node_started"]
-    assert shown["leader_since"] == other.shown()["leader_since"]
+    assert shown["leader_since"] == other.serialize()["leader_since"]
 
 
 def test_a_node_knows_the_election_that_it_saw_better_than_others() -> None:
     made = history((FIRST + 2, 30), started_ms=NOW_MS + STEP_MS)
     made.mark(Mark(NOW_MS + 2 * STEP_MS, "leader_changed", "node1"))
 
-    made.adopt(history((FIRST, 1)).shown())
+    made.adopt(history((FIRST, 1)).serialize())
 
     assert made.leader_since_ms == NOW_MS + 2 * STEP_MS
 
 
 def test_marks_of_more_than_an_hour_ago_are_not_shown() -> None:
-    shown: Any = history((FIRST, 1), (FIRST + STEPS_MAX + 1, 2)).shown()
+    shown: Any = history((FIRST, 1), (FIRST + STEPS_MAX + 1, 2)).serialize()
 
     assert shown["marks"] == []
 
@@ -87,7 +87,7 @@ async def test_a_step_counts_events_and_what_waits(replica: Replica) -> None:
     notifier.event_counts["submitted"] += 3
 
     now[0] += STEP_MS
-    await recorder.look()
+    await recorder.sample()
 
     assert submitted(recorder.history) == [3]
 
@@ -101,7 +101,7 @@ async def test_the_rate_of_a_queue_is_that_of_the_last_minute(replica: Replica) 
         assert recorder.rate("images", "submitted") is None
         notifier.flows["images", "submitted"] += 20
         now[0] += STEP_MS
-        await recorder.look()
+        await recorder.sample()
 
     assert recorder.rate("images", "submitted") == 2
     assert recorder.rate("images", "completed") == recorder.rate("mail", "submitted") == 0

@@ -10,7 +10,7 @@ import pytest
 from aiohttp import ClientConnectionResetError, ClientSession, web
 from aiohttp.client_exceptions import ServerDisconnectedError
 
-from quorate.gateway.server.listener import EDGE, Edge, answer_problems, serve
+from quorate.gateway.server.listener import EDGE, Edge, handle_errors, serve
 
 
 async def _nothing(_app: web.Application) -> None:
@@ -19,7 +19,7 @@ async def _nothing(_app: web.Application) -> None:
 
 async def served(handler: web.RequestHandler) -> tuple[web.AppRunner, str, list[str]]:
     codes: list[str] = []
-    app = web.Application(middlewares=[answer_problems])
+    app = web.Application(middlewares=[handle_errors])
     app[EDGE] = Edge(end_connections=_nothing, note_problem=codes.append)
     app.router.add_get("/", handler)
     runner = await serve(app, "127.0.0.1", 0)

@@ -8,7 +8,7 @@ NOW_MS = 1_800_000_000_000
 
 
 def waiting(history, now_ms=NOW_MS):
-    return {name: steps[-3:] for name, steps in history.shown(now_ms)["waiting"].items()}
+    return {name: steps[-3:] for name, steps in history.serialize(now_ms)["waiting"].items()}
 
 
 def test_a_step_shows_the_most_tasks_that_waited_in_it():
@@ -44,7 +44,7 @@ def test_a_restarted_node_takes_the_time_before_from_another():
     other.add(NOW_MS, {"images": 4})
     history.add(NOW_MS, {"images": 5})
 
-    history.adopt(other.shown(NOW_MS))
+    history.adopt(other.serialize(NOW_MS))
 
     assert waiting(history) == {"images": [None, 3, 5]}
     with pytest.raises(ValueError, match="'now' is not a time"):
