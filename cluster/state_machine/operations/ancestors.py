@@ -109,7 +109,7 @@ def compensates(parent: Task, child: Task) -> bool:
 
 def is_compensation(parent: Task, step: Step) -> bool:
     """Whether an open *step* is marked so, or was added after the request to cancel."""
-    own = steps_of(parent)
-    cancel = None if own is None else own.by_name.get(CANCEL)
+    steps = steps_of(parent)
+    cancel = None if steps is None else steps.by_name.get(CANCEL)
     is_reaction = cancel is not None and cancel.added < step.added
     return not parent.status.is_final and (step.compensates is not None or is_reaction)

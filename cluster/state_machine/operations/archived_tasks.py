@@ -241,9 +241,9 @@ class Selection:
         """Add the rows of the archived ancestors of *task*, and count the work for all of them."""
         for each in list(self._relatives.lineage(task))[1:]:
             self.examined += ancestors.LOOKS_AN_ANCESTOR
-            if each not in self._ancestors and (own := steps_of(each)):
+            if each not in self._ancestors and (steps := steps_of(each)):
                 self._ancestors[each] = None
-                self.examined += len(own.by_name) // _STEPS_A_LOOK
+                self.examined += len(steps.by_name) // _STEPS_A_LOOK
 
     def _read_ancestor(self, state: State, task_id: str) -> Task | None:
         found = lookups.read(state, task_id)

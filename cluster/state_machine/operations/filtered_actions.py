@@ -79,8 +79,8 @@ def advance(state: State, operation: Operation, wanted: TaskFilter) -> None:
         task = decide(state, operation, line, above) if line else None
         if task is not None and task not in found:
             found[task] = None
-            if own := steps_of(task):
-                examined += len(own.by_name) * EXAMINED_A_UNIT // steps.STEPS_A_UNIT
+            if task_steps := steps_of(task):
+                examined += len(task_steps.by_name) * EXAMINED_A_UNIT // steps.STEPS_A_UNIT
         if len(found) == changes_max or examined >= changes_max * EXAMINED_A_UNIT:
             break
     else:

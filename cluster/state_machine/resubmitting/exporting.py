@@ -93,7 +93,7 @@ def _error(state: State, root: Task, time: str) -> str:
     keys = " --keep-keys" if BULK_KEYS_FROM <= state.machine_version < RESUME_FROM else ""
     verb = "resume" if state.machine_version >= RESUME_FROM else "retry"
     earlier = (root.run or Run()).error if root.status is FAILED else f"it was {root.status}"
-    own = steps_of(root) or Steps(0)
+    steps = steps_of(root) or Steps(0)
     start = " --from STEP" if compensations.has_compensated(root) else ""
     sentences = (
         f"this workflow is from a backup of {time}, which lacks all that came later.",
@@ -101,8 +101,8 @@ def _error(state: State, root: Task, time: str) -> str:
             "Later steps run again, later children do so under new ids and step keys, and an"
             " overdue timeout fires at once."
         ),
-        _OF_CHILDREN.format(verb=verb) if own.children or own.resumable else "",
-        _OF_TENANTS if root.spec.tenant or own.children else "",
+        _OF_CHILDREN.format(verb=verb) if steps.children or steps.resumable else "",
+        _OF_TENANTS if root.spec.tenant or steps.children else "",
         'See "Recovered workflows" in the manual. If it is safe, go on with',
         f"`quorate {verb} {root.id}{keys}{start}`. In the backup: {earlier}",
     )
@@ -115,18 +115,18 @@ def _tree(state: State, task: Task, *, is_awaited: bool) -> Iterator[list[_Recor
     An unfinished task becomes dormant (`tasks/dormancy.py`) if it *is_awaited*. Otherwise it was
     being cancelled.
     """
-    own = steps_of(task) or Steps(0)
+    steps = steps_of(task) or Steps(0)
     goes_on = is_awaited and not task.status.is_final
-    yield [_new_task(state, task), _run(state, task, own, goes_on=goes_on)]
-    positions = {step.name: at for at, step in enumerate(own.open_steps(), start=own.ended + 1)}
-    for step in own.by_name.values():
+    yield [_new_task(state, task), _run(state, task, steps, goes_on=goes_on)]
+    positions = {step.name: at for at, step in enumerate(steps.open_steps(), start=steps.ended + 1)}
+    for step in steps.by_name.values():
         saved = _step(state, task, step)
         yield [_interrupted(saved, step, positions[step.name]) if step.status is OPEN else saved]
-    counts, resumable = own.discarded or {}, own.resumable or {}
+    counts, resumable = steps.discarded or {}, steps.resumable or {}
     for name in {**counts, **resumable}:
         yield [DiscardedStep(task.id, name, counts.get(name, 0), resumable.get(name))]
-    awaited = dict.fromkeys(children_of(own.open_steps()) if goes_on else [])
-    for child_id in dict.fromkeys(children_of(own.by_name.values()) + own.resumable_children()):
+    awaited = dict.fromkeys(children_of(steps.open_steps()) if goes_on else [])
+    for child_id in dict.fromkeys(children_of(steps.by_name.values()) + steps.resumable_children()):
         child = state.answer(lookups.read_task, child_id, {})
         if child is not None and (child.extras or NO_EXTRAS).parent == task.id:
             yield from _tree(state, child, is_awaited=child_id in awaited)
@@ -141,7 +141,7 @@ def _new_task(state: State, task: Task) -> NewTask:
     return NewTask(task.id, payload, spec, 0, run_at_ms, extras)
 
 
-def _run(state: State, task: Task, own: Steps, *, goes_on: bool) -> SavedRun:
+def _run(state: State, task: Task, steps: Steps, *, goes_on: bool) -> SavedRun:
     run = task.run or Run()
     status, error = task.status, run.error and run.error[:_ERROR_CHARACTERS_MAX]
     if not task.spec.is_child:
@@ -161,9 +161,11 @@ def _run(state: State, task: Task, own: Steps, *, goes_on: bool) -> SavedRun:
         run.deliveries,
         run.cancel_requested,
         run.other_code_was_cut_off,
-        tuple((own.signal_ids or {}).items()),
-        **{name: getattr(own, name) for name in OF_STEPS},
-    )._replace(ended=own.ended + own.open, dormant_at=own.ended if goes_on else own.dormant_at)
+        tuple((steps.signal_ids or {}).items()),
+        **{name: getattr(steps, name) for name in OF_STEPS},
+    )._replace(
+        ended=steps.ended + steps.open, dormant_at=steps.ended if goes_on else steps.dormant_at
+    )
 
 
 def _step(state: State, task: Task, step: Step) -> SavedStep:

@@ -86,45 +86,45 @@ def resubmit(state: State, command: Resubmit) -> Noted | Refused:
         return leases.unknown(command.task_id)
     if root is not None and not _source_of(root):
         return Noted(is_news=False)
-    news = _news(state, command)
-    if refused := _conflict(state, command, root) or _refusal(state, news):
+    changes = _news(state, command)
+    if refused := _conflict(state, command, root) or _refusal(state, changes):
         return refused
 
-    _forget_cancellations(state, news)
-    for new, run in zip(news.tasks, news.runs, strict=True):
-        _add_task(state, news, new, _run(state, news, run), TaskStatus(run.status))
-    for saved in news.steps:
-        _add_step(state, news, state.tables.tasks[saved.owner], saved)
-    for discarded in news.discarded:
+    _forget_cancellations(state, changes)
+    for new, run in zip(changes.tasks, changes.runs, strict=True):
+        _add_task(state, changes, new, _run(state, changes, run), TaskStatus(run.status))
+    for saved in changes.steps:
+        _add_step(state, changes, state.tables.tasks[saved.owner], saved)
+    for discarded in changes.discarded:
         add_discarded(state, state.tables.tasks[discarded.owner], discarded)
-    for task_id in news.whole:
-        _finish(state, state.tables.tasks[task_id], news.error)
-    steps.spend(state, len(news.steps) + len(news.tasks) * steps.STEPS_A_UNIT)
-    return Noted(is_news=bool(news.tasks or news.steps or news.discarded or news.whole))
+    for task_id in changes.whole:
+        _finish(state, state.tables.tasks[task_id], changes.error)
+    steps.spend(state, len(changes.steps) + len(changes.tasks) * steps.STEPS_A_UNIT)
+    return Noted(is_news=bool(changes.tasks or changes.steps or changes.discarded or changes.whole))
 
 
 def add_discarded(state: State, task: Task, discarded: DiscardedStep) -> None:
     """Note what earlier retries have left of a step."""
-    own, name = steps.of(state, task), discarded.name
+    task_steps, name = steps.of(state, task), discarded.name
     if discarded.times:
-        counts = own.discarded = own.discarded or {}
-        steps.grow(state, task, own, 0 if name in counts else sizes.name_bytes(name))
+        counts = task_steps.discarded = task_steps.discarded or {}
+        steps.grow(state, task, task_steps, 0 if name in counts else sizes.name_bytes(name))
         counts[name] = discarded.times
     if discarded.child is not None:
-        step_retries.set_resumable(state, task, own, name, Resumable(*discarded.child))
+        step_retries.set_resumable(state, task, task_steps, name, Resumable(*discarded.child))
 
 
-def _forget_cancellations(state: State, news: Resubmit) -> None:
+def _forget_cancellations(state: State, changes: Resubmit) -> None:
     """Drop pending cancellations of these ids. They were meant for the tasks that were deleted."""
-    ids, workflows = {new.id: None for new in news.tasks}, state.of(Workflows)
+    ids, workflows = {new.id: None for new in changes.tasks}, state.of(Workflows)
     for each in workflows.cancellations:
         each.children[:] = [child for child in each.children if child not in ids]
     workflows.cancellations = deque([each for each in workflows.cancellations if each.children])
 
 
 def _source_of(task: Task | None) -> int:
-    own = None if task is None else steps_of(task)
-    return 0 if own is None else own.source
+    task_steps = None if task is None else steps_of(task)
+    return 0 if task_steps is None else task_steps.source
 
 
 def _news(state: State, command: Resubmit) -> Resubmit:
@@ -167,72 +167,72 @@ def _conflict(state: State, command: Resubmit, root: Task | None) -> Refused | N
     return None
 
 
-def _refusal(state: State, news: Resubmit) -> Refused | None:
+def _refusal(state: State, changes: Resubmit) -> Refused | None:
     maintenance = state.of(Maintenance)
-    refused = maintenance.refuse_types([new.spec.type for new in news.tasks])
+    refused = maintenance.refuse_types([new.spec.type for new in changes.tasks])
     if state.machine_version < RESUME_FROM:  # Nothing runs, so the mode is no reason to refuse.
         refused = refused or maintenance.refuse_work()
-    refused = refused or origins.refusal(state, news.tasks)
-    return refused or _unknown_upload(state, news) or _lack_of_room(state, news)
+    refused = refused or origins.refusal(state, changes.tasks)
+    return refused or _unknown_upload(state, changes) or _lack_of_room(state, changes)
 
 
-def _unknown_upload(state: State, news: Resubmit) -> Refused | None:
-    records: list[SavedRun | SavedStep] = [*news.runs, *news.steps]
-    tickets = [new.payload for new in news.tasks if new.spec.is_large]
+def _unknown_upload(state: State, changes: Resubmit) -> Refused | None:
+    records: list[SavedRun | SavedStep] = [*changes.runs, *changes.steps]
+    tickets = [new.payload for new in changes.tasks if new.spec.is_large]
     taken: dict[str, None] = {}
     for ticket in tickets + [saved.result or b"" for saved in records if saved.is_large]:
-        upload = uploads.find(state, news.uploaded_by, ticket)
+        upload = uploads.find(state, changes.uploaded_by, ticket)
         if upload is None or upload.id in taken:
             return uploads.unknown(payloads.read_ticket(ticket)[0])
         taken[upload.id] = None
     return None
 
 
-def _lack_of_room(state: State, news: Resubmit) -> Refused | None:
+def _lack_of_room(state: State, changes: Resubmit) -> Refused | None:
     """A refusal if the records do not fit into the quotas. This only checks, and claims nothing."""
-    records: tuple[tuple[object, ...], ...] = (*news.runs, *news.steps, *news.discarded)
+    records: tuple[tuple[object, ...], ...] = (*changes.runs, *changes.steps, *changes.discarded)
     bodies = [value for each in records for value in each if isinstance(value, bytes)]
     version = state.machine_version
-    need = sum([sizes.new_task_bytes(new, version) for new in news.tasks])
-    need += len(news.tasks) * (sizes.RUN_BYTES + sizes.ENDED_BYTES + sizes.STEPS_BYTES)
-    need += len(news.steps) * sizes.STEP_BYTES + sizes.values_bytes(records)
+    need = sum([sizes.new_task_bytes(new, version) for new in changes.tasks])
+    need += len(changes.tasks) * (sizes.RUN_BYTES + sizes.ENDED_BYTES + sizes.STEPS_BYTES)
+    need += len(changes.steps) * sizes.STEP_BYTES + sizes.values_bytes(records)
     need += sum([sizes.new_blob_bytes(each, version) for each in bodies])
-    stored = sum(map(payloads.new_stored_size, bodies + [new.payload for new in news.tasks]))
+    stored = sum(map(payloads.new_stored_size, bodies + [new.payload for new in changes.tasks]))
     refused = quota.claim_bytes(state, need, what="the workflow needs", cause=(), stored=stored)
     if refused is None:
         state.bytes_used -= need
     return refused
 
 
-def _stored(state: State, news: Resubmit, content: bytes, *, is_large: bool) -> Payload:
-    return uploads.take(state, news.uploaded_by, content) if is_large else state.store(content)
+def _stored(state: State, changes: Resubmit, content: bytes, *, is_large: bool) -> Payload:
+    return uploads.take(state, changes.uploaded_by, content) if is_large else state.store(content)
 
 
-def _result(state: State, news: Resubmit, saved: SavedRun | SavedStep) -> Payload | None:
-    return saved.result and _stored(state, news, saved.result, is_large=saved.is_large)
+def _result(state: State, changes: Resubmit, saved: SavedRun | SavedStep) -> Payload | None:
+    return saved.result and _stored(state, changes, saved.result, is_large=saved.is_large)
 
 
-def _run(state: State, news: Resubmit, saved: SavedRun) -> Run:
+def _run(state: State, changes: Resubmit, saved: SavedRun) -> Run:
     run = blank_run()
     run.finished_at_ms, run.error = state.now.wall_ms, saved.error
-    run.result, run.result_content_type = _result(state, news, saved), saved.content_type
+    run.result, run.result_content_type = _result(state, changes, saved), saved.content_type
     run.progress = saved.progress and state.store(saved.progress)
     run.progress_content_type = saved.progress_content_type
     run.attempts, run.deliveries = saved.attempts, saved.deliveries
     run.cancel_requested = saved.cancel_requested
     run.other_code_was_cut_off = saved.other_code_was_cut_off
-    own = run.steps = Steps(state.now.index)
+    task_steps = run.steps = Steps(state.now.index)
     for name in OF_STEPS:
-        setattr(own, name, getattr(saved, name))
-    own.signal_ids = dict(saved.signal_ids) or None
-    own.source = news.source
-    own.memory = sizes.steps_bytes(own)
+        setattr(task_steps, name, getattr(saved, name))
+    task_steps.signal_ids = dict(saved.signal_ids) or None
+    task_steps.source = changes.source
+    task_steps.memory = sizes.steps_bytes(task_steps)
     return run
 
 
-def _add_task(state: State, news: Resubmit, new: NewTask, run: Run, status: TaskStatus) -> None:
+def _add_task(state: State, changes: Resubmit, new: NewTask, run: Run, status: TaskStatus) -> None:
     spec = state.specs.find(new.spec) or state.open_spec(new.spec)
-    payload = _stored(state, news, new.payload, is_large=new.spec.is_large)
+    payload = _stored(state, changes, new.payload, is_large=new.spec.is_large)
     state.newest_number += 1
     task = blank_task(new.id, payload, spec, state.now, state.newest_number)
     task.extras, task.run_at_ms = new.extras, new.run_at_ms
@@ -255,16 +255,18 @@ def _add_task(state: State, news: Resubmit, new: NewTask, run: Run, status: Task
     state.bytes_ended += state.bytes_used - before
 
 
-def _add_step(state: State, news: Resubmit, task: Task, saved: SavedStep) -> None:
-    own, offset_ms = steps.of(state, task), state.calendar_offset_ms
+def _add_step(state: State, changes: Resubmit, task: Task, saved: SavedStep) -> None:
+    task_steps, offset_ms = steps.of(state, task), state.calendar_offset_ms
     step = Step(saved.name, StepKind(saved.kind), saved.created_ms - offset_ms)
     for name in OF_STEP:
         setattr(step, name, getattr(saved, name))
-    if not _fits(task, own, step):
+    if not _fits(task, task_steps, step):
         return
     step.status, step.finished_ms = StepStatus(saved.status), saved.finished_ms - offset_ms
     exception = saved.exception and state.store(saved.exception)
-    outcome = StepOutcome(_result(state, news, saved), saved.content_type, saved.error, exception)
+    outcome = StepOutcome(
+        _result(state, changes, saved), saved.content_type, saved.error, exception
+    )
     step.outcome = None if outcome == StepOutcome() else outcome
     if saved.failed_attempts is not None:
         step.attempts = Attempts(failed=saved.failed_attempts)
@@ -273,32 +275,32 @@ def _add_step(state: State, news: Resubmit, task: Task, saved: SavedStep) -> Non
         step.order = due_key(max(until_ms, 0), state.of(Workflows).next_order())
     if step.kind is StepKind.SIGNAL:
         signal, number = signal_of(step.name)
-        counts = own.signal_counts = own.signal_counts or {}
-        steps.grow(state, task, own, 0 if signal in counts else sizes.name_bytes(signal))
+        counts = task_steps.signal_counts = task_steps.signal_counts or {}
+        steps.grow(state, task, task_steps, 0 if signal in counts else sizes.name_bytes(signal))
         counts[signal] = number
         step.order = saved.place
     steps.add_saved(state, task, step)
 
 
-def _fits(task: Task, own: Steps, step: Step) -> bool:
+def _fits(task: Task, task_steps: Steps, step: Step) -> bool:
     """Whether a backup can have *step* in this place. Other rules rely on that."""
     if step.kind is not StepKind.SIGNAL:
         return task.spec.has_steps or step.is_dependency
     is_unique = (task.extras or NO_EXTRAS).unique is not None
-    is_next = step.name == own.next_signal(signal_of(step.name)[0])
+    is_next = step.name == task_steps.next_signal(signal_of(step.name)[0])
     return is_next and (is_unique or not step.is_message)
 
 
 def _finish(state: State, task: Task, error: str) -> None:
     """Mark *task* as whole. The root gets the *error*, and a child gets its retention."""
-    own = steps.of(state, task)
-    own.source = 0
-    steps.spend(state, len(own.by_name))
+    task_steps = steps.of(state, task)
+    task_steps.source = 0
+    steps.spend(state, len(task_steps.by_name))
     # Readers get the steps in the order of their last change, which must be that of their ends.
     last = 0
-    for step in sorted(own.by_name.values(), key=lambda each: each.position):
+    for step in sorted(task_steps.by_name.values(), key=lambda each: each.position):
         if step.changed < last:
-            own.list_again(step)
+            task_steps.list_again(step)
         last = step.changed
     if task.spec.is_child:
         kept_children.keep(state, family.parent_of(state, task), task)

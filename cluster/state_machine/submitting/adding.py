@@ -28,27 +28,27 @@ from quorate.cluster.state_machine.unique import duplicates
 _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 
 
-def add_all(state: State, news: tuple[NewTask, ...]) -> list[SubmittedTask]:
+def add_all(state: State, new_tasks: tuple[NewTask, ...]) -> list[SubmittedTask]:
     """Add new tasks that have the same `TaskSpec`, and lease those that can start."""
-    tasks = _add(state, news)
+    tasks = _add(state, new_tasks)
     _block(state, tasks, {})
     scheduler.match(state)
     return [_new(SubmittedTask, (task.id, task.status, False)) for task in tasks]
 
 
 def add_or_join(
-    state: State, news: tuple[NewTask, ...], are_new: list[bool], visible: Patterns
+    state: State, new_tasks: tuple[NewTask, ...], are_new: list[bool], visible: Patterns
 ) -> list[SubmittedTask]:
     """Like `add_all`, for tasks of any spec. The reply to a duplicate names the earlier task."""
     # For each submitted task: its id, the task if it is visible, and whether it is a duplicate.
     results = [
         (new.id, _add(state, (new,))[0], False) if is_new else _known(state, new, visible)
-        for new, is_new in zip(news, are_new, strict=True)
+        for new, is_new in zip(new_tasks, are_new, strict=True)
     ]
     # As a dependency, a duplicate stands for the earlier task, but never for a hidden one.
     replaced = {
         new.id: task_id if task or not lookups.known_task(state, task_id) else ""
-        for new, (task_id, task, is_known) in zip(news, results, strict=True)
+        for new, (task_id, task, is_known) in zip(new_tasks, results, strict=True)
         if is_known
     }
     _block(state, [task for _, task, is_known in results if task and not is_known], replaced)
@@ -59,15 +59,15 @@ def add_or_join(
     ]
 
 
-def add_unchecked(state: State, news: Sequence[NewTask]) -> list[Task]:
+def add_unchecked(state: State, new_tasks: Sequence[NewTask]) -> list[Task]:
     """Add tasks that the cluster creates itself, with unused ids and their types' options."""
     tasks = []
     start = 0
-    for end, new in enumerate(news, start=1):
+    for end, new in enumerate(new_tasks, start=1):
         state.bytes_used += sizes.new_task_bytes(new, state.machine_version)
         # Adjacent tasks with the same spec are added together.
-        if end == len(news) or news[end].spec is not new.spec:
-            tasks += _add(state, tuple(news[start:end]))
+        if end == len(new_tasks) or new_tasks[end].spec is not new.spec:
+            tasks += _add(state, tuple(new_tasks[start:end]))
             start = end
     _block(state, tasks, {})
     return tasks
@@ -125,12 +125,12 @@ def _join(state: State, new: NewTask, visible: Patterns) -> str:
     return duplicates.find_equal(state, new.spec, extras.unique, visible) or new.id
 
 
-def _add(state: State, news: tuple[NewTask, ...]) -> list[Task]:
+def _add(state: State, new_tasks: tuple[NewTask, ...]) -> list[Task]:
     """Add new tasks that have the same `TaskSpec`. Their shared records are updated only once."""
-    spec = quota.share(state, news[0].spec, len(news))
+    spec = quota.share(state, new_tasks[0].spec, len(new_tasks))
     tasks = []
     waiting = []
-    for new in news:
+    for new in new_tasks:
         task = _new_task(state, new, spec)
         tasks.append(task)
         if task.status is PENDING:

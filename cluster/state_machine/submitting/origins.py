@@ -26,17 +26,17 @@ BEING_ERASED: Final = Refused(Refusal.TENANT_ERASING, "the task's tenant is bein
 
 
 def recorded(
-    state: State, news: tuple[NewTask, ...], visible: Patterns = None
+    state: State, new_tasks: tuple[NewTask, ...], visible: Patterns = None
 ) -> tuple[NewTask, ...]:
-    """*news*, with the `origin_tenant` of each task that is derived from a *visible* one."""
-    for new in news:
+    """*new_tasks*, with the `origin_tenant` of each task that is derived from a *visible* one."""
+    for new in new_tasks:
         extras = new.extras
         if extras is not None and (extras.origin or extras.parent or extras.depends_on):
             if state.machine_version < ERASING_FROM:
-                return news
+                return new_tasks
             hides = state.machine_version >= OWN_QUEUES_FROM
-            return _recorded(state, news, visible if hides else None)
-    return news
+            return _recorded(state, new_tasks, visible if hides else None)
+    return new_tasks
 
 
 def is_being_erased(state: State, task: Task | NewTask) -> bool:
@@ -44,15 +44,17 @@ def is_being_erased(state: State, task: Task | NewTask) -> bool:
     return tenant_of(task) in state.of(Maintenance).erasing.values()
 
 
-def refusal(state: State, news: Sequence[NewTask]) -> Refused | None:
+def refusal(state: State, new_tasks: Sequence[NewTask]) -> Refused | None:
     """Refuse tasks that would keep an erasure from ending."""
-    return BEING_ERASED if any(is_being_erased(state, new) for new in news) else None
+    return BEING_ERASED if any(is_being_erased(state, new) for new in new_tasks) else None
 
 
-def _recorded(state: State, news: tuple[NewTask, ...], visible: Patterns) -> tuple[NewTask, ...]:
+def _recorded(
+    state: State, new_tasks: tuple[NewTask, ...], visible: Patterns
+) -> tuple[NewTask, ...]:
     known: dict[str, str | None] = {}  # The tenant of each task that was looked up or came earlier.
     changed = []
-    for given in news:
+    for given in new_tasks:
         new, extras = given, given.extras
         if extras is not None and tenant_of(new) is None:
             tenant = _inherited(state, extras, known, visible)

@@ -69,19 +69,21 @@ def submit_each(state: State, command: SubmitEach) -> tuple[SubmittedTask | Refu
     return tuple([refused or next(replies) for refused in refusals])
 
 
-def _restriction(state: State, news: tuple[NewTask, ...]) -> Refused | None:
+def _restriction(state: State, submitted: tuple[NewTask, ...]) -> Refused | None:
     """A refusal by an operator. It is checked first, so that it can keep a task away from a bug."""
-    return state.of(Maintenance).refuse_submission([new.spec.type for new in news])
+    return state.of(Maintenance).refuse_submission([new.spec.type for new in submitted])
 
 
 def _submit_each(
-    state: State, news: tuple[NewTask, ...], visible: Patterns
+    state: State, submitted: tuple[NewTask, ...], visible: Patterns
 ) -> tuple[SubmittedTask | Refused, ...]:
-    require_looked_up(state, news, visible)
-    together = _submit(state, news, visible)  # If this is refused, each task is tried by itself.
+    require_looked_up(state, submitted, visible)
+    together = _submit(
+        state, submitted, visible
+    )  # If this is refused, each task is tried by itself.
     if isinstance(together, Submitted):
         return together.tasks
-    replies = [_submit(state, (new,), visible) for new in news]
+    replies = [_submit(state, (new,), visible) for new in submitted]
     return tuple([each.tasks[0] if isinstance(each, Submitted) else each for each in replies])
 
 
@@ -90,31 +92,31 @@ def submit_own(state: State, new: NewTask) -> Submitted | Refused:
     return _restriction(state, (new,)) or _submit(state, (new,), None)
 
 
-def _submit(state: State, news: tuple[NewTask, ...], visible: Patterns) -> Submitted | Refused:
+def _submit(state: State, submitted: tuple[NewTask, ...], visible: Patterns) -> Submitted | Refused:
     """The stages of a submission. Only the last two change the state."""
     if state.of(OptionsByType).bytes_used:
-        news = state.of(OptionsByType).apply(news)
+        submitted = state.of(OptionsByType).apply(submitted)
     if visible is not None:
-        specs = [new.spec for new in (news[:1] if _have_one_spec(news) else news)]
+        specs = [new.spec for new in (submitted[:1] if _have_one_spec(submitted) else submitted)]
         if refused := _forbidden(state, specs, visible):
             return refused
         # The tasks of one command must find each other, whatever the patterns say.
         visible += tuple(dict.fromkeys([spec.queue for spec in specs]))
 
-    news = origins.recorded(state, news, visible)
-    if state.of(Maintenance).erasing and (refused := origins.refusal(state, news)):
+    submitted = origins.recorded(state, submitted, visible)
+    if state.of(Maintenance).erasing and (refused := origins.refusal(state, submitted)):
         return refused
 
     triage = Triage(state, visible)
-    for new in news:
+    for new in submitted:
         if refused := triage.take(new):
             return refused
-    if refused := triage.claim(news):
+    if refused := triage.claim(submitted):
         return refused
 
-    if False not in triage.are_new and (len(news) == 1 or _have_one_spec(news)):
-        return _new(Submitted, (tuple(adding.add_all(state, news)),))
-    return _new(Submitted, (tuple(adding.add_or_join(state, news, triage.are_new, visible)),))
+    if False not in triage.are_new and (len(submitted) == 1 or _have_one_spec(submitted)):
+        return _new(Submitted, (tuple(adding.add_all(state, submitted)),))
+    return _new(Submitted, (tuple(adding.add_or_join(state, submitted, triage.are_new, visible)),))
 
 
 def _forbidden(state: State, specs: list[TaskSpec], visible: Patterns) -> Refused | None:

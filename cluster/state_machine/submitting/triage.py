@@ -29,12 +29,12 @@ from quorate.cluster.state_machine.unique import duplicates
 from quorate.cluster.state_machine.unique.records import UniqueKey
 
 
-def require_looked_up(state: State, news: Sequence[NewTask], visible: Patterns) -> None:
-    """Raise `NotLookedUp` unless all tasks and keys that *news* may refer to were looked up."""
+def require_looked_up(state: State, new_tasks: Sequence[NewTask], visible: Patterns) -> None:
+    """Raise `NotLookedUp` unless all tasks and keys that *new_tasks* may refer to were looked up."""
     if not state.of(Archive).blocks:
         return
     names = []
-    for new in news:
+    for new in new_tasks:
         ids = [new.id]
         if new.idempotency is not None:
             slot = slot_of(new.idempotency.key)
@@ -51,7 +51,7 @@ def require_looked_up(state: State, news: Sequence[NewTask], visible: Patterns) 
         names += ids
     lookups.require(state, names)
     if state.of(DebounceKeys).expiring.first is not None:
-        lookups.require(state, debouncing.earlier_ids(state, news))
+        lookups.require(state, debouncing.earlier_ids(state, new_tasks))
 
 
 class Triage:
@@ -87,14 +87,14 @@ class Triage:
             self._added[new.id] = new
         return None
 
-    def claim(self, news: tuple[NewTask, ...]) -> Refused | None:
+    def claim(self, new_tasks: tuple[NewTask, ...]) -> Refused | None:
         """Check what the new tasks need, and claim their memory and disk space."""
         state, added, debounced = self._state, list(self._added.values()), self._debounced
         keys = len(self._bodies)
         if keys and (refused := idempotency_keys.refuse_more(state, keys)):
             return refused
         later = dependencies.bytes_needed(added)
-        if later and (refused := dependencies.check(state, news, self.are_new, self._visible)):
+        if later and (refused := dependencies.check(state, new_tasks, self.are_new, self._visible)):
             return refused
         if refused := uploads.check(state, added + debounced.replacing if debounced else added):
             return refused

@@ -130,23 +130,23 @@ def request(state: State, task: Task) -> None:
 
 def add_cancel_step(state: State, task: Task, run: Run) -> None:
     """Store the request as a step, whose position makes each replay stop at the same wait."""
-    own = steps.of(state, task)
-    own.cancel_token = (run.lease_token or 0) if task.status is PROCESSING else 0
+    task_steps = steps.of(state, task)
+    task_steps.cancel_token = (run.lease_token or 0) if task.status is PROCESSING else 0
     step = Step(CANCEL, StepKind.CANCEL, state.now.wall_ms)
     steps.add_ended(state, task, step, StepStatus.COMPLETED, None)
     steps.announce(state, task, step)
     cancel_open_steps(state, task, is_end=False)
     if state.machine_version >= SPARED_FROM:
-        warn_of_spared(state, task, spared_steps(own))
+        warn_of_spared(state, task, spared_steps(task_steps))
     if task.status is BLOCKED:
         wait_for_children(state, task)
     elif task.status is RETRYING:
         transitions.make_ready(state, task)
 
 
-def spared_steps(own: Steps) -> list[str]:
+def spared_steps(task_steps: Steps) -> list[str]:
     """The names of the open functions and children that compensate, other than cleanups."""
-    marked = [step for step in own.open_steps() if step.compensates not in (None, CLEANUP)]
+    marked = [step for step in task_steps.open_steps() if step.compensates not in (None, CLEANUP)]
     return [step.name for step in marked if step.kind is not StepKind.SLEEP]
 
 
@@ -173,11 +173,11 @@ def cancel_open_steps(state: State, task: Task, *, is_end: bool) -> None:
     A child's step stays open until the child ends, because it may still complete. Compensations and
     running functions go on, unless the task itself has ended (*is_end*).
     """
-    own = steps.of(state, task)
-    if not own.open:
+    task_steps = steps.of(state, task)
+    if not task_steps.open:
         return
-    steps.spend(state, len(own.by_name))
-    still_open = [step for step in own.open_steps() if is_end or not step.compensates]
+    steps.spend(state, len(task_steps.by_name))
+    still_open = [step for step in task_steps.open_steps() if is_end or not step.compensates]
     abandon(state, task, still_open)
     for step in still_open:
         if step.owner is not None or (is_end and step.needs_worker):
@@ -214,12 +214,12 @@ def force(state: State, task: Task) -> None:
     """End a task and its descendants without running their handlers again."""
     if task.spec.has_steps:
         # Even a child that has ended may have descendants that are undoing their work.
-        own = steps.of(state, task)
-        steps.spend(state, len(own.by_name))
+        task_steps = steps.of(state, task)
+        steps.spend(state, len(task_steps.by_name))
         children = [
-            *own.former_children,
-            *own.resumable_children(),
-            *children_of(own.by_name.values()),
+            *task_steps.former_children,
+            *task_steps.resumable_children(),
+            *children_of(task_steps.by_name.values()),
         ]
         cancel_children(state, task, children, force=True)
         if task.spec.plain.replay >= THIRD_REPLAY and not task.status.is_final:

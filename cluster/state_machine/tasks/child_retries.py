@@ -97,9 +97,9 @@ class Relatives:
     def cancelled_by(self, task: Task) -> Cancelled:
         """What *task* had cancelled when this was first asked."""
         if task.number not in self._cancelled:
-            own = steps_of(task) or _NO_STEPS
-            self.scanned += len(own.by_name)
-            self._cancelled[task.number] = _cancelled_in(own)
+            steps = steps_of(task) or _NO_STEPS
+            self.scanned += len(steps.by_name)
+            self._cancelled[task.number] = _cancelled_in(steps)
         return self._cancelled[task.number]
 
 
@@ -137,34 +137,34 @@ def plan(
 
 def _lack_of_step(parent: Task, child: Task) -> Obstacle | None:
     """The obstacle if *parent* no longer has the step of *child*."""
-    own = steps_of(parent) or _NO_STEPS
+    steps = steps_of(parent) or _NO_STEPS
     who = f"its ancestor {parent.id}"
     if family.step_of(parent, child) is not None:
         return None
-    earlier = (own.resumable or {}).get((child.extras or NO_EXTRAS).step or "")
+    earlier = (steps.resumable or {}).get((child.extras or NO_EXTRAS).step or "")
     if earlier is not None and earlier.task_id == child.id:
         if parent.status is COMPLETED:
             return Obstacle(f"{who} has completed without it", allows_alone=True)
         if parent.status.is_final:
             return Obstacle(f"the last retry of {who} has not come to it", instead=parent.id)
         return Obstacle(f"the retry of {who} is about to resume it", is_resumed=True)
-    if own.restarts:
+    if steps.restarts:
         return Obstacle(f"{who} has restarted, and may have repeated it", allows_alone=True)
     return Obstacle(f"a retry of {who} has discarded it, so another task takes its place")
 
 
 def _reaction(state: State, relatives: Relatives, parent: Task, child: Task) -> Obstacle | None:
     """Why *parent* cannot wait for *child* again."""
-    own, step = steps_of(parent) or _NO_STEPS, family.step_of(parent, child)
+    steps, step = steps_of(parent) or _NO_STEPS, family.step_of(parent, child)
     assert step is not None, "the caller must have found the step"
-    cancel = own.by_name.get(CANCEL)
+    cancel = steps.by_name.get(CANCEL)
     has_ended = parent.status.is_final
     instead = parent.id if has_ended else None
     if parent.status is COMPLETED:
         what, instead = "has completed", None
     elif step.status is StepStatus.COMPLETED:
         return None  # That child is the obstacle.
-    elif step.position <= own.horizon:
+    elif step.position <= steps.horizon:
         what, instead = _after_further_step(state, parent), None
     elif state.of(DebounceKeys).may_be_outdated(parent) and has_ended:
         what, instead = "is debounced, and its key may have newer data", None
@@ -172,7 +172,7 @@ def _reaction(state: State, relatives: Relatives, parent: Task, child: Task) -> 
         what, instead = "was begun by Quorate 0.4 or earlier, which cannot resume a child", None
     elif (instead and parent.status is not FAILED) or (cancel and cancel.position > step.position):
         what = "was cancelled"
-    elif (instead and own.open) or relatives.cancelled_by(parent).last_child >= step.position:
+    elif (instead and steps.open) or relatives.cancelled_by(parent).last_child >= step.position:
         what = "has cancelled children"
     else:
         return None
@@ -190,10 +190,10 @@ def _after_further_step(state: State, parent: Task) -> str:
     return what + advice if parent.status.is_final else what
 
 
-def _cancelled_in(own: Steps) -> Cancelled:
+def _cancelled_in(steps: Steps) -> Cancelled:
     cancelled = StepStatus.CANCELLED  # Looking up an enum member in the loop would be slow.
     last, others = 0, []
-    for step in own.by_name.values():
+    for step in steps.by_name.values():
         if step.status is not cancelled and step.fate != ABANDONED:
             continue
         if step.task_id is None:
@@ -201,7 +201,7 @@ def _cancelled_in(own: Steps) -> Cancelled:
         elif step.is_dependency or step.status is StepStatus.COMPLETED or step.stake == ERASED:
             continue
         elif step.fate in (ABANDONED, NO_FATE):  # Earlier rules did not note who has cancelled it.
-            last = max(last, step.position or own.ended)
+            last = max(last, step.position or steps.ended)
     return Cancelled(last, sorted(others, key=attrgetter("position")))
 
 

@@ -41,16 +41,16 @@ _OF_TRIGGERS: Final = ("StepFailed", "SignalTimeout")  # The trigger itself says
 
 def has_begun(task: Task) -> bool:
     """Whether *task* has ended with compensations, finished or not."""
-    own = steps_of(task)
-    return own is not None and own.dormant_at is None and ends_with_one(own)
+    steps = steps_of(task)
+    return steps is not None and steps.dormant_at is None and ends_with_one(steps)
 
 
 def has_compensated(task: Task) -> bool:
     """Whether *task* has ended with compensations, and a retry has none of them left to finish."""
-    own = steps_of(task)
-    if own is None or not has_begun(task):
+    steps = steps_of(task)
+    if steps is None or not has_begun(task):
         return False
-    return not any(map(is_compensation, step_retries.lost_steps(own, None)))
+    return not any(map(is_compensation, step_retries.lost_steps(steps, None)))
 
 
 def is_unfinished(task: Task) -> bool:
@@ -65,24 +65,26 @@ def has_failed_after_cancel(task: Task) -> bool:
 
 def overrides_cancel(task: Task, from_step: str | None) -> bool:
     """Whether a resume may do the work of a failed workflow that somebody has cancelled."""
-    own = steps_of(task)
-    if own is None or not has_failed_after_cancel(task):
+    steps = steps_of(task)
+    if steps is None or not has_failed_after_cancel(task):
         return False
     # A child is also cancelled when its parent fails, and must then go on.
-    return from_step is not None or (not task.spec.is_child and step_retries.withdraws_cancel(own))
+    return from_step is not None or (
+        not task.spec.is_child and step_retries.withdraws_cancel(steps)
+    )
 
 
 def against_forward(task: Task, start: Step) -> str | None:
     """Why a resume of *task* cannot go forward from *start*; None if it can."""
-    own = steps_of(task) or Steps(0)
+    steps = steps_of(task) or Steps(0)
     if task.spec.plain.replay < THIRD_REPLAY:
         return "it was begun by Quorate 0.4 or earlier"
-    for name, is_completed in listed(own):
-        if is_completed or _has_child_run(own, name):
+    for name, is_completed in listed(steps):
+        if is_completed or _has_child_run(steps, name):
             what = "has completed" if is_completed else "is a child that has run"
             return f"its compensation {name!r} {what}. Resume it without keeping the keys"
-    lost = dict.fromkeys(step_retries.unfinished_steps(own, start))
-    if CANCEL in own.by_name and own.by_name[CANCEL] not in lost:
+    lost = dict.fromkeys(step_retries.unfinished_steps(steps, start))
+    if CANCEL in steps.by_name and steps.by_name[CANCEL] not in lost:
         return f"it was cancelled before {start.name!r}"
     has_failure = any(step.kind is not StepKind.SLEEP and not step.compensates for step in lost)
     if not has_failure and any(step.compensates == AFTER_FAILURE for step in lost):
@@ -92,10 +94,10 @@ def against_forward(task: Task, start: Step) -> str | None:
 
 def forward_step(task: Task) -> Step | None:
     """The failed step from which a resume can go forward, in place of the compensations."""
-    own = steps_of(task)
-    if own is None or not has_begun(task) or CANCEL in own.by_name:
+    steps = steps_of(task)
+    if steps is None or not has_begun(task) or CANCEL in steps.by_name:
         return None
-    failed = [step for step in _triggers(own) if step.status is StepStatus.FAILED]
+    failed = [step for step in _triggers(steps) if step.status is StepStatus.FAILED]
     return failed[0] if failed and against_forward(task, failed[0]) is None else None
 
 
@@ -115,13 +117,13 @@ def is_compensation(step: Step) -> bool:
     return step.compensates not in (None, CLEANUP) and step.kind is not StepKind.SLEEP
 
 
-def listed(own: Steps) -> Iterator[tuple[str, bool]]:
+def listed(steps: Steps) -> Iterator[tuple[str, bool]]:
     """The name of each compensation that has begun, and whether it has completed."""
-    for step in filter(is_compensation, own.by_name.values()):
+    for step in filter(is_compensation, steps.by_name.values()):
         name = step.name.removeprefix(BEGUN_PREFIX)
         if name == step.name:
             yield name, step.status is StepStatus.COMPLETED
-        elif name not in own.by_name:
+        elif name not in steps.by_name:
             yield name, False
 
 
@@ -137,14 +139,14 @@ def group_of(task: Task, rules: int) -> str:
     return digest_of(text.encode()).hex()[:GROUP_CHARACTERS]
 
 
-def ends_with_one(own: Steps) -> bool:
+def ends_with_one(steps: Steps) -> bool:
     """Whether the last steps compensate. If the workflow has gone on, they were a fallback."""
     is_last = True  # Whether no other work follows the current step.
-    for step in reversed(own.by_name.values()):
+    for step in reversed(steps.by_name.values()):
         if is_compensation(step):
             # A step in `compensating(False)`, such as an alert, has not moved the horizon.
             return is_last or (
-                step.compensates == AFTER_FAILURE and step.position > own.horizon > 0
+                step.compensates == AFTER_FAILURE and step.position > steps.horizon > 0
             )
         if step_retries.is_work(step) and not step.compensates:
             if step.status is not StepStatus.COMPLETED:
@@ -153,20 +155,20 @@ def ends_with_one(own: Steps) -> bool:
     return False
 
 
-def _has_child_run(own: Steps, name: str) -> bool:
+def _has_child_run(steps: Steps, name: str) -> bool:
     """Whether a child may have run under the step *name*, also before a retry."""
-    step = own.by_name.get(name)
+    step = steps.by_name.get(name)
     if step is None or step.kind is not StepKind.TASK:
-        return name in (own.resumable or ())
-    return bool(step.stake) or step.status is OPEN or BEGUN_PREFIX + name in own.by_name
+        return name in (steps.resumable or ())
+    return bool(step.stake) or step.status is OPEN or BEGUN_PREFIX + name in steps.by_name
 
 
-def _triggers(own: Steps) -> list[Step]:
+def _triggers(steps: Steps) -> list[Step]:
     """The steps whose ends make a wait raise, in the order of those ends."""
-    is_cancelled = CANCEL in own.by_name  # If so, the steps that it has cancelled are left out.
+    is_cancelled = CANCEL in steps.by_name  # If so, the steps that it has cancelled are left out.
     found = [
         step
-        for step in own.by_name.values()
+        for step in steps.by_name.values()
         if not step.compensates
         if step.status is StepStatus.FAILED
         or step.kind is StepKind.CANCEL

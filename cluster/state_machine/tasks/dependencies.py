@@ -38,13 +38,13 @@ SMALL_BYTES_MAX: Final = 1_024  # Such an outcome always fits: its task took as 
 
 
 def check(
-    state: State, news: Sequence[NewTask], are_new: Sequence[bool], visible: Patterns
+    state: State, new_tasks: Sequence[NewTask], are_new: Sequence[bool], visible: Patterns
 ) -> Refused | None:
     """Refuse new tasks unless their dependencies exist or come earlier. So there are no cycles."""
     if state.machine_version < STEPS_FROM:
         return too_early(state.machine_version, "depends_on", STEPS_FROM)
     earlier: dict[str, None] = {}
-    for new, is_new in zip(news, are_new, strict=True):
+    for new, is_new in zip(new_tasks, are_new, strict=True):
         for task_id in (new.extras or NO_EXTRAS).depends_on if is_new else ():
             task = lookups.known_task(state, task_id)
             if task_id not in earlier and (task is None or not matches(visible, task.spec.queue)):
@@ -58,10 +58,10 @@ def check(
     return None
 
 
-def bytes_needed(news: Iterable[NewTask]) -> int:
+def bytes_needed(new_tasks: Iterable[NewTask]) -> int:
     """About how much memory the steps of these tasks' dependencies will take."""
     size = 0
-    for new in news:
+    for new in new_tasks:
         if new.extras is not None and new.extras.depends_on:
             size += sizes.RUN_BYTES + sizes.STEPS_BYTES + sizes.WAIT_BYTES
             size += len(new.extras.depends_on) * (sizes.STEP_BYTES + sizes.DEPENDENCY_BYTES)
@@ -73,11 +73,11 @@ def begin(state: State, task: Task, replaced: Mapping[str, str]) -> None:
 
     *replaced* has the task that a dependency stands for, if it was submitted as a duplicate.
     """
-    own = steps.of(state, task)
+    task_steps = steps.of(state, task)
     added = []
     for given in (task.extras or NO_EXTRAS).depends_on:
         step = Step(DEPENDENCY_PREFIX + given, StepKind.TASK, state.now.wall_ms)
-        if step.name not in own.by_name:
+        if step.name not in task_steps.by_name:
             step.task_id = replaced.get(given, given)
             step.order = state.of(Workflows).next_order()
             steps.add_open(state, task, step)

@@ -31,15 +31,15 @@ from quorate.cluster.state_machine.workflows.records import Workflows
 
 def is_dormant(task: Task) -> bool:
     """Whether *task* waits to be revived."""
-    own = steps_of(task)
-    return own is not None and own.dormant_at is not None
+    task_steps = steps_of(task)
+    return task_steps is not None and task_steps.dormant_at is not None
 
 
 def objection(state: State, task: Task, from_step: str | None = None) -> str | None:
     """Why a task from a backup cannot be retried in this way yet."""
     lineage = family.lineage(state, task)
     root = lineage[-1]
-    if any(own is not None and own.source for own in map(steps_of, lineage)):
+    if any(task_steps is not None and task_steps.source for task_steps in map(steps_of, lineage)):
         return f"only a part of task {root.id} is back: repeat `quorate resubmit --workflows`"
     if (task.spec.is_child or from_step is not None) and any(map(is_dormant, lineage)):
         return (
@@ -49,44 +49,46 @@ def objection(state: State, task: Task, from_step: str | None = None) -> str | N
     return None
 
 
-def revive(state: State, task: Task, own: Steps) -> None:
+def revive(state: State, task: Task, task_steps: Steps) -> None:
     """Let a dormant task go on. The caller has counted it as unfinished."""
     transitions.move(state, task, BLOCKED)
     state.emit_event(BLOCKED, task)
-    awaited = _reopen_steps(state, task, own)
-    cancel = own.by_name.get(CANCEL)
+    awaited = _reopen_steps(state, task, task_steps)
+    cancel = task_steps.by_name.get(CANCEL)
     if ends_cancelled(task, transitions.run_of(state, task)):
         transitions.finish(state, task, TaskStatus.CANCELLED)
     elif awaited:
         dependencies.begin(state, task, awaited)
-    elif cancel is not None and own.horizon < cancel.position:
+    elif cancel is not None and task_steps.horizon < cancel.position:
         cancellation.wait_for_children(state, task)
     else:
         steps.wake(state, task)
 
 
-def replaced_steps(own: Steps, anew: dict[str, None]) -> list[Step]:
+def replaced_steps(task_steps: Steps, anew: dict[str, None]) -> list[Step]:
     """The steps that a dormant task loses, because their children start *anew*."""
     return [
         step
-        for step in own.by_name.values()
+        for step in task_steps.by_name.values()
         if step.task_id in anew and not step.is_dependency
-        if step.status is not StepStatus.COMPLETED and step.position > own.horizon
+        if step.status is not StepStatus.COMPLETED and step.position > task_steps.horizon
         if step.stake < ERASURE_AT_STAKE and step.fate != DETACHED
     ]
 
 
-def _reopen_steps(state: State, task: Task, own: Steps) -> dict[str, str]:
+def _reopen_steps(state: State, task: Task, task_steps: Steps) -> dict[str, str]:
     """Open the steps that were open in the backup. Return the input of `dependencies.begin`."""
     root = family.lineage(state, task)[-1]
     anew = dict.fromkeys(steps.of(state, root).anew)
-    awaited = [step for step in own.interrupted_steps() if step.is_dependency]
-    step_retries.discard_replaced(state, task, own, awaited + replaced_steps(own, anew))
-    for step in own.interrupted_steps():
+    awaited = [step for step in task_steps.interrupted_steps() if step.is_dependency]
+    step_retries.discard_replaced(
+        state, task, task_steps, awaited + replaced_steps(task_steps, anew)
+    )
+    for step in task_steps.interrupted_steps():
         if step.stake < ERASURE_AT_STAKE:
             step.stake = NO_STAKE
         steps.revive(state, task, step)
         if step.task_id is not None:
             state.of(Workflows).revivals.append((task.id, step.name))
-    own.dormant_at = None
+    task_steps.dormant_at = None
     return {step.name.removeprefix(DEPENDENCY_PREFIX): step.task_id or "" for step in awaited}

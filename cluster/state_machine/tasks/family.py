@@ -25,6 +25,6 @@ def lineage(state: State, task: Task) -> list[Task]:
 
 def step_of(parent: Task, child: Task) -> Step | None:
     """The step of *child*, unless it was discarded."""
-    own = steps_of(parent)
-    step = None if own is None else own.by_name.get((child.extras or NO_EXTRAS).step or "")
+    steps = steps_of(parent)
+    step = None if steps is None else steps.by_name.get((child.extras or NO_EXTRAS).step or "")
     return step if step is not None and step.task_id == child.id else None

@@ -24,44 +24,44 @@ from quorate.cluster.state_machine.step_values import (
 from quorate.cluster.state_machine.tasks import step_output, steps, transitions
 
 
-def since(own: Steps, start: Step) -> list[Step]:
+def since(task_steps: Steps, start: Step) -> list[Step]:
     """The signals from *start* on. If a signal is included, so are all newer ones of its name."""
     if start.kind is StepKind.SIGNAL:
-        return [signal for signal, _ in _places(own) if signal.added >= start.added]
-    others = [step for step in own.by_name.values() if step.kind is not StepKind.SIGNAL]
+        return [signal for signal, _ in _places(task_steps) if signal.added >= start.added]
+    others = [step for step in task_steps.by_name.values() if step.kind is not StepKind.SIGNAL]
     start_place = others.index(start)
-    return [signal for signal, place in _places(own) if place > start_place]
+    return [signal for signal, place in _places(task_steps) if place > start_place]
 
 
-def remember_places(state: State, own: Steps) -> None:
+def remember_places(state: State, task_steps: Steps) -> None:
     """Store the place of each signal. Call this before a retry discards steps."""
     if state.machine_version >= DISCARDED_SIGNALS_FROM:
-        for signal, place in _places(own):
+        for signal, place in _places(task_steps):
             signal.order = place
 
 
-def discard(state: State, task: Task, own: Steps, signals: list[Step]) -> None:
+def discard(state: State, task: Task, task_steps: Steps, signals: list[Step]) -> None:
     """Remove the *signals* that `since` has returned. New signals then reuse their numbers.
 
     Their ids stay known, so that a repeated delivery does not bring an old signal back.
     """
     rejections = [REJECTION_PREFIX + each.name.removeprefix(SIGNAL_PREFIX) for each in signals]
-    saved = [own.by_name[name] for name in rejections if name in own.by_name]
+    saved = [task_steps.by_name[name] for name in rejections if name in task_steps.by_name]
     steps.discard(state, task, signals + saved)
     step_output.retried(transitions.run_of(state, task), signals)
-    counts, discarded = own.signal_counts or {}, own.discarded or {}
+    counts, discarded = task_steps.signal_counts or {}, task_steps.discarded or {}
     for signal in signals:
         counts[_name_of(signal)] -= 1
     for name in rejections:  # A worker would take these for rejections of the new signals.
         if discarded.pop(name, None):
-            steps.grow(state, task, own, -sizes.name_bytes(name))
+            steps.grow(state, task, task_steps, -sizes.name_bytes(name))
 
 
-def _places(own: Steps) -> Iterator[tuple[Step, int]]:
+def _places(task_steps: Steps) -> Iterator[tuple[Step, int]]:
     """Yield each signal with its place, which is never before that of an older one of its name."""
     count = 0
     by_name: dict[str, int] = {}
-    for step in own.by_name.values():
+    for step in task_steps.by_name.values():
         if step.kind is StepKind.SIGNAL:
             name = _name_of(step)
             by_name[name] = max(count, step.order, by_name.get(name, 0))

@@ -59,17 +59,17 @@ def tell(state: State, parent: Task, step: Step) -> None:
         waking.request(state, parent, step.name)
 
 
-def hide_stops(state: State, task: Task, own: Steps) -> None:
+def hide_stops(state: State, task: Task, task_steps: Steps) -> None:
     """Keep the next run of a failed task from seeing the steps at which its retry has stopped."""
-    for step in own.by_name.values():
+    for step in task_steps.by_name.values():
         error = None if step.outcome is None else step.outcome.error
         has_stopped = is_stop(error) and not step.is_dependency
-        if has_stopped and step.fate != DETACHED and step.name not in (own.resumable or ()):
+        if has_stopped and step.fate != DETACHED and step.name not in (task_steps.resumable or ()):
             # Without the reason that `resuming.py` has stored, the next run would resume the child.
             found = StopReason.from_error(error)
             stop = None if found is None else (found.task_id, found.reason)
             earlier = Resumable(step.task_id or "", step.inputs, step.stake, stop=stop)
-            step_retries.set_resumable(state, task, own, step.name, earlier)
+            step_retries.set_resumable(state, task, task_steps, step.name, earlier)
 
 
 def detach(state: State, parent: Task, step: Step) -> None:
@@ -78,11 +78,11 @@ def detach(state: State, parent: Task, step: Step) -> None:
     step_retries.set_resumable(state, parent, steps.of(state, parent), step.name, None)
 
 
-def _awaits_retried_children(own: Steps) -> bool:
+def _awaits_retried_children(task_steps: Steps) -> bool:
     """Whether the task waits for retried children. It must not be woken then.
 
     A replay might see the failure of another child, end the task, and so cancel the retried ones.
     """
-    assert own.wait is not None, "the task must be blocked"
-    first = own.by_name.get(next(iter(own.wait.lists)))
-    return len(own.wait.missing) == 1 and first is not None and first.fate == RETRIED
+    assert task_steps.wait is not None, "the task must be blocked"
+    first = task_steps.by_name.get(next(iter(task_steps.wait.lists)))
+    return len(task_steps.wait.missing) == 1 and first is not None and first.fate == RETRIED

@@ -81,9 +81,9 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
 def check(state: State, relatives: Relatives, task: Task, command: Retry) -> Path | Refused:
     """Decide whether *task* can be retried, apart from the quotas. This changes nothing."""
     if task.status not in RETRYABLE:
-        own = steps_of(task)
+        task_steps = steps_of(task)
         advice = ""
-        if own is not None and own.failed and own.children:
+        if task_steps is not None and task_steps.failed and task_steps.children:
             command_line = advised(state.machine_version, f"--parent {task.id}")
             advice = f". To retry its failed children: {command_line}"
         return Refused(
@@ -129,8 +129,8 @@ def check(state: State, relatives: Relatives, task: Task, command: Retry) -> Pat
 
 def start_of(task: Task, command: Retry) -> Step | None:
     """The step from which *command* retries."""
-    own, name = steps_of(task), command.from_step
-    return None if own is None or name is None else own.named(name)
+    task_steps, name = steps_of(task), command.from_step
+    return None if task_steps is None or name is None else task_steps.named(name)
 
 
 def carry_out(
@@ -147,10 +147,10 @@ def carry_out(
         _detach(state, relatives, task)
     for at in range(1, len(line)):
         _await_again(state, relatives, line[at - 1], line[at])
-    own = steps_of(task)
-    if own is not None:
-        own.resumed_at, own.is_withdrawn = None, False
-        step_retries.note_anew(state, task, own, command.anew)
+    task_steps = steps_of(task)
+    if task_steps is not None:
+        task_steps.resumed_at, task_steps.is_withdrawn = None, False
+        step_retries.note_anew(state, task, task_steps, command.anew)
     begin_anew(
         state,
         task,
@@ -173,12 +173,14 @@ def unknown_step(task: Task, name: str) -> Refused:
 
 def _suggestion(task: Task, name: str) -> str:
     """Name the step that was probably meant, or else the first steps."""
-    own, first = steps_of(task), name.partition("#")[0] + "#1"
-    if own is None or not own.by_name:
+    task_steps, first = steps_of(task), name.partition("#")[0] + "#1"
+    if task_steps is None or not task_steps.by_name:
         return ", and no other steps"
-    if first in own.by_name:
+    if first in task_steps.by_name:
         return f"; give the name with the number of its use, such as {first!r}"
-    return f"; its first steps are {', '.join([repr(each) for each in list(own.by_name)[:5]])}"
+    return (
+        f"; its first steps are {', '.join([repr(each) for each in list(task_steps.by_name)[:5]])}"
+    )
 
 
 def is_retryable(state: State, task: Task) -> bool:

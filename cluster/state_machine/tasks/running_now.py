@@ -55,11 +55,11 @@ def end_backoff(state: State, task: Task) -> None:
 
 
 def _retrying_steps(task: Task) -> list[Step]:
-    own = steps_of(task)
-    if own is None:
+    task_steps = steps_of(task)
+    if task_steps is None:
         return []
     return [
         step
-        for step in own.open_steps()
+        for step in task_steps.open_steps()
         if step.attempts is not None and step.order and not step.attempts.waits_for_limit
     ]

@@ -85,13 +85,15 @@ def cut_off(state: State, task: Task, run: Run, error: str, *, is_final: bool) -
 
 def has_news(run: Run) -> bool:
     """Whether the run may have missed a cancellation or another step while its functions hung."""
-    own = run.steps
-    if own is None:
+    task_steps = run.steps
+    if task_steps is None:
         return False
-    is_newest = any(step.changed == len(own.changes) for step in _begun(own, run))
-    return own.cancel_token == run.lease_token or not is_newest
+    is_newest = any(step.changed == len(task_steps.changes) for step in _begun(task_steps, run))
+    return task_steps.cancel_token == run.lease_token or not is_newest
 
 
-def _begun(own: Steps, run: Run) -> list[Step]:
+def _begun(task_steps: Steps, run: Run) -> list[Step]:
     token = run.lease_token
-    return [step for step in own.open_steps() if (step.attempts or NO_ATTEMPTS).token == token]
+    return [
+        step for step in task_steps.open_steps() if (step.attempts or NO_ATTEMPTS).token == token
+    ]

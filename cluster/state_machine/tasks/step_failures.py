@@ -29,10 +29,10 @@ def revise(state: State, task: Task, step: Step, command: Fail) -> int:
 
     Returns the time until the task must run again.
     """
-    own, before = steps.of(state, task), step.attempts or NO_ATTEMPTS
-    has_news = command.cursor != (own.epoch, len(own.changes))
+    task_steps, before = steps.of(state, task), step.attempts or NO_ATTEMPTS
+    has_news = command.cursor != (task_steps.epoch, len(task_steps.changes))
     if not has_news:
-        own.seen = own.ended
+        task_steps.seen = task_steps.ended
     if step.status is not OPEN:
         return 0
     attempt = before.failed if before.has_counted else before.failed + 1
@@ -43,7 +43,7 @@ def revise(state: State, task: Task, step: Step, command: Fail) -> int:
         return 0 if has_news else soonest_ms(state, [step])
     # `Attempts.failed` does not include the attempt that ends the step.
     step.attempts = before.after(attempt, before.ended_ms, counts=False)
-    steps.end(state, task, step, StepStatus.FAILED, _final_outcome(state, own, command))
+    steps.end(state, task, step, StepStatus.FAILED, _final_outcome(state, task_steps, command))
     steps.announce(state, task, step)
     return 0
 
@@ -64,12 +64,12 @@ def wait(state: State, task: Task, run: Run, delay_ms: int) -> None:
     run.is_suspect = False
 
 
-def _final_outcome(state: State, own: Steps, command: Fail) -> StepOutcome:
+def _final_outcome(state: State, task_steps: Steps, command: Fail) -> StepOutcome:
     """The outcome of a failed function. If space is short, it has only the start of the error."""
     error, exception = command.error, command.exception
     need = sizes.text_bytes(error) + sizes.new_blob_bytes(exception, state.machine_version)
     size = len(error) + step_space.of_body(state, exception)
-    is_full = step_space.used(state, own) + size > STEPS_BYTES_MAX
+    is_full = step_space.used(state, task_steps) + size > STEPS_BYTES_MAX
     if is_full or quota.refuse_steps(state, need, payloads.new_stored_size(exception), "it needs"):
         return StepOutcome(None, None, error[:EVENT_ERROR_MAX])
     return StepOutcome(None, None, error, None if exception is None else state.store(exception))

@@ -126,11 +126,11 @@ def retried(run: Run, discarded: list[Step]) -> None:
         sources.outdated_from = min(filter(None, positions), default=None)
 
 
-def _is_outdated(source: Source, own: Steps, outdated_from: int | None) -> bool:
+def _is_outdated(source: Source, steps: Steps, outdated_from: int | None) -> bool:
     if source.step is not None:
-        step = own.by_name.get(source.step)
+        step = steps.by_name.get(source.step)
         if step is None:
-            return source.step not in (own.resumable or ())
+            return source.step not in (steps.resumable or ())
         # A function that is still open runs again, so its values are outdated.
         return step.attempts is not None and not step.position
     return outdated_from is not None and source.position >= outdated_from

@@ -39,54 +39,54 @@ _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its c
 def page_after(state: State, task: Task, after: StepCursor | None, limit: int) -> StepPage:
     """The next page. It is empty if *after* comes from a node that is ahead of this one."""
     run = task.run or _NO_RUN
-    own = run.steps or Steps(task.created.index - 1)
-    if after is not None and after.epoch < own.epoch:
+    steps = run.steps or Steps(task.created.index - 1)
+    if after is not None and after.epoch < steps.epoch:
         after = None
     following = after
     views: list[StepView] = []
-    if following is None or following.epoch == own.epoch:
-        change = _collect(state, own, 0 if after is None else after.change, limit, views)
-        following = _new(StepCursor, (own.epoch, change))
+    if following is None or following.epoch == steps.epoch:
+        change = _collect(state, steps, 0 if after is None else after.change, limit, views)
+        following = _new(StepCursor, (steps.epoch, change))
     values = (  # The fields of `StepPage`, in their order.
         task.spec.queue,
         task.status,
         None if run.progress is None else state.read(run.progress),
         run.progress_content_type,
         tuple(views),
-        following.epoch == own.epoch and following.change < len(own.changes),
+        following.epoch == steps.epoch and following.change < len(steps.changes),
         after,
         following,
-        own.restarts,
-        tuple(own.discarded.items()) if after is None and own.discarded else (),
+        steps.restarts,
+        tuple(steps.discarded.items()) if after is None and steps.discarded else (),
         step_output.emitted(run),
-        own.warnings if after is None else (),
-        own.seen,
+        steps.warnings if after is None else (),
+        steps.seen,
         run.losses > 0,
-        _resumable(state, own) if after is None and own.resumable else (),
+        _resumable(state, steps) if after is None and steps.resumable else (),
     )
     return _new(StepPage, values)
 
 
-def page_for(state: State, task: Task, own: Steps, worker_id: str | None, limit: int) -> StepPage:
+def page_for(state: State, task: Task, steps: Steps, worker_id: str | None, limit: int) -> StepPage:
     """The first page of the steps that a worker does not keep already."""
     after = None
-    for reader, change in own.readers:
+    for reader, change in steps.readers:
         if reader == worker_id:
-            after = StepCursor(own.epoch, change)
+            after = StepCursor(steps.epoch, change)
     return page_after(state, task, after, min(limit, LEASE_STEPS_MAX))
 
 
-def _resumable(state: State, own: Steps) -> tuple[tuple[str, str], ...]:
+def _resumable(state: State, steps: Steps) -> tuple[tuple[str, str], ...]:
     if state.machine_version < CHILD_RETRIES_FROM:  # With these, a worker may send `more`.
         return ()
-    return tuple([(name, each.inputs or "") for name, each in (own.resumable or {}).items()])
+    return tuple([(name, each.inputs or "") for name, each in (steps.resumable or {}).items()])
 
 
-def _collect(state: State, own: Steps, change: int, limit: int, views: list[StepView]) -> int:
+def _collect(state: State, steps: Steps, change: int, limit: int, views: list[StepView]) -> int:
     """Append the steps after *change* to *views*. Return the last change that they cover."""
     size = 0
-    while change < len(own.changes) and len(views) < limit:
-        step = own.changes[change]
+    while change < len(steps.changes) and len(views) < limit:
+        step = steps.changes[change]
         if step.changed == change + 1:
             large = payloads.large_size((step.outcome or _NO_OUTCOME).result)
             size += len(step.name) + (large or outcome_size(step.outcome))

@@ -72,27 +72,29 @@ _NOTES: Final = (BEGUN_PREFIX, DEPENDENCY_PREFIX, NOTE_PREFIX, PATCH_PREFIX, "sk
 _WORK: Final = (StepKind.FUNCTION, StepKind.TASK)
 
 
-def discard(state: State, task: Task, own: Steps, start: Step | None) -> dict[str, str]:
+def discard(state: State, task: Task, task_steps: Steps, start: Step | None) -> dict[str, str]:
     """Discard the steps that must run again, and all from *start* on.
 
     Returns the dependencies to wait for again: see `dependencies.begin`.
     """
-    if start is not None and own.is_resume and own.keeps_keys:  # See `Retry.goes_forward`.
-        lost = _give_up_compensations(state, task, own, start)
+    if (
+        start is not None and task_steps.is_resume and task_steps.keeps_keys
+    ):  # See `Retry.goes_forward`.
+        lost = _give_up_compensations(state, task, task_steps, start)
         start = None
     else:
-        lost = lost_steps(own, start, is_resume=own.is_resume)
-        if own.is_resume and start is None and state.machine_version >= KEPT_CANCEL_FROM:
+        lost = lost_steps(task_steps, start, is_resume=task_steps.is_resume)
+        if task_steps.is_resume and start is None and state.machine_version >= KEPT_CANCEL_FROM:
             lost = _spare_cancel(lost)
     if task.spec.plain.replay >= THIRD_REPLAY:
         if start is not None:
-            _warn_of_undone_steps(state, task, own, start)
-        _review_children(state, task, own, start)
-        _keep_children(state, task, own, lost, start)
-        resumable = own.resumable or {}
+            _warn_of_undone_steps(state, task, task_steps, start)
+        _review_children(state, task, task_steps, start)
+        _keep_children(state, task, task_steps, lost, start)
+        resumable = task_steps.resumable or {}
         lost = [step for step in lost if step.status is not OPEN or step.name not in resumable]
-    _discard(state, task, own, lost, start)
-    own.has_restarted_cancelled = own.was_cut_off = False
+    _discard(state, task, task_steps, lost, start)
+    task_steps.has_restarted_cancelled = task_steps.was_cut_off = False
     return {
         step.name.removeprefix(DEPENDENCY_PREFIX): step.task_id or ""
         for step in lost
@@ -100,12 +102,12 @@ def discard(state: State, task: Task, own: Steps, start: Step | None) -> dict[st
     }
 
 
-def lost_steps(own: Steps, start: Step | None, *, is_resume: bool = False) -> list[Step]:
+def lost_steps(task_steps: Steps, start: Step | None, *, is_resume: bool = False) -> list[Step]:
     """The steps that a retry from *start*, or a plain one, does not keep."""
-    if own.dormant_at is not None:
-        return own.interrupted_steps()
-    horizon = _horizon_of(own, start)
-    lost = [step for step in own.by_name.values() if _is_lost(step, horizon, start)]
+    if task_steps.dormant_at is not None:
+        return task_steps.interrupted_steps()
+    horizon = _horizon_of(task_steps, start)
+    lost = [step for step in task_steps.by_name.values() if _is_lost(step, horizon, start)]
     if not is_resume:
         return lost
     # Before *start*, a resume keeps the steps of children that somebody else has cancelled.
@@ -114,19 +116,19 @@ def lost_steps(own: Steps, start: Step | None, *, is_resume: bool = False) -> li
     ]
 
 
-def withdraws_cancel(own: Steps) -> bool:
+def withdraws_cancel(task_steps: Steps) -> bool:
     """Whether a plain resume discards the request to cancel, so that the workflow goes on."""
-    return own.by_name.get(CANCEL) in _spare_cancel(lost_steps(own, None))
+    return task_steps.by_name.get(CANCEL) in _spare_cancel(lost_steps(task_steps, None))
 
 
-def unfinished_steps(own: Steps, start: Step) -> list[Step]:
+def unfinished_steps(task_steps: Steps, start: Step) -> list[Step]:
     """The steps that a resume loses if it goes forward from *start*. No compensation has completed.
 
     These are the compensations, the failures from *start* on, and what a plain resume loses.
     """
-    horizon = _horizon_of(own, start)
+    horizon = _horizon_of(task_steps, start)
     lost = []
-    for step in own.by_name.values():
+    for step in task_steps.by_name.values():
         kept_until = horizon if step.added < start.added else 0
         compensates = step.compensates not in (None, CLEANUP)
         if compensates or (step.fate != WITHDRAWN and _is_lost(step, kept_until, None)):
@@ -134,22 +136,22 @@ def unfinished_steps(own: Steps, start: Step) -> list[Step]:
     return lost
 
 
-def discard_unseen(state: State, task: Task, own: Steps) -> None:
+def discard_unseen(state: State, task: Task, task_steps: Steps) -> None:
     """Discard the ended steps of children that wait to be resumed. No run may see those ends."""
-    steps.spend(state, len(own.resumable or ()))
+    steps.spend(state, len(task_steps.resumable or ()))
     lost = []
-    for name, child in (own.resumable or {}).items():
-        step = own.by_name.get(name)
+    for name, child in (task_steps.resumable or {}).items():
+        step = task_steps.by_name.get(name)
         if step is not None and step.task_id == child.task_id and step.status is not OPEN:
             lost.append(step)
     if lost:
-        _keep_children(state, task, own, lost, None)
-        _discard(state, task, own, lost, None)
+        _keep_children(state, task, task_steps, lost, None)
+        _discard(state, task, task_steps, lost, None)
 
 
-def discard_cancelled(state: State, task: Task, own: Steps, cancelled: list[Step]) -> None:
+def discard_cancelled(state: State, task: Task, task_steps: Steps, cancelled: list[Step]) -> None:
     """Discard these steps, which have no children, as a plain retry would."""
-    _discard(state, task, own, cancelled, None)
+    _discard(state, task, task_steps, cancelled, None)
 
 
 def discard_timers(state: State, task: Task, run: Run, counts: bool) -> None:
@@ -158,54 +160,62 @@ def discard_timers(state: State, task: Task, run: Run, counts: bool) -> None:
     If the run *counts*, each time that a timeout has fired uses an attempt, whatever steps were
     added since. Otherwise a loop under a deadline would never end.
     """
-    own = run.steps
-    if own is None or task.spec.plain.replay == FIRST_REPLAY:
+    task_steps = run.steps
+    if task_steps is None or task.spec.plain.replay == FIRST_REPLAY:
         return
-    steps.spend(state, len(own.by_name))
-    timers = [step for step in own.by_name.values() if step.name.startswith(TIMER_PREFIX)]
-    lost = [step for step in timers if step.kind is StepKind.SLEEP and step.position > own.horizon]
+    steps.spend(state, len(task_steps.by_name))
+    timers = [step for step in task_steps.by_name.values() if step.name.startswith(TIMER_PREFIX)]
+    lost = [
+        step
+        for step in timers
+        if step.kind is StepKind.SLEEP and step.position > task_steps.horizon
+    ]
     if lost:
         steps.discard(state, task, lost)
         step_output.retried(run, lost)
     fired = [step.name for step in lost if counts and step.status is StepStatus.COMPLETED]
     if fired:
-        times = max([(own.discarded or {}).get(name, 0) for name in fired])
+        times = max([(task_steps.discarded or {}).get(name, 0) for name in fired])
         # A dead letter that is retried gets all its attempts again.
         run.attempts = max(run.attempts, times % task.spec.policy.max_attempts)
-        _remember(state, task, own, fired)
+        _remember(state, task, task_steps, fired)
 
 
-def set_resumable(state: State, task: Task, own: Steps, name: str, child: Resumable | None) -> None:
+def set_resumable(
+    state: State, task: Task, task_steps: Steps, name: str, child: Resumable | None
+) -> None:
     """Change or remove an entry of `Steps.resumable`."""
-    table = own.resumable or {}
+    table = task_steps.resumable or {}
     before = table.pop(name, None)
     size = 0 if before is None else -sizes.resumable_bytes(name, before)
     if child is not None:
         table[name] = child
         size += sizes.resumable_bytes(name, child)
-    own.resumable = table or None
-    steps.grow(state, task, own, size)
+    task_steps.resumable = table or None
+    steps.grow(state, task, task_steps, size)
 
 
-def give_up_children(state: State, task: Task, own: Steps, names: list[str]) -> None:
+def give_up_children(state: State, task: Task, task_steps: Steps, names: list[str]) -> None:
     """Forget these entries of `Steps.resumable`, and let their children expire."""
     for name in names:
-        child = (own.resumable or {})[name]
+        child = (task_steps.resumable or {})[name]
         state.of(KeptChildren).released.append(Release(child.task_id, task.id))
-        set_resumable(state, task, own, name, None)
+        set_resumable(state, task, task_steps, name, None)
 
 
-def note_anew(state: State, task: Task, own: Steps, ids: tuple[str, ...]) -> None:
+def note_anew(state: State, task: Task, task_steps: Steps, ids: tuple[str, ...]) -> None:
     """Add *ids* to the descendants that start anew. The earlier ones stay, up to `ANEW_MAX`."""
-    before = sizes.names_bytes(own.anew)
-    own.anew = tuple(dict.fromkeys([*own.anew, *ids]))[-ANEW_MAX:]
-    steps.grow(state, task, own, sizes.names_bytes(own.anew) - before)
+    before = sizes.names_bytes(task_steps.anew)
+    task_steps.anew = tuple(dict.fromkeys([*task_steps.anew, *ids]))[-ANEW_MAX:]
+    steps.grow(state, task, task_steps, sizes.names_bytes(task_steps.anew) - before)
 
 
-def note_visible(state: State, task: Task, own: Steps, visible: Patterns) -> None:
+def note_visible(state: State, task: Task, task_steps: Steps, visible: Patterns) -> None:
     """Set the queues in which the retry may resume or replace children."""
-    steps.grow(state, task, own, sizes.names_bytes(visible) - sizes.names_bytes(own.visible))
-    own.visible = visible
+    steps.grow(
+        state, task, task_steps, sizes.names_bytes(visible) - sizes.names_bytes(task_steps.visible)
+    )
+    task_steps.visible = visible
 
 
 def options_of(state: State, lineage: list[Task]) -> Steps:
@@ -223,12 +233,12 @@ def is_work(step: Step) -> bool:
     return step.kind in _WORK and not step.name.startswith(_NOTES)
 
 
-def kept_before_compensation(own: Steps, start: Step) -> tuple[str, list[str]] | None:
+def kept_before_compensation(task_steps: Steps, start: Step) -> tuple[str, list[str]] | None:
     """The last step that a retry from *start* keeps, and the compensations that it discards.
 
     Only the user knows what was undone: a step that the retry keeps, or one that it repeats.
     """
-    work = _work_of(own)
+    work = _work_of(task_steps)
     kept = [step.name for step in work if step.added < start.added and not step.compensates]
     undoing = [step for step in work if step.compensates not in (None, CLEANUP)]
     lost = [step.name for step in undoing if step.added >= start.added]
@@ -241,20 +251,22 @@ def format_names(names: list[str]) -> str:
     return ", ".join([repr(name) for name in names[:_NAMED_MAX]]) + more
 
 
-def place_of(own: Steps, start: Step | None) -> int:
+def place_of(task_steps: Steps, start: Step | None) -> int:
     """How many steps, without signals, were added before *start*: see `Resumable.place`."""
-    others = [step for step in own.by_name.values() if step.kind is not StepKind.SIGNAL]
+    others = [step for step in task_steps.by_name.values() if step.kind is not StepKind.SIGNAL]
     return len([step for step in others if start is None or step.added < start.added])
 
 
 def stake_of(child: Task) -> int:
     """What would be lost if a new task replaced *child*, which has ended."""
-    own = steps_of(child)
-    if own is None or not child.spec.has_steps:
+    task_steps = steps_of(child)
+    if task_steps is None or not child.spec.has_steps:
         return ID_AT_STAKE if child.run is not None and child.run.deliveries else NO_STAKE
-    if own.restarts or own.resumed_at is not None:
+    if task_steps.restarts or task_steps.resumed_at is not None:
         return STEPS_AT_STAKE
-    return max([ID_AT_STAKE, *[_stake_in(child, own, step) for step in own.by_name.values()]])
+    return max(
+        [ID_AT_STAKE, *[_stake_in(child, task_steps, step) for step in task_steps.by_name.values()]]
+    )
 
 
 def needs_new_key(task: Task, step: Step, *, keeps_keys: bool) -> bool:
@@ -268,9 +280,9 @@ def needs_new_key(task: Task, step: Step, *, keeps_keys: bool) -> bool:
     return step.outcome is not None and step.outcome.exception is not None and not step.is_uncertain
 
 
-def warn_of_kept_key(state: State, task: Task, own: Steps, step: Step) -> None:
+def warn_of_kept_key(state: State, task: Task, task_steps: Steps, step: Step) -> None:
     """Warn if the new *step* has other inputs than the discarded function whose key it has."""
-    trace = own.beginning_of(step.name)
+    trace = task_steps.beginning_of(step.name)
     if trace is None or trace.outcome is not None or None in (trace.inputs, step.inputs):
         return
     if trace.inputs != step.inputs and state.machine_version >= KEPT_KEYS_FROM:
@@ -290,107 +302,117 @@ def _spare_cancel(lost: list[Step]) -> list[Step]:
     return [step for step in lost if step.name != CANCEL] if any(map(_undoes, lost)) else lost
 
 
-def _horizon_of(own: Steps, start: Step | None) -> int:
-    cancel = own.by_name.get(CANCEL)
+def _horizon_of(task_steps: Steps, start: Step | None) -> int:
+    cancel = task_steps.by_name.get(CANCEL)
     if start is not None and cancel is not None and cancel.added >= start.added:
-        return min(own.horizon, cancel.position)  # What the request has cancelled goes with it.
-    return own.horizon
+        return min(
+            task_steps.horizon, cancel.position
+        )  # What the request has cancelled goes with it.
+    return task_steps.horizon
 
 
-def _give_up_compensations(state: State, task: Task, own: Steps, start: Step) -> list[Step]:
+def _give_up_compensations(state: State, task: Task, task_steps: Steps, start: Step) -> list[Step]:
     """Discard the compensations without a trace. Return the other `unfinished_steps`."""
-    lost = unfinished_steps(own, start)
-    if lost and own.seen is not None:  # The handler must not seem to have come past the failure.
-        own.seen = min(own.seen, _last_position(own, before=lost[0].added))
+    lost = unfinished_steps(task_steps, start)
+    if (
+        lost and task_steps.seen is not None
+    ):  # The handler must not seem to have come past the failure.
+        task_steps.seen = min(task_steps.seen, _last_position(task_steps, before=lost[0].added))
     compensations = [step for step in lost if step.compensates not in (None, CLEANUP)]
-    discard_replaced(state, task, own, compensations)
+    discard_replaced(state, task, task_steps, compensations)
     step_output.retried(transitions.run_of(state, task), compensations)
-    return [step for step in lost if step.name in own.by_name]
+    return [step for step in lost if step.name in task_steps.by_name]
 
 
-def _stake_in(child: Task, own: Steps, step: Step) -> int:
+def _stake_in(child: Task, task_steps: Steps, step: Step) -> int:
     if step.is_dependency or step.kind is StepKind.CANCEL:
         return NO_STAKE
-    if not _is_lost(step, own.horizon, None) or step.status is OPEN:
+    if not _is_lost(step, task_steps.horizon, None) or step.status is OPEN:
         return STEPS_AT_STAKE
     if step.kind is not StepKind.FUNCTION:
         return step.stake
     return ID_AT_STAKE if needs_new_key(child, step, keeps_keys=False) else STEPS_AT_STAKE
 
 
-def _review_children(state: State, task: Task, own: Steps, start: Step | None) -> None:
+def _review_children(state: State, task: Task, task_steps: Steps, start: Step | None) -> None:
     """Update the entries of earlier retries in `Steps.resumable`. Drop those after *start*."""
-    if not own.resumable:
+    if not task_steps.resumable:
         return
-    last = place_of(own, start)
+    last = place_of(task_steps, start)
     later = []
-    for name, child in list(own.resumable.items()):
-        step = own.by_name.get(name)
+    for name, child in list(task_steps.resumable.items()):
+        step = task_steps.by_name.get(name)
         if step is not None and step.task_id == child.task_id:
-            set_resumable(state, task, own, name, None)  # Its step has been added again.
+            set_resumable(state, task, task_steps, name, None)  # Its step has been added again.
         elif start is not None and child.place > last:
             later.append(name)
         else:
-            set_resumable(state, task, own, name, child._replace(stop=None))
-    give_up_children(state, task, own, later)
+            set_resumable(state, task, task_steps, name, child._replace(stop=None))
+    give_up_children(state, task, task_steps, later)
 
 
 def _keep_children(
-    state: State, task: Task, own: Steps, lost: list[Step], start: Step | None
+    state: State, task: Task, task_steps: Steps, lost: list[Step], start: Step | None
 ) -> None:
     """Note the children of the *lost* steps before *start* that may be resumed."""
     names = {step.name: None for step in lost}
     place = 0  # See `Resumable.place`.
-    for step in own.by_name.values():
+    for step in task_steps.by_name.values():
         if start is not None and step.added >= start.added:
             return
         if step.name not in names:
             place += step.kind is not StepKind.SIGNAL
-        elif not (step.stake or own.resumable or own.visible or step.status is OPEN):
+        elif not (step.stake or task_steps.resumable or task_steps.visible or step.status is OPEN):
             continue
         elif step.task_id is not None and not step.is_dependency:
-            before = (own.resumable or {}).get(step.name)
+            before = (task_steps.resumable or {}).get(step.name)
             stop = None if before is None else before.stop
             child = Resumable(step.task_id, step.inputs, step.stake, place, stop)
-            is_kept = step.stake != NO_STAKE or step.status is OPEN or own.visible is not None
-            set_resumable(state, task, own, step.name, child if is_kept else None)
+            is_kept = (
+                step.stake != NO_STAKE or step.status is OPEN or task_steps.visible is not None
+            )
+            set_resumable(state, task, task_steps, step.name, child if is_kept else None)
 
 
-def _discard(state: State, task: Task, own: Steps, lost: list[Step], start: Step | None) -> None:
+def _discard(
+    state: State, task: Task, task_steps: Steps, lost: list[Step], start: Step | None
+) -> None:
     """Remove the *lost* steps, raise their counts in `Steps.discarded`, and add their traces."""
     # This comes first, because discarding renumbers a *start* that stays, such as a signal.
     earlier = [step for step in lost if start is None or step.added < start.added]
     if start is not None:
-        begun = own.beginning_of(start.name)
+        begun = task_steps.beginning_of(start.name)
         if begun is not None and begun not in lost:
             lost.append(begun)
     is_third = task.spec.plain.replay >= THIRD_REPLAY
     if is_third and start is not None and start.name.startswith(PATCH_PREFIX):
-        own.seen = None  # The patch is asked anew. No step may stand before it to retry from.
+        task_steps.seen = (
+            None  # The patch is asked anew. No step may stand before it to retry from.
+        )
     elif task.spec.plain.replay != FIRST_REPLAY:
-        own.seen = _seen_after(state, own, lost, start)
+        task_steps.seen = _seen_after(state, task_steps, lost, start)
     if lost:
         steps.discard(state, task, lost)
         step_output.retried(transitions.run_of(state, task), lost)
-    names = [step.name for step in lost if _is_counted(state, task, own, step)]
-    names += _counted_children(state, task, own, lost)
+    names = [step.name for step in lost if _is_counted(state, task, task_steps, step)]
+    names += _counted_children(state, task, task_steps, lost)
     if start is not None and task.spec.plain.replay != FIRST_REPLAY:
         names.append(RETRIES_FROM)  # Also a function that was never saved may have been undone.
-    _remember(state, task, own, names)
-    on_path = _on_a_path(state, task, own, earlier)
+    _remember(state, task, task_steps, names)
+    on_path = _on_a_path(state, task, task_steps, earlier)
     for step in earlier:
         if step.name in on_path or _undoes(step):
-            _keep_beginning(state, task, own, step)
+            _keep_beginning(state, task, task_steps, step)
 
 
-def discard_replaced(state: State, task: Task, own: Steps, replaced: list[Step]) -> None:
+def discard_replaced(state: State, task: Task, task_steps: Steps, replaced: list[Step]) -> None:
     """Discard these steps. If a replay adds one of them again, it gets a new child."""
     steps.discard(state, task, replaced)
     if state.machine_version >= CHILD_IDS_FROM:
-        _remember(state, task, own, _counted_children(state, task, own, replaced))
+        _remember(state, task, task_steps, _counted_children(state, task, task_steps, replaced))
 
 
-def _counted_children(state: State, task: Task, own: Steps, lost: list[Step]) -> list[str]:
+def _counted_children(state: State, task: Task, task_steps: Steps, lost: list[Step]) -> list[str]:
     """The *lost* steps of children whose counts in `Steps.discarded` rise.
 
     The count is a part of the id that a worker proposes. By it, a worker also finds the former name
@@ -398,19 +420,19 @@ def _counted_children(state: State, task: Task, own: Steps, lost: list[Step]) ->
     """
     if state.machine_version >= CHILD_IDS_FROM and task.spec.plain.replay >= THIRD_REPLAY:
         return [step.name for step in lost if step.kind is StepKind.TASK and not step.is_dependency]
-    return [step.name for step in lost if step.name in (own.resumable or ())]
+    return [step.name for step in lost if step.name in (task_steps.resumable or ())]
 
 
-def _is_counted(state: State, task: Task, own: Steps, step: Step) -> bool:
+def _is_counted(state: State, task: Task, task_steps: Steps, step: Step) -> bool:
     """Whether discarding *step* raises its count in `Steps.discarded`, a part of its `step_key`.
 
     A `note:` step counts even if keys are kept, so that the next run sees that there was a retry.
     """
     is_note = step.name.startswith(NOTE_PREFIX) and state.machine_version >= KEPT_TRACES_FROM
-    return needs_new_key(task, step, keeps_keys=own.keeps_keys and not is_note)
+    return needs_new_key(task, step, keeps_keys=task_steps.keeps_keys and not is_note)
 
 
-def _on_a_path(state: State, task: Task, own: Steps, lost: list[Step]) -> dict[str, None]:
+def _on_a_path(state: State, task: Task, task_steps: Steps, lost: list[Step]) -> dict[str, None]:
     """The *lost* steps that leave a trace, to show which branch of a patch has run.
 
     Code without the call of `context.patched` saves no `patch:` step, but code that still has the
@@ -418,31 +440,31 @@ def _on_a_path(state: State, task: Task, own: Steps, lost: list[Step]) -> dict[s
     """
     if task.spec.plain.replay < THIRD_REPLAY:
         return {}
-    has_patch = any(name.startswith(PATCH_PREFIX) for name in own.by_name)
+    has_patch = any(name.startswith(PATCH_PREFIX) for name in task_steps.by_name)
     found: dict[str, None] = {}
     for step in lost:
         is_own = step.kind in _WORK and not step.is_dependency
-        if is_own and (has_patch or _may_have_had_effect(state, task, own, step)):
+        if is_own and (has_patch or _may_have_had_effect(state, task, task_steps, step)):
             found[step.name] = None
             if len(found) == _TRACES_MAX and not has_patch:
                 break
     return found
 
 
-def _may_have_had_effect(state: State, task: Task, own: Steps, step: Step) -> bool:
+def _may_have_had_effect(state: State, task: Task, task_steps: Steps, step: Step) -> bool:
     if step.kind is not StepKind.FUNCTION:
         return step.stake != NO_STAKE or step.status is StepStatus.CANCELLED
     if state.machine_version < KEPT_TRACES_FROM:
         return not needs_new_key(task, step, keeps_keys=False)
-    return not _is_counted(state, task, own, step)
+    return not _is_counted(state, task, task_steps, step)
 
 
 def _undoes(step: Step) -> bool:
     return step.compensates not in (None, CLEANUP) and step.kind is not StepKind.SLEEP
 
 
-def _warn_of_undone_steps(state: State, task: Task, own: Steps, start: Step) -> None:
-    if found := kept_before_compensation(own, start):
+def _warn_of_undone_steps(state: State, task: Task, task_steps: Steps, start: Step) -> None:
+    if found := kept_before_compensation(task_steps, start):
         last_kept, undoing = found
         names = undoing if state.machine_version >= FORWARD_RESUME_FROM else undoing[:1]
         what = f"compensation{'s' * (len(names) > 1)} {format_names(names)}"
@@ -451,7 +473,9 @@ def _warn_of_undone_steps(state: State, task: Task, own: Steps, start: Step) -> 
             f"the steps up to {last_kept!r}: if one of these was undone, it does not run again"
         )
         warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
-    later = [step for step in _work_of(own) if step.added >= start.added and step.is_uncertain]
+    later = [
+        step for step in _work_of(task_steps) if step.added >= start.added and step.is_uncertain
+    ]
     if unknown := [step.name for step in later if step.status is not StepStatus.COMPLETED]:
         text = (
             f"the step {unknown[0]!r} may have had its effect, and the retry from {start.name!r} "
@@ -460,31 +484,33 @@ def _warn_of_undone_steps(state: State, task: Task, own: Steps, start: Step) -> 
         warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
 
 
-def _work_of(own: Steps) -> list[Step]:
+def _work_of(task_steps: Steps) -> list[Step]:
     """The functions and children with a numbered name, such as `charge#1`, unlike `is_work`."""
-    return [step for step in own.by_name.values() if step.kind in _WORK and "#" in step.name]
+    return [step for step in task_steps.by_name.values() if step.kind in _WORK and "#" in step.name]
 
 
-def _seen_after(state: State, own: Steps, lost: list[Step], start: Step | None) -> int | None:
+def _seen_after(
+    state: State, task_steps: Steps, lost: list[Step], start: Step | None
+) -> int | None:
     """The new `Steps.seen`: the last position before *start* to which the handler has reacted.
 
     The *lost* steps prove how far the handler has come, so this is recorded before they go.
     """
-    seen = own.seen
+    seen = task_steps.seen
     last_added = -1
     for each in reversed(lost):
         if each.added > last_added and not (each.kind is StepKind.CANCEL or each.is_dependency):
             last_added = each.added
     if last_added >= 0 and state.machine_version >= UNSEEN_ENDS_FROM:
-        seen = max(seen or 0, _last_shown(own, lost, last_added))
+        seen = max(seen or 0, _last_shown(task_steps, lost, last_added))
     elif last_added >= 0:
-        seen = max(seen or 0, _last_position(own, before=last_added))
+        seen = max(seen or 0, _last_position(task_steps, before=last_added))
     if seen is None or start is None:
         return seen
-    return min(seen, _last_position(own, before=start.added))
+    return min(seen, _last_position(task_steps, before=start.added))
 
 
-def _last_shown(own: Steps, lost: list[Step], last_added: int) -> int:
+def _last_shown(task_steps: Steps, lost: list[Step], last_added: int) -> int:
     """Like `_last_position`, but without the steps that ended too late for the handler to see.
 
     These were still open at the change *last_added*, and at each failure among the *lost* steps.
@@ -494,22 +520,24 @@ def _last_shown(own: Steps, lost: list[Step], last_added: int) -> int:
         for step in lost
         if step.status is StepStatus.FAILED or step.kind is StepKind.CANCEL
     ]
-    limit = max([last_added, *failures]) if failures else len(own.changes)
-    earlier = [step for step in own.by_name.values() if step.added < last_added]
+    limit = max([last_added, *failures]) if failures else len(task_steps.changes)
+    earlier = [step for step in task_steps.by_name.values() if step.added < last_added]
     return max([0, *[step.position for step in earlier if step.changed <= limit]])
 
 
-def _last_position(own: Steps, *, before: int) -> int:
-    return max([0, *[step.position for step in own.by_name.values() if step.added < before]])
+def _last_position(task_steps: Steps, *, before: int) -> int:
+    return max([0, *[step.position for step in task_steps.by_name.values() if step.added < before]])
 
 
-def _keep_beginning(state: State, task: Task, own: Steps, lost: Step) -> None:
+def _keep_beginning(state: State, task: Task, task_steps: Steps, lost: Step) -> None:
     """Add a trace, so that no run skips the *lost* step, which may have had its effect."""
     name = BEGUN_PREFIX + lost.name
-    if name not in own.by_name:
+    if name not in task_steps.by_name:
         step = Step(name, StepKind.FUNCTION, state.now.wall_ms)
         step.compensates = None if lost.compensates == CLEANUP else lost.compensates
-        has_key = lost.kind is StepKind.FUNCTION and _may_have_had_effect(state, task, own, lost)
+        has_key = lost.kind is StepKind.FUNCTION and _may_have_had_effect(
+            state, task, task_steps, lost
+        )
         if has_key and state.machine_version >= KEPT_KEYS_FROM:
             step.inputs = lost.inputs
         steps.add_ended(state, task, step, StepStatus.COMPLETED, None)
@@ -530,14 +558,14 @@ def _is_lost(step: Step, horizon: int, start: Step | None) -> bool:
     return not is_success and step.position > horizon
 
 
-def _remember(state: State, task: Task, own: Steps, names: list[str]) -> None:
+def _remember(state: State, task: Task, task_steps: Steps, names: list[str]) -> None:
     """Count discarded steps. This gives each function a new `step_key`."""
-    counts = own.discarded or {}
+    counts = task_steps.discarded or {}
     before = sizes.names_bytes(counts)
     for name in names:
         counts[name] = counts.pop(name, 0) + 1
-    if own.is_resume and RETRIES_FROM in names:
+    if task_steps.is_resume and RETRIES_FROM in names:
         # A backup lacks later retries, so a count could repeat their keys. No log index repeats.
         counts[RETRIES_FROM] = max(counts[RETRIES_FROM], state.now.index)
-    own.discarded = dict(list(counts.items())[-_DISCARDED_NAMES_MAX:]) or None
-    steps.grow(state, task, own, sizes.names_bytes(own.discarded) - before)
+    task_steps.discarded = dict(list(counts.items())[-_DISCARDED_NAMES_MAX:]) or None
+    steps.grow(state, task, task_steps, sizes.names_bytes(task_steps.discarded) - before)

@@ -21,11 +21,11 @@ from quorate.cluster.state_machine.step_values import CANCEL
 RESERVE_PARTS: Final = 64  # Copied results leave one in this many bytes of the disk quota free.
 
 
-def used(state: State, own: Steps | None) -> int:
+def used(state: State, steps: Steps | None) -> int:
     """How much of `STEPS_BYTES_MAX` a task's steps take."""
-    if own is None:
+    if steps is None:
         return 0
-    return own.weight if state.machine_version >= STEP_SPACE_FROM else own.size
+    return steps.weight if state.machine_version >= STEP_SPACE_FROM else steps.size
 
 
 def of_body(state: State, content: bytes | None) -> int:
@@ -52,8 +52,8 @@ def disk_parts(state: State, task: Task) -> int:
     A task that may have to compensate gets all. If its own results fill the disk, it would
     otherwise wait for space that only its end can free.
     """
-    own = steps_of(task)
-    may_undo = own is not None and (own.failed > 0 or CANCEL in own.by_name)
+    steps = steps_of(task)
+    may_undo = steps is not None and (steps.failed > 0 or CANCEL in steps.by_name)
     is_allowed = may_undo and state.machine_version >= STEP_SPACE_FROM
     return disk_quota.PARTS if is_allowed else disk_quota.PARTS_KEPT
 

@@ -45,9 +45,9 @@ def of(state: State, task: Task) -> Steps:
     return run.steps
 
 
-def grow(state: State, task: Task, own: Steps, size: int) -> None:
+def grow(state: State, task: Task, steps: Steps, size: int) -> None:
     """Count *size* more bytes of memory for the steps of *task*."""
-    own.memory += size
+    steps.memory += size
     state.bytes_used += size
     if task.status in FINAL:
         state.bytes_ended += size
@@ -55,9 +55,9 @@ def grow(state: State, task: Task, own: Steps, size: int) -> None:
 
 def add_open(state: State, task: Task, step: Step) -> None:
     """Add a step that ends later."""
-    own = of(state, task)
-    _append(own, step)
-    _count(state, task, own, step, 1)
+    steps = of(state, task)
+    _append(steps, step)
+    _count(state, task, steps, step, 1)
     state.of(Workflows).watch(task, step)
 
 
@@ -65,24 +65,24 @@ def add_ended(
     state: State, task: Task, step: Step, status: StepStatus, outcome: StepOutcome | None
 ) -> None:
     """Add a step that has ended already."""
-    own = of(state, task)
-    _append(own, step)
-    _close(state, task, own, step, status, outcome)
+    steps = of(state, task)
+    _append(steps, step)
+    _close(state, task, steps, step, status, outcome)
 
 
 def add_saved(state: State, task: Task, step: Step) -> None:
     """Add an ended step from a backup, which has its position and its outcome."""
-    own = of(state, task)
-    _append(own, step)
-    _count(state, task, own, step, 1)
+    steps = of(state, task)
+    _append(steps, step)
+    _count(state, task, steps, step, 1)
 
 
 def revive(state: State, task: Task, step: Step) -> None:
     """Open a step that was open in a backup. No reader may have seen the current epoch."""
-    own = of(state, task)
-    _count(state, task, own, step, -1)
+    steps = of(state, task)
+    _count(state, task, steps, step, -1)
     step.status, step.position, step.finished_ms = OPEN, 0, None
-    _count(state, task, own, step, 1)
+    _count(state, task, steps, step, 1)
     state.of(Workflows).watch(task, step)
 
 
@@ -95,27 +95,27 @@ def end(
     shared: int = 0,
 ) -> None:
     """End an open step. *shared* is the key of an outcome that other tasks may have too."""
-    own = of(state, task)
+    steps = of(state, task)
     if step.owner is not None:
         _stop_watching(state, task, step)
-    _count(state, task, own, step, -1)
-    own.list_again(step)
+    _count(state, task, steps, step, -1)
+    steps.list_again(step)
     step.shared = shared
     if status is _COMPLETED and step.attempts is not None and not step.attempts.failed:
         step.attempts = None
-    _close(state, task, own, step, status, outcome)
+    _close(state, task, steps, step, status, outcome)
 
 
 def reopen(state: State, task: Task, step: Step) -> None:
     """Open the ended step of a child again. Readers must then start from the beginning."""
-    own = of(state, task)
-    _count(state, task, own, step, -1)
+    steps = of(state, task)
+    _count(state, task, steps, step, -1)
     step.status, step.position = OPEN, 0
     step.outcome = step.finished_ms = None
-    _count(state, task, own, step, 1)
-    grow(state, task, own, -sizes.READER_BYTES * len(own.readers))
-    own.epoch = max(state.now.index, own.epoch + 1)
-    own.readers = ()
+    _count(state, task, steps, step, 1)
+    grow(state, task, steps, -sizes.READER_BYTES * len(steps.readers))
+    steps.epoch = max(state.now.index, steps.epoch + 1)
+    steps.readers = ()
 
 
 def change(
@@ -127,19 +127,19 @@ def change(
     order: int,
 ) -> None:
     """Change the step of a function that stays open, for example when an attempt has failed."""
-    own = of(state, task)
+    steps = of(state, task)
     state.of(Workflows).unwatch(step)
-    _count(state, task, own, step, -1)
-    own.list_again(step)
+    _count(state, task, steps, step, -1)
+    steps.list_again(step)
     step.attempts, step.outcome, step.order = attempts, outcome, order
-    _count(state, task, own, step, 1)
+    _count(state, task, steps, step, 1)
     state.of(Workflows).watch(task, step)
 
 
 def compact(state: State, task: Task) -> None:
     """Shorten `Steps.changes`, which grows with each attempt. Call this only between two runs."""
-    own = of(state, task)
-    if len(own.changes) > 2 * len(own.by_name) + SUPERSEDED_MAX:
+    steps = of(state, task)
+    if len(steps.changes) > 2 * len(steps.by_name) + SUPERSEDED_MAX:
         discard(state, task, [])
 
 
@@ -153,45 +153,45 @@ def announce(state: State, task: Task, step: Step) -> None:
     attempts = step.attempts if step.status is OPEN else None
     next_attempt = None if attempts is None else attempts.failed + 1
     state.emit_event("step", task, None, next_attempt, step.name)
-    own = of(state, task)
+    steps = of(state, task)
     is_urgent = urgency.is_urgent(step)
     if is_urgent:  # The task may be pending already, because a child has ended.
         urgency.mark(state, task, is_urgent=True)
-    if own.wait is not None and own.wait.is_ended_by(step.name):
+    if steps.wait is not None and steps.wait.is_ended_by(step.name):
         urgency.mark(state, task, is_urgent=is_urgent)
         wake(state, task)
     elif task.status is RETRYING:
         # If the last run has failed because of a function, any change of a step ends the backoff.
         last_token = transitions.run_of(state, task).lease_token
-        if own.failed_token == last_token:
+        if steps.failed_token == last_token:
             transitions.make_ready(state, task)
 
 
 def discard(state: State, task: Task, discarded: list[Step]) -> None:
     """Remove the *discarded* steps, and begin a new epoch even if the list is empty."""
-    own = of(state, task)
-    spend(state, len(own.by_name) + len(own.former_children))
-    resumable = own.resumable or {}
+    steps = of(state, task)
+    spend(state, len(steps.by_name) + len(steps.former_children))
+    resumable = steps.resumable or {}
     released = [lost for lost in discarded if lost.name not in resumable]
     transitions.release_children(state, task, released)
     # If most steps go, it is quicker to count the rest than to subtract each of them.
-    is_most = 2 * len(discarded) > len(own.by_name) and not own.shared
+    is_most = 2 * len(discarded) > len(steps.by_name) and not steps.shared
     for step in discarded:
         if step.owner is not None:
             _stop_watching(state, task, step)
         if not is_most:
-            _count(state, task, own, step, -1)
-        del own.by_name[step.name]
+            _count(state, task, steps, step, -1)
+        del steps.by_name[step.name]
     if is_most:
-        _count_anew(state, task, own)
-    before = sizes.READER_BYTES * len(own.readers) + sizes.names_bytes(own.former_children)
-    ids = [*own.former_children, *children_of(discarded)]
+        _count_anew(state, task, steps)
+    before = sizes.READER_BYTES * len(steps.readers) + sizes.names_bytes(steps.former_children)
+    ids = [*steps.former_children, *children_of(discarded)]
     tasks = task.spec.tables.tasks
     children = [tasks.get(child_id) for child_id in ids]
     unfinished = [child.id for child in children if child and child.status not in FINAL]
-    own.former_children = tuple(unfinished)
-    own.renumber(state.now.index)
-    grow(state, task, own, sizes.names_bytes(own.former_children) - before)
+    steps.former_children = tuple(unfinished)
+    steps.renumber(state.now.index)
+    grow(state, task, steps, sizes.names_bytes(steps.former_children) - before)
 
 
 def block(state: State, task: Task, until: Sequence[Sequence[str]]) -> None:
@@ -200,7 +200,7 @@ def block(state: State, task: Task, until: Sequence[Sequence[str]]) -> None:
     The task is woken at once if that is already so, or if one of the steps needs a worker. A name
     without a step stands for a signal that has not arrived yet.
     """
-    own = of(state, task)
+    steps = of(state, task)
     stop_waiting(state, task)
     lists: dict[str, list[int]] = {}  # For each awaited name, the numbers of its lists.
     missing = [0] * len(until)  # For each list, how many of its steps have not ended.
@@ -208,7 +208,7 @@ def block(state: State, task: Task, until: Sequence[Sequence[str]]) -> None:
     memory = 0
     for number, names in enumerate(until):
         for name in names:
-            step = own.by_name.get(name)
+            step = steps.by_name.get(name)
             if step is not None and step.needs_worker:
                 wake(state, task)
                 return
@@ -225,16 +225,16 @@ def block(state: State, task: Task, until: Sequence[Sequence[str]]) -> None:
         return
     packed = {name: _FIRST_LIST if each == [0] else tuple(each) for name, each in lists.items()}
     memory += sizes.SINGLE_WAIT_BYTES if missing == [1] else sizes.WAIT_BYTES
-    own.wait = Wait(packed, missing, memory)
-    grow(state, task, own, memory)
+    steps.wait = Wait(packed, missing, memory)
+    grow(state, task, steps, memory)
 
 
 def stop_waiting(state: State, task: Task) -> None:
     """Forget what *task* waits for. The caller must change its status, or block it again."""
-    own = of(state, task)
-    if own.wait is not None:
-        grow(state, task, own, -own.wait.memory)
-        own.wait = None
+    steps = of(state, task)
+    if steps.wait is not None:
+        grow(state, task, steps, -steps.wait.memory)
+        steps.wait = None
 
 
 def wake(state: State, task: Task) -> None:
@@ -256,10 +256,10 @@ def wake(state: State, task: Task) -> None:
 
 def count_shared(state: State, task: Task, *, users: int, unfinished: int) -> None:
     """Add *users* and *unfinished* to the counts of each shared outcome in the steps of *task*."""
-    own = of(state, task)
-    if own.shared:
-        spend(state, len(own.by_name))
-        for step in own.by_name.values():
+    steps = of(state, task)
+    if steps.shared:
+        spend(state, len(steps.by_name))
+        for step in steps.by_name.values():
             if step.shared:
                 _share(state, step, users, unfinished)
 
@@ -283,45 +283,47 @@ def _stop_watching(state: State, task: Task, step: Step) -> None:
         step_limits.leave_line(state, task, step.attempts)
 
 
-def _append(own: Steps, step: Step) -> None:
-    own.by_name[step.name] = step
-    own.changes.append(step)
-    step.added = step.changed = len(own.changes)
+def _append(steps: Steps, step: Step) -> None:
+    steps.by_name[step.name] = step
+    steps.changes.append(step)
+    step.added = step.changed = len(steps.changes)
 
 
 def _close(
     state: State,
     task: Task,
-    own: Steps,
+    steps: Steps,
     step: Step,
     status: StepStatus,
     outcome: StepOutcome | None,
 ) -> None:
-    own.ended += 1
-    step.position = own.ended
+    steps.ended += 1
+    step.position = steps.ended
     step.status = status
     step.outcome = outcome
     step.finished_ms = state.now.wall_ms
-    _count(state, task, own, step, 1)
+    _count(state, task, steps, step, 1)
 
 
-def _count(state: State, task: Task, own: Steps, step: Step, sign: int) -> None:
-    own.count(step, sign)
-    state.disk.count_step(task, own, step, sign)
-    grow(state, task, own, sign * sizes.step_bytes(step))
+def _count(state: State, task: Task, steps: Steps, step: Step, sign: int) -> None:
+    steps.count(step, sign)
+    state.disk.count_step(task, steps, step, sign)
+    grow(state, task, steps, sign * sizes.step_bytes(step))
     if step.shared:
         _share(state, step, sign, 0 if task.status in FINAL else sign)
 
 
-def _count_anew(state: State, task: Task, own: Steps) -> None:
+def _count_anew(state: State, task: Task, steps: Steps) -> None:
     state.disk.count_task(task, -1)
-    own.open = own.failed = own.cancelled = own.children = own.size = own.weight = own.stored = 0
-    own.children_open = own.children_failed = own.children_cancelled = 0
-    for step in own.by_name.values():
-        own.count(step, 1)
-        own.stored += disk_use.step_bytes(step)
+    steps.open = steps.failed = steps.cancelled = steps.children = steps.size = steps.weight = (
+        steps.stored
+    ) = 0
+    steps.children_open = steps.children_failed = steps.children_cancelled = 0
+    for step in steps.by_name.values():
+        steps.count(step, 1)
+        steps.stored += disk_use.step_bytes(step)
     state.disk.count_task(task, 1)
-    grow(state, task, own, sizes.steps_bytes(own) - own.memory)
+    grow(state, task, steps, sizes.steps_bytes(steps) - steps.memory)
 
 
 def _share(state: State, step: Step, users: int, unfinished: int) -> None:

@@ -301,12 +301,12 @@ def release_children(state: State, task: Task, steps: Iterable[Step]) -> None:
 
 def keep_children_until(state: State, task: Task, until_ms: int, *, is_retryable: bool) -> None:
     """Tell all children of *task* until when it keeps them now. 0 releases them."""
-    own = steps_of(task)
-    if own is None or (until_ms and state.machine_version < TREES_FROM):
+    steps = steps_of(task)
+    if steps is None or (until_ms and state.machine_version < TREES_FROM):
         return
-    if own.children:
-        _tell_children(state, task, own.by_name.values(), until_ms, is_retryable=is_retryable)
-    for child in own.resumable_children():
+    if steps.children:
+        _tell_children(state, task, steps.by_name.values(), until_ms, is_retryable=is_retryable)
+    for child in steps.resumable_children():
         release = Release(child, task.id, until_ms, is_retryable)
         state.of(KeptChildren).released.append(release)
 

@@ -18,10 +18,10 @@ def find(state: State, owner: str, ticket: bytes) -> Upload | None:
     return upload if upload and payloads.digest_of_chunks(upload.chunks) == digest else None
 
 
-def check(state: State, news: list[NewTask]) -> Refused | None:
+def check(state: State, new_tasks: list[NewTask]) -> Refused | None:
     """Refuse new tasks unless each large one has an upload of its own, made within the quota."""
     taken: dict[tuple[str, str], None] = {}
-    for new in news:
+    for new in new_tasks:
         if new.spec.is_large:
             upload = find(state, owner_of(new), new.payload)
             if upload is None or upload.result_of or (upload.owner, upload.id) in taken:

@@ -38,10 +38,10 @@ def wake(state: State, command: Wake) -> Accepted | Refused:
 
 def is_wakeable(task: Task) -> bool:
     """Whether the task's handler has blocked it. No code can change a wait for dependencies."""
-    own = steps_of(task)
-    if own is None or own.wait is None:
+    task_steps = steps_of(task)
+    if task_steps is None or task_steps.wait is None:
         return False
-    return not next(iter(own.wait.lists)).startswith(DEPENDENCY_PREFIX)
+    return not next(iter(task_steps.wait.lists)).startswith(DEPENDENCY_PREFIX)
 
 
 def request(state: State, task: Task, signal: str | None = None) -> None:
@@ -51,14 +51,16 @@ def request(state: State, task: Task, signal: str | None = None) -> None:
     steps.wake(state, task)
 
 
-def is_unexpected(state: State, task: Task, own: Steps, name: str) -> bool:
+def is_unexpected(state: State, task: Task, task_steps: Steps, name: str) -> bool:
     """Whether the next signal of this *name* wakes the task, although it does not wait for that.
 
     Further signals of the name do not, until the handler has reacted to a step at least as new.
     """
-    if state.machine_version < WAKING_FROM or own.wait is None or not is_wakeable(task):
+    if state.machine_version < WAKING_FROM or task_steps.wait is None or not is_wakeable(task):
         return False
-    if own.next_signal(name) in own.wait.lists:
+    if task_steps.next_signal(name) in task_steps.wait.lists:
         return False
-    previous = own.by_name.get(signal_step(name, (own.signal_counts or {}).get(name, 0)))
-    return previous is None or previous.position <= (own.seen or 0)
+    previous = task_steps.by_name.get(
+        signal_step(name, (task_steps.signal_counts or {}).get(name, 0))
+    )
+    return previous is None or previous.position <= (task_steps.seen or 0)

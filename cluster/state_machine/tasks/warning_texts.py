@@ -14,9 +14,9 @@ def keep(state: State, task: Task, texts: tuple[str, ...]) -> None:
     """Add the warnings that are new, up to `WARNINGS_MAX`. None is added if memory is short."""
     if not quota.is_left_for_details(state, sizes.STEPS_BYTES + sizes.names_bytes(texts), 0):
         return
-    own = steps.of(state, task)
+    task_steps = steps.of(state, task)
     for text in texts:
-        if text not in own.warnings and len(own.warnings) < WARNINGS_MAX:
-            own.warnings = (*own.warnings, text)
-            steps.grow(state, task, own, sizes.name_bytes(text))
+        if text not in task_steps.warnings and len(task_steps.warnings) < WARNINGS_MAX:
+            task_steps.warnings = (*task_steps.warnings, text)
+            steps.grow(state, task, task_steps, sizes.name_bytes(text))
             state.emit_event("warning", task, error=text)

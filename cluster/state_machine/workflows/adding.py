@@ -106,23 +106,23 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
         return leases.lost(task, command.lease_token)
 
     run = transitions.run_of(state, task)
-    news = _news(state, run.steps, command)
+    new_steps = _news(state, run.steps, command)
     plan = resuming.NO_PLAN
     if command.tasks and run.steps is not None and run.steps.resumable:
-        planned = _plan_children(state, task, run.steps, command, news)
+        planned = _plan_children(state, task, run.steps, command, new_steps)
         if isinstance(planned, Refused):
             return planned
-        news, plan = planned
-    objection = _objection(state, news)
-    siblings = resuming.siblings(state, plan, news) if plan.stops and not objection else {}
+        new_steps, plan = planned
+    objection = _objection(state, new_steps)
+    siblings = resuming.siblings(state, plan, new_steps) if plan.stops and not objection else {}
     if plan.stops or objection:
         # Only the siblings may start. Cancellations, results and errors are still saved.
-        news = [
+        new_steps = [
             new
-            for new in news
+            for new in new_steps
             if new.cancel or new.result or new.error is not None or new.name in siblings
         ]
-    if news and (reply := _save(state, task, command, news, plan.resumed)):
+    if new_steps and (reply := _save(state, task, command, new_steps, plan.resumed)):
         return reply
     names = [new.name for new in command.steps if new.cancel]
     cancelled = _cancel(state, task, names) if names else 0
@@ -133,57 +133,57 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
         cancellation.abort(state, task, FAILED, objection)
     elif plan.stops or plan.replaced:
         resuming.follow_up(state, task, plan, has_siblings=bool(siblings))
-    is_duplicate = not (news or cancelled or plan.stops or objection)
+    is_duplicate = not (new_steps or cancelled or plan.stops or objection)
     return _new(Accepted, (task.id, task.status, is_duplicate))
 
 
 def _plan_children(
-    state: State, task: Task, own: Steps, command: AddSteps, news: list[NewStep]
+    state: State, task: Task, task_steps: Steps, command: AddSteps, new_steps: list[NewStep]
 ) -> tuple[list[NewStep], resuming.Plan] | Refused:
     """Return the steps to add now, and the plan for the children that they had before a retry."""
-    is_too_late = _has_missed_cancellation(own, command)
-    wanted = [new for new in news if new.compensates or not is_too_late]
-    plan = resuming.plan(state, task, own, wanted, command.tasks)
+    is_too_late = _has_missed_cancellation(task_steps, command)
+    wanted = [new for new in new_steps if new.compensates or not is_too_late]
+    plan = resuming.plan(state, task, task_steps, wanted, command.tasks)
     if isinstance(plan, Refused):
         return plan
     if not command.has_more:
-        return news, plan
+        return new_steps, plan
     # The worker sends the children that stop the task again, after all the others.
     stopped = {each.step.name: None for each in plan.stops}
-    return [new for new in news if new.name not in stopped], plan._replace(stops=[])
+    return [new for new in new_steps if new.name not in stopped], plan._replace(stops=[])
 
 
 def _save(
-    state: State, task: Task, command: AddSteps, news: list[NewStep], resumed: dict[str, Task]
+    state: State, task: Task, command: AddSteps, new_steps: list[NewStep], resumed: dict[str, Task]
 ) -> Accepted | Refused | None:
-    """Add *news* and return None. If they are refused or make the task fail, return the reply."""
-    given = [command.tasks[new.task] for new in news if new.task is not None]
+    """Add *new_steps* and return None. If they are refused or make the task fail, return the reply."""
+    given = [command.tasks[new.task] for new in new_steps if new.task is not None]
     added = [new for new in given if new.spec.type not in state.of(Maintenance).refused_types]
-    if refused := _refusal(state, task, command, news, added):
+    if refused := _refusal(state, task, command, new_steps, added):
         return refused
     if given and command.proposed_ids and state.machine_version >= CHILD_IDS_FROM:
         named = children.with_proposed_ids(state, command.tasks, command.proposed_ids)
         command = replace(command, tasks=named)
     ancestors = family.lineage(state, task) if given else []
-    own = steps_of(task)
-    if error := _excess(state, own, news, len(ancestors)):
+    task_steps = steps_of(task)
+    if error := _excess(state, task_steps, new_steps, len(ancestors)):
         cancellation.abort(state, task, FAILED, error)
         return Accepted(task.id, task.status)
-    _add(state, task, command, news, ancestors, resumed)
-    for new in news:
-        if own is not None and BEGUN_PREFIX + new.name in own.by_name:
-            step_retries.warn_of_kept_key(state, task, own, own.by_name[new.name])
+    _add(state, task, command, new_steps, ancestors, resumed)
+    for new in new_steps:
+        if task_steps is not None and BEGUN_PREFIX + new.name in task_steps.by_name:
+            step_retries.warn_of_kept_key(state, task, task_steps, task_steps.by_name[new.name])
     return None
 
 
-def _news(state: State, own: Steps | None, command: AddSteps) -> list[NewStep]:
+def _news(state: State, task_steps: Steps | None, command: AddSteps) -> list[NewStep]:
     """The steps that are new, or say something new about an open function."""
-    news: dict[str, NewStep] = {}
+    new_steps: dict[str, NewStep] = {}
     for new in command.steps:
-        step = None if own is None else own.by_name.get(new.name)
+        step = None if task_steps is None else task_steps.by_name.get(new.name)
         if step is None or _changes(state, step, new, command.lease_token):
-            news.setdefault(new.name, new)
-    return list(news.values())
+            new_steps.setdefault(new.name, new)
+    return list(new_steps.values())
 
 
 def _changes(state: State, step: Step, new: NewStep, token: int) -> bool:
@@ -197,9 +197,9 @@ def _changes(state: State, step: Step, new: NewStep, token: int) -> bool:
     return is_due and (new.error is not None or not has_begun)
 
 
-def _objection(state: State, news: list[NewStep]) -> str | None:
+def _objection(state: State, new_steps: list[NewStep]) -> str | None:
     """The error with which the task fails, if a function begins with a limit that it cannot use."""
-    for new in news:
+    for new in new_steps:
         limits = () if new.attempt is None or new.error is not None else new.attempt.limits
         if limits and (objection := step_limits.objection(state, new.name, limits)):
             return objection
@@ -218,13 +218,13 @@ def _size(state: State, new: NewStep) -> int:
 
 
 def _refusal(
-    state: State, task: Task, command: AddSteps, news: list[NewStep], given: list[NewTask]
+    state: State, task: Task, command: AddSteps, new_steps: list[NewStep], given: list[NewTask]
 ) -> Refused | None:
     """Check the steps' uploads, sizes and children, and the memory and disk quotas."""
     version = state.machine_version
     need = stored = 0  # The bytes in memory, and those on disk.
     taken: dict[str, None] = {}
-    for new in news:
+    for new in new_steps:
         if new.uploaded_by is not None:  # The upload already counts towards the quotas.
             upload = _upload_of(state, new)
             if upload is None or upload.result_of not in (None, task.id) or upload.id in taken:
@@ -249,13 +249,15 @@ def _refusal(
     )
 
 
-def _excess(state: State, own: Steps | None, news: list[NewStep], ancestors: int) -> str | None:
-    """The error with which the task fails, if *news* exceed a limit of its steps."""
-    known = {} if own is None else own.by_name
-    count = len(known) + len([new for new in news if new.name not in known])
+def _excess(
+    state: State, task_steps: Steps | None, new_steps: list[NewStep], ancestors: int
+) -> str | None:
+    """The error with which the task fails, if *new_steps* exceed a limit of its steps."""
+    known = {} if task_steps is None else task_steps.by_name
+    count = len(known) + len([new for new in new_steps if new.name not in known])
     if count > STEPS_MAX:
         return steps.full_error("steps", count, STEPS_MAX)
-    size = sum([_size(state, new) for new in news]) + step_space.used(state, own)
+    size = sum([_size(state, new) for new in new_steps]) + step_space.used(state, task_steps)
     if size > STEPS_BYTES_MAX:
         return steps.full_error("bytes of steps", size, STEPS_BYTES_MAX)
     if ancestors > ANCESTORS_MAX:
@@ -270,23 +272,23 @@ def _add(
     state: State,
     task: Task,
     command: AddSteps,
-    news: list[NewStep],
+    new_steps: list[NewStep],
     ancestors: list[Task],
     resumed: dict[str, Task],
 ) -> None:
     run = transitions.run_of(state, task)
     was_workflow = task.spec.has_steps
-    own = runs.begin(state, task, run, command.replay)
-    if any(new.attempt is None for new in news):  # An attempt that stays open is no progress.
+    task_steps = runs.begin(state, task, run, command.replay)
+    if any(new.attempt is None for new in new_steps):  # An attempt that stays open is no progress.
         runs.advance(state, task, run)
         runs.reset_attempts(state, run)
     leases.restart_timeout(state, task, run, command.untimed_ms)
-    is_too_late = _has_missed_cancellation(own, command)
-    known = own.by_name
-    if not (command.continues or all(new.cancel or new.name in known for new in news)):
-        _keep_failures(own, command, is_too_late=is_too_late)
+    is_too_late = _has_missed_cancellation(task_steps, command)
+    known = task_steps.by_name
+    if not (command.continues or all(new.cancel or new.name in known for new in new_steps)):
+        _keep_failures(task_steps, command, is_too_late=is_too_late)
     adjacent_children: list[tuple[Step, NewTask]] = []  # They are added together.
-    for new in news:
+    for new in new_steps:
         if adjacent_children and new.task is None:
             children.add(state, ancestors, adjacent_children, resumed)
             adjacent_children = []
@@ -314,15 +316,15 @@ def _add(
         steps.announce(state, task, step)
     if adjacent_children:
         children.add(state, ancestors, adjacent_children, resumed)
-    own.was_cut_off = False
+    task_steps.was_cut_off = False
 
 
-def _keep_failures(own: Steps, command: AddSteps, *, is_too_late: bool) -> None:
+def _keep_failures(task_steps: Steps, command: AddSteps, *, is_too_late: bool) -> None:
     """Note that the handler may have reacted to the failures so far, so a retry must keep them."""
     if not is_too_late:
-        own.horizon = own.ended
+        task_steps.horizon = task_steps.ended
     elif command.replay != FIRST_REPLAY:
-        own.horizon = max(own.horizon, own.by_name[CANCEL].position - 1)
+        task_steps.horizon = max(task_steps.horizon, task_steps.by_name[CANCEL].position - 1)
 
 
 def _end_function(state: State, task: Task, step: Step, new: NewStep, content_type: str) -> None:
@@ -381,15 +383,15 @@ def _fail_attempt(state: State, task: Task, step: Step, new: NewAttempt, error: 
     step_attempts.back_off(state, task, step, attempts, error, wait_ms)
 
 
-def _has_missed_cancellation(own: Steps, command: AddSteps) -> bool:
+def _has_missed_cancellation(task_steps: Steps, command: AddSteps) -> bool:
     """Whether the handler decided on the steps before it knew that the task is cancelled."""
-    if own.cancel_token != command.lease_token:
+    if task_steps.cancel_token != command.lease_token:
         return False
     cursor = command.cursor
     if cursor is None:
         return True
     epoch, change = cursor
-    return epoch != own.epoch or change < own.by_name[CANCEL].changed
+    return epoch != task_steps.epoch or change < task_steps.by_name[CANCEL].changed
 
 
 def _step(state: State, new: NewStep) -> Step:

@@ -91,9 +91,9 @@ def add(
         pairs = [(step, new) for step, new in pairs if not _end_erased(state, parent, step)]
     if state.of(Maintenance).refused_types:
         pairs = [(step, new) for step, new in pairs if not _fail_refused(state, parent, step, new)]
-    news = origins.recorded(state, state.of(OptionsByType).apply(_inheriting(parent, pairs)))
+    new_tasks = origins.recorded(state, state.of(OptionsByType).apply(_inheriting(parent, pairs)))
     accepted, resumed_children, replaced = [], [], []
-    for (step, _), new in zip(pairs, news, strict=True):
+    for (step, _), new in zip(pairs, new_tasks, strict=True):
         error = _deadlock(state, ancestors, new) or _erasure(state, ancestors, step, new)
         error = error or _too_many_copies(state, parent, new)
         if error is None and step.name in resumed:
@@ -188,13 +188,13 @@ def _inheriting(parent: Task, wanted: list[tuple[Step, NewTask]]) -> tuple[NewTa
     """The children, with what they inherit and the names of their parent and their steps."""
     traceparent = (parent.extras or NO_EXTRAS).traceparent
     given = spec = None  # Adjacent children with the same spec share the derived one too.
-    news = []
+    new_tasks = []
     for step, new in wanted:
         if spec is None or new.spec is not given:
             given, spec = new.spec, _child_spec(parent.spec, new.spec)
         extras = as_child(new.extras or NO_EXTRAS, parent.id, step.name, traceparent)
-        news.append(NewTask(new.id, new.payload, spec, new.delay_ms, new.run_at_ms, extras))
-    return tuple(news)
+        new_tasks.append(NewTask(new.id, new.payload, spec, new.delay_ms, new.run_at_ms, extras))
+    return tuple(new_tasks)
 
 
 def _child_spec(parent: SharedSpec, spec: TaskSpec) -> TaskSpec:

@@ -21,42 +21,44 @@ def check(state: State) -> Iterator[str]:
     """Yield a message for each violated invariant."""
     owners = []
     for task in state.all_tasks():
-        own = steps_of(task)
-        if (task.status is BLOCKED) != (own is not None and own.wait is not None):
+        steps = steps_of(task)
+        if (task.status is BLOCKED) != (steps is not None and steps.wait is not None):
             yield f"task {task.id} is {task.status}, but only blocked tasks wait for steps"
-        if own is not None:
-            owners.append((task, own))
-            yield from _counts(task, own)
-            yield from _wait(task, own)
+        if steps is not None:
+            owners.append((task, steps))
+            yield from _counts(task, steps)
+            yield from _wait(task, steps)
     yield from _open_steps(state, owners)
     yield from _shared(state, owners)
     yield from _orphans(state)
 
 
-def _counts(task: Task, own: Steps) -> Iterator[str]:
+def _counts(task: Task, steps: Steps) -> Iterator[str]:
     """The counters and the list of changes match the steps."""
     expected = Steps(0)
-    changes = dict.fromkeys(range(1, len(own.changes) + 1), SUPERSEDED)
-    for step in own.by_name.values():
+    changes = dict.fromkeys(range(1, len(steps.changes) + 1), SUPERSEDED)
+    for step in steps.by_name.values():
         expected.count(step, 1)
         changes[step.added] = changes[step.changed] = step
     counted = attrgetter("open", "failed", "cancelled", "children", "shared", "size", "weight")
-    is_right = counted(own) == counted(expected) and own.child_counts() == expected.child_counts()
-    if not is_right or own.memory != sizes.steps_bytes(own):
+    is_right = (
+        counted(steps) == counted(expected) and steps.child_counts() == expected.child_counts()
+    )
+    if not is_right or steps.memory != sizes.steps_bytes(steps):
         yield f"task {task.id}: the counts of its steps are wrong"
-    if changes != dict(enumerate(own.changes, start=1)):
+    if changes != dict(enumerate(steps.changes, start=1)):
         yield f"task {task.id}: the list of changes does not match its steps"
 
 
-def _wait(task: Task, own: Steps) -> Iterator[str]:
+def _wait(task: Task, steps: Steps) -> Iterator[str]:
     """A blocked task waits only for steps that have not ended, and for one in each list."""
-    if own.wait is None:
+    if steps.wait is None:
         return
-    missing = [0] * len(own.wait.missing)
-    for name, lists in own.wait.lists.items():
+    missing = [0] * len(steps.wait.missing)
+    for name, lists in steps.wait.lists.items():
         for number in lists:
-            missing[number] += name not in own.by_name or own.by_name[name].status is OPEN
-    if missing != own.wait.missing or 0 in missing:
+            missing[number] += name not in steps.by_name or steps.by_name[name].status is OPEN
+    if missing != steps.wait.missing or 0 in missing:
         yield f"task {task.id} waits for steps that have ended"
 
 
@@ -68,8 +70,8 @@ def _open_steps(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]
     ending = {each.task_id: each.order_max for each in workflows.endings}
     revivals = dict.fromkeys(workflows.revivals)
     expected = {}
-    for task, own in owners:
-        for step in own.open_steps():
+    for task, steps in owners:
+        for step in steps.open_steps():
             if (step.task_id is None and not step.needs_worker) or step.is_dependency:
                 expected[step] = task
             if (task.id, step.name, True) in state.of(Archive).awaited:
@@ -87,8 +89,8 @@ def _open_steps(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]
 def _shared(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]:
     """Each shared outcome counts the steps that use it, and those of unfinished tasks."""
     expected: dict[int, tuple[int, int]] = {}
-    for task, own in owners:
-        for step in (step for step in own.by_name.values() if step.shared):
+    for task, steps in owners:
+        for step in (step for step in steps.by_name.values() if step.shared):
             users, unfinished = expected.get(step.shared, (0, 0))
             expected[step.shared] = users + 1, unfinished + (not task.status.is_final)
     shared = state.of(Workflows).shared
@@ -105,7 +107,7 @@ def _orphans(state: State) -> Iterator[str]:
         if child_retries.is_alone(task):
             continue
         parent = family.parent_of(state, task)
-        own = None if parent is None or parent.status.is_final else steps_of(parent)
-        step = own and own.by_name.get((task.extras or NO_EXTRAS).step or "")
+        steps = None if parent is None or parent.status.is_final else steps_of(parent)
+        step = steps and steps.by_name.get((task.extras or NO_EXTRAS).step or "")
         if not step or step.task_id != task.id or step.status is not OPEN:
             yield f"child {task.id} is {task.status}, but no parent waits for it"

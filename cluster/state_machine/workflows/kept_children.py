@@ -88,8 +88,8 @@ def parent_ended(state: State, task: Task) -> None:
 
 def _time_by_parent(state: State, parent: Task, child: Task) -> int:
     """The wall time until which *parent* keeps *child*: `NEVER` for no end, 0 if it does not."""
-    own = steps_of(parent)
-    table = {} if own is None else (own.resumable or {})
+    steps = steps_of(parent)
+    table = {} if steps is None else (steps.resumable or {})
     earlier = table.get((child.extras or NO_EXTRAS).step or "")
     if family.step_of(parent, child) is None and (earlier is None or earlier.task_id != child.id):
         return 0

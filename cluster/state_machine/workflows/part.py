@@ -70,9 +70,9 @@ def _dump_steps(_state: State, tables: Tables) -> Contents:
 
 def _rows(tables: Tables) -> Iterator[tuple[Row, int]]:
     """Yield each row with its size."""
-    for task, own in _with_steps(tables):
-        yield (None, task.id, *step_rows.head_of(own)), sizes.tables_bytes(own)
-        for step in own.by_name.values():
+    for task, task_steps in _with_steps(tables):
+        yield (None, task.id, *step_rows.head_of(task_steps)), sizes.tables_bytes(task_steps)
+        for step in task_steps.by_name.values():
             outcome = None if step.shared else step.outcome
             yield step_rows.row_of(step, outcome), outcome_size(outcome)
 
@@ -96,15 +96,15 @@ def _load_steps(loading: Loading, *rows: Row) -> None:
         transitions.run_of(loading.state, current.task).steps = current.steps
 
 
-def _load_step(loading: Loading, task: Task, own: Steps, row: Row) -> None:
+def _load_step(loading: Loading, task: Task, task_steps: Steps, row: Row) -> None:
     step = step_rows.of_row(row, loading.intern)
     if step.shared:
         shared = loading.state.of(Workflows).shared[step.shared]
         shared.users += 1
         shared.unfinished += not task.status.is_final
         step.outcome = shared.outcome
-    step_rows.put(own, step)
-    loading.state.disk.count_step(task, own, step, 1)
+    step_rows.put(task_steps, step)
+    loading.state.disk.count_step(task, task_steps, step, 1)
     if step.status is OPEN:
         loading.state.of(Workflows).watch(task, step)
 

@@ -68,11 +68,11 @@ def get_later_signals(state: State, query: GetLaterSignals) -> LaterSignals | No
     task = lookups.read_task(state, query.task_id)
     if task is None:
         return None
-    own = steps_of(task)
-    start = None if own is None else own.named(query.from_step)
-    if own is None or start is None:
+    steps = steps_of(task)
+    start = None if steps is None else steps.named(query.from_step)
+    if steps is None or start is None:
         return LaterSignals(task.spec.queue, refused=retries.unknown_step(task, query.from_step))
-    signals = later_signals.since(own, start)
+    signals = later_signals.since(steps, start)
     return LaterSignals(task.spec.queue, tuple(signal.name for signal in signals))
 
 
@@ -108,11 +108,11 @@ def get_new_keys(state: State, query: GetNewKeys) -> StepNames | None:
     examined = 0
     for path, task_id in found:
         task = lookups.read_task(state, task_id)
-        own = None if task is None else steps_of(task)
-        if task is None or own is None or not matches(query.visible, task.spec.queue):
+        steps = None if task is None else steps_of(task)
+        if task is None or steps is None or not matches(query.visible, task.spec.queue):
             continue
-        children = [(name, each.task_id) for name, each in (own.resumable or {}).items()]
-        for step in step_retries.lost_steps(own, None):
+        children = [(name, each.task_id) for name, each in (steps.resumable or {}).items()]
+        for step in step_retries.lost_steps(steps, None):
             if step.stake:
                 children.append((step.name, step.task_id or ""))
             elif step_retries.needs_new_key(task, step, keeps_keys=False):
@@ -121,7 +121,7 @@ def get_new_keys(state: State, query: GetNewKeys) -> StepNames | None:
                     names.append(path + step.name)
         for name, child_id in children[: NEW_KEYS_MAX - len(found)]:
             found.append((f"{path}{name}/", child_id))
-        examined += len(own.by_name)
+        examined += len(steps.by_name)
         if examined >= STEPS_MAX:
             break
     return StepNames(root.spec.queue, tuple(names[:NEW_KEYS_MAX]))
@@ -141,9 +141,11 @@ def get_strangers(state: State, query: GetStrangers) -> StepNames | None:
     root = lookups.read_task(state, query.task_id)
     if root is None:
         return None
-    own = steps_of(root) or Steps(0)
-    unfinished = [step for step in own.by_name.values() if step.status is not StepStatus.COMPLETED]
-    known = dict.fromkeys([*children_of(unfinished), *own.resumable_children(), *own.anew])
+    steps = steps_of(root) or Steps(0)
+    unfinished = [
+        step for step in steps.by_name.values() if step.status is not StepStatus.COMPLETED
+    ]
+    known = dict.fromkeys([*children_of(unfinished), *steps.resumable_children(), *steps.anew])
     # Only the error of a stopped retry still names a descendant that is gone.
     advised = resuming.AnewOptions.from_error(root.run.error if root.run else None)
     known |= dict.fromkeys(advised.task_ids)

@@ -128,23 +128,27 @@ NO_PLAN: Final = Plan({}, [], [])
 
 
 def plan(
-    state: State, task: Task, own: Steps, news: list[NewStep], given: tuple[NewTask, ...]
+    state: State,
+    task: Task,
+    task_steps: Steps,
+    new_steps: list[NewStep],
+    given: tuple[NewTask, ...],
 ) -> Plan | Refused:
-    """Decide about the children that *news* add again. This changes nothing.
+    """Decide about the children that *new_steps* add again. This changes nothing.
 
     Raises:
         NotLookedUp: the archive may have some of them.
     """
     lineage = family.lineage(state, task)
-    table = own.resumable or {}
+    table = task_steps.resumable or {}
     anew = {id_: None for each in lineage for id_ in steps.of(state, each).anew}
     keeps_keys = step_retries.options_of(state, lineage).keeps_keys
     wanted = [
         (new, given[new.task], table[new.name])
-        for new in news
+        for new in new_steps
         if new.task is not None and new.name in table and table[new.name].stake != ERASED
         # A retry that may use only some queues must also check the children that start anew.
-        if own.visible or not _starts_anew(table[new.name], anew)
+        if task_steps.visible or not _starts_anew(table[new.name], anew)
     ]
     if len(wanted) > RESUMED_MAX:
         return _too_many("children", len(wanted), RESUMED_MAX)
@@ -158,9 +162,11 @@ def plan(
         if child is not None and (child.extras or NO_EXTRAS).parent != task.id:
             child = None  # Another task has reused the id.
         may_be_replaced = earlier.stake < STEPS_AT_STAKE and not keeps_keys
-        if own.visible and not matches(own.visible, _queue_of(state, child, submitted)):
+        if task_steps.visible and not matches(
+            task_steps.visible, _queue_of(state, child, submitted)
+        ):
             found.stops.append(Stop(new, earlier.task_id, _HIDDEN))
-        elif (own.visible and not earlier.stake) or _starts_anew(earlier, anew):
+        elif (task_steps.visible and not earlier.stake) or _starts_anew(earlier, anew):
             continue
         elif may_be_replaced and (child is None or not _is_alike(child, earlier, new, submitted)):
             found.replaced.append(new.name)
@@ -178,12 +184,12 @@ def plan(
     return _refusal(state, list(found.resumed.values())) or found
 
 
-def siblings(state: State, planned: Plan, news: list[NewStep]) -> dict[str, None]:
+def siblings(state: State, planned: Plan, new_steps: list[NewStep]) -> dict[str, None]:
     """The steps of the children that start although others in their request cannot go on."""
     if state.machine_version < CHILD_RETRIES_FROM:
         return {}
     stopped = {each.step.name: None for each in planned.stops}
-    return {new.name: None for new in news if new.task is not None and new.name not in stopped}
+    return {new.name: None for new in new_steps if new.task is not None and new.name not in stopped}
 
 
 def follow_up(state: State, task: Task, planned: Plan, *, has_siblings: bool) -> None:
@@ -200,18 +206,18 @@ def follow_up(state: State, task: Task, planned: Plan, *, has_siblings: bool) ->
 
 def stop(state: State, task: Task, stops: list[Stop]) -> None:
     """Fail a running task. Its end would cancel its other children, so it waits for them first."""
-    own = steps.of(state, task)
+    task_steps = steps.of(state, task)
     lineage = family.lineage(state, task)
     shows_all = state.machine_version >= CHILD_RETRIES_FROM
     # The task that the user must retry. A child that runs alone counts as a root.
     root = next(filter(child_retries.is_alone, lineage), lineage[-1])
     error = _error(state, root, stops) if shows_all else _former_error(root, stops)
-    steps.spend(state, len(own.by_name))
-    if others := [step.name for step in own.open_steps() if step.kind is StepKind.TASK]:
+    steps.spend(state, len(task_steps.by_name))
+    if others := [step.name for step in task_steps.open_steps() if step.kind is StepKind.TASK]:
         warning_texts.keep(state, task, (_warning(stops) if shows_all else error,))
         if shows_all:
             for each in stops:  # They stay in `Steps.resumable`, so the next run does not see them.
-                _show(state, task, own, each)
+                _show(state, task, task_steps, each)
         cancellation.let_overrun(state, task)
         run = transitions.run_of(state, task)
         worker = leases.take_back(state, task)
@@ -221,8 +227,8 @@ def stop(state: State, task: Task, stops: list[Stop]) -> None:
         steps.block(state, task, [others])
         return
     for each in stops if shows_all else stops[:_NAMED_MAX]:
-        _show(state, task, own, each)
-        step_retries.set_resumable(state, task, own, each.step.name, None)
+        _show(state, task, task_steps, each)
+        step_retries.set_resumable(state, task, task_steps, each.step.name, None)
     if len(lineage) > 1:
         _pass_up(state, lineage[1], task, stops[0].task_id, stops[0].reason)
     cancellation.abort(state, task, FAILED, error)
@@ -427,10 +433,10 @@ def _former_error(root: Task, stops: list[Stop]) -> str:
     )
 
 
-def _show(state: State, task: Task, own: Steps, stopped: Stop) -> None:
+def _show(state: State, task: Task, task_steps: Steps, stopped: Stop) -> None:
     """Add the child's step as failed, so that users see the reason. The next retry discards it."""
     name = stopped.step.name
-    earlier = (own.resumable or {})[name]
+    earlier = (task_steps.resumable or {})[name]
     step = Step(name, StepKind.TASK, state.now.wall_ms)
     step.task_id, step.inputs, step.stake = earlier.task_id, earlier.inputs, earlier.stake
     step.compensates = stopped.step.compensates

@@ -110,20 +110,23 @@ def suspend(state: State, command: Suspend) -> Accepted | Refused:
                 field = FieldDetail("until", f"task {task.id} has no step {name!r}")
                 return Refused(Refusal.STEP_UNKNOWN, field.to_text())
 
-    own = begin(state, task, run, command.replay)
+    task_steps = begin(state, task, run, command.replay)
     # If a function waits for a limit, the code that has crashed workers may not have run yet.
-    if not (run.losses and _waits_for_limit(own)):
+    if not (run.losses and _waits_for_limit(task_steps)):
         advance(state, task, run)
     if command.seen is not None:  # Other code, or a worker that stops, may not come as far.
-        own.seen = max(own.seen or 0, command.seen)
-    own.was_cut_off = False
+        task_steps.seen = max(task_steps.seen or 0, command.seen)
+    task_steps.was_cut_off = False
     steps.compact(state, task)
     worker_id = outcomes.end_run(state, task, run)
     run.worker_id = None
     transitions.move(state, task, BLOCKED)
     state.emit_event(BLOCKED, task, worker_id, run.attempts + 1)
-    _note_reader(state, task, own, worker_id or "", command.cursor)
-    if own.cancel_token == command.lease_token and own.horizon < own.by_name[CANCEL].position:
+    _note_reader(state, task, task_steps, worker_id or "", command.cursor)
+    if (
+        task_steps.cancel_token == command.lease_token
+        and task_steps.horizon < task_steps.by_name[CANCEL].position
+    ):
         # The task was cancelled during this run, and the handler has not reacted to that yet.
         cancellation.wait_for_children(state, task)
     else:
@@ -154,20 +157,22 @@ def restart(state: State, command: Restart) -> Accepted | Refused:
         return refused
 
     replay = task.spec.tables.workers[run.worker_id or ""].replay
-    own = begin(state, task, run, replay)
+    task_steps = begin(state, task, run, replay)
     if replay > task.spec.plain.replay:
         quota.change_spec(state, task, with_steps(task.spec.plain, replay))
     advance(state, task, run)
     worker_id = outcomes.end_run(state, task, run)
-    if own.has_restarted_cancelled:  # Otherwise a loop that never waits could not be cancelled.
+    if (
+        task_steps.has_restarted_cancelled
+    ):  # Otherwise a loop that never waits could not be cancelled.
         transitions.finish(state, task, TaskStatus.CANCELLED, worker_id)
         return Accepted(task.id, task.status)
-    own.has_restarted_cancelled = run.cancel_requested
+    task_steps.has_restarted_cancelled = run.cancel_requested
     state.bytes_used += grown
     state.disk.bytes_used += stored
     run.progress = None if checkpoint is None else state.store(checkpoint)
     run.progress_content_type = None if checkpoint is None else command.content_type
-    _start_over(state, task, own, dict(command.read))
+    _start_over(state, task, task_steps, dict(command.read))
     step_output.restarted(state, run)
     attempt = run.attempts + 1
     reset_attempts(state, run)
@@ -177,8 +182,8 @@ def restart(state: State, command: Restart) -> Accepted | Refused:
     return Accepted(task.id, task.status)
 
 
-def _waits_for_limit(own: Steps) -> bool:
-    return any(each.attempts and each.attempts.waits_for_limit for each in own.open_steps())
+def _waits_for_limit(task_steps: Steps) -> bool:
+    return any(each.attempts and each.attempts.waits_for_limit for each in task_steps.open_steps())
 
 
 def _ending_run(state: State, task_id: str, token: int) -> Task | Accepted | Refused:
@@ -193,42 +198,44 @@ def _ending_run(state: State, task_id: str, token: int) -> Task | Accepted | Ref
 
 
 def _note_reader(
-    state: State, task: Task, own: Steps, worker_id: str, cursor: tuple[int, int] | None
+    state: State, task: Task, task_steps: Steps, worker_id: str, cursor: tuple[int, int] | None
 ) -> None:
     """Remember up to which *cursor* a worker keeps the steps. Its next leases omit those steps."""
-    readers = [(reader, position) for reader, position in own.readers if reader != worker_id]
+    readers = [(reader, position) for reader, position in task_steps.readers if reader != worker_id]
     if cursor is not None:
         epoch, change = cursor
-        if epoch == own.epoch and 0 < change <= len(own.changes):
+        if epoch == task_steps.epoch and 0 < change <= len(task_steps.changes):
             readers = [*readers[1 - READERS_MAX :], (worker_id, change)]
-    steps.grow(state, task, own, sizes.READER_BYTES * (len(readers) - len(own.readers)))
-    own.readers = tuple(readers)
+    steps.grow(
+        state, task, task_steps, sizes.READER_BYTES * (len(readers) - len(task_steps.readers))
+    )
+    task_steps.readers = tuple(readers)
 
 
-def _start_over(state: State, task: Task, own: Steps, read: dict[str, int]) -> None:
+def _start_over(state: State, task: Task, task_steps: Steps, read: dict[str, int]) -> None:
     """Discard all steps but the dependencies, a cancellation and the unread signals.
 
     *read* counts the signals of each name that the handler has read. The others are renumbered.
     """
-    cancellation.cancel_children(state, task, children_of(own.open_steps()), force=False)
+    cancellation.cancel_children(state, task, children_of(task_steps.open_steps()), force=False)
     lost, unread = [], []
-    for step in own.by_name.values():
+    for step in task_steps.by_name.values():
         name, _, number = step.name.removeprefix(SIGNAL_PREFIX).rpartition("#")
         if step.kind is StepKind.SIGNAL and int(number) > read.get(name, 0):
             unread.append((name, step))
         elif step.kind is not StepKind.CANCEL and not step.is_dependency:
             lost.append(step)
-    step_retries.give_up_children(state, task, own, list(own.resumable or ()))
+    step_retries.give_up_children(state, task, task_steps, list(task_steps.resumable or ()))
     steps.discard(state, task, lost)
     counts: dict[str, int] = {}
     for name, step in unread:
         counts[name] = counts.get(name, 0) + 1
-        own.count(step, -1)
+        task_steps.count(step, -1)
         step.name, step.order = signal_step(name, counts[name]), 0
-        own.count(step, 1)
-    own.by_name = {step.name: step for step in own.by_name.values()}
-    own.signal_counts = counts or None
-    own.restarts += 1
-    own.discarded = own.seen = own.resumed_at = None
-    own.was_cut_off = False
-    steps.grow(state, task, own, sizes.steps_bytes(own) - own.memory)
+        task_steps.count(step, 1)
+    task_steps.by_name = {step.name: step for step in task_steps.by_name.values()}
+    task_steps.signal_counts = counts or None
+    task_steps.restarts += 1
+    task_steps.discarded = task_steps.seen = task_steps.resumed_at = None
+    task_steps.was_cut_off = False
+    steps.grow(state, task, task_steps, sizes.steps_bytes(task_steps) - task_steps.memory)

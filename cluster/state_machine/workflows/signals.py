@@ -61,12 +61,12 @@ def store(
     state: State, task: Task, name: str, outcome: StepOutcome, *, is_message: bool = False
 ) -> str:
     """Add a signal to an unfinished task. Return the name of its step."""
-    own = steps.of(state, task)
-    is_unexpected = waking.is_unexpected(state, task, own, name)
-    step = Step(own.next_signal(name), StepKind.SIGNAL, state.now.wall_ms)
+    task_steps = steps.of(state, task)
+    is_unexpected = waking.is_unexpected(state, task, task_steps, name)
+    step = Step(task_steps.next_signal(name), StepKind.SIGNAL, state.now.wall_ms)
     step.is_message = is_message
-    counts = own.signal_counts = own.signal_counts or {}
-    steps.grow(state, task, own, 0 if name in counts else sizes.name_bytes(name))
+    counts = task_steps.signal_counts = task_steps.signal_counts or {}
+    steps.grow(state, task, task_steps, 0 if name in counts else sizes.name_bytes(name))
     counts[name] = counts.get(name, 0) + 1
     steps.add_ended(state, task, step, StepStatus.COMPLETED, outcome)
     steps.announce(state, task, step)
@@ -75,22 +75,22 @@ def store(
     return step.name
 
 
-def lack_of_room(state: State, task_id: str, own: Steps, content: bytes) -> Refused | None:
+def lack_of_room(state: State, task_id: str, task_steps: Steps, content: bytes) -> Refused | None:
     """A refusal unless the task and the cluster have space for a signal with this *content*."""
     size = len(content)
     if size > PAYLOAD_BYTES_MAX:
         return outcomes.too_large("signal", task_id, size)
     need = sizes.STEP_BYTES + sizes.new_blob_bytes(content, state.machine_version)
-    return excess(state, task_id, own, 1, size) or quota.refuse_steps(
+    return excess(state, task_id, task_steps, 1, size) or quota.refuse_steps(
         state, need, payloads.new_stored_size(content), "the signal needs"
     )
 
 
-def excess(state: State, task_id: str, own: Steps, count: int, size: int) -> Refused | None:
+def excess(state: State, task_id: str, task_steps: Steps, count: int, size: int) -> Refused | None:
     """A refusal unless the task takes *count* more signals, of *size* bytes in all."""
-    total = step_space.used(state, own) + size
+    total = step_space.used(state, task_steps) + size
     for what, amount, limit in (
-        ("steps", len(own.by_name) + count, STEPS_MAX * SHARE_PERCENT // 100),
+        ("steps", len(task_steps.by_name) + count, STEPS_MAX * SHARE_PERCENT // 100),
         ("bytes of steps", total, STEPS_BYTES_MAX * SHARE_PERCENT // 100),
     ):
         if amount > limit:
@@ -102,23 +102,23 @@ def excess(state: State, task_id: str, own: Steps, count: int, size: int) -> Ref
     return None
 
 
-def _refusal(state: State, task: Task, own: Steps, content: bytes) -> Refused | None:
+def _refusal(state: State, task: Task, task_steps: Steps, content: bytes) -> Refused | None:
     if task.status.is_final:
         detail = f"task {task.id} is {task.status}: it reads no signals"
         if task.status is FAILED and state.machine_version >= RESUME_FROM:
             detail += ". Send this one again when the task has been resumed"
         return Refused(Refusal.TASK_ENDED, detail)
-    return lack_of_room(state, task.id, own, content)
+    return lack_of_room(state, task.id, task_steps, content)
 
 
 def _remember(state: State, task: Task, signal_id: str, step: str) -> None:
     """Keep the id of a signal, and forget the oldest if there are too many."""
-    own = steps.of(state, task)
-    ids = own.signal_ids = own.signal_ids or {}
+    task_steps = steps.of(state, task)
+    ids = task_steps.signal_ids = task_steps.signal_ids or {}
     ids[signal_id] = step
     grown = sizes.name_bytes(signal_id)
     if len(ids) > SIGNAL_IDS_MAX:
         oldest = next(iter(ids))
         del ids[oldest]
         grown -= sizes.name_bytes(oldest)
-    steps.grow(state, task, own, grown)
+    steps.grow(state, task, task_steps, grown)
