@@ -115,7 +115,7 @@ class Components:
     def _open_driver(self, host: Host, recovered: Recovered, hooks: DriverHooks) -> Driver:
         settings, memory = self.settings, recovered.memory
         return Driver(
-            greeting=Handshake(
+            handshake=Handshake(
                 WIRE_VERSION,
                 "",
                 memory.node_id,

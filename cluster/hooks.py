@@ -66,7 +66,7 @@ class Hooks:
             if group.origin.startswith(parts.proposals.origin):
                 parts.proposals.committed(group.request, applied.replies[start:stop], index, term)
             elif group.origin == NOBODY:
-                parts.sequencer.own_applied(group.request)
+                parts.sequencer.duty_applied(group.request)
             start = stop
 
     def engine_moved(self) -> None:

@@ -18,7 +18,7 @@ from quorate.cluster.host import Host, RealHost
 from quorate.cluster.raft.membership import Configuration
 from quorate.cluster.replication.event_stream import From, Watch
 from quorate.cluster.replication.idle_heartbeats import IdleHeartbeats
-from quorate.cluster.replication.log_reader import ENTRIES_MAX, RawPage, cut_out
+from quorate.cluster.replication.log_reader import ENTRIES_MAX, RawPage, raw_page
 from quorate.cluster.replication.status import Usage, usage
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed, Consistency, QueryResult
 from quorate.cluster.settings import ReplicaSettings
@@ -328,7 +328,7 @@ class Replica:
             EntriesGone: the log no longer has these entries. The error gives the index of the
                 oldest entry that the log still has.
         """
-        page = cut_out(
+        page = raw_page(
             self._engine.log,
             from_index=from_index,
             before_index=before_index,
@@ -339,7 +339,7 @@ class Replica:
         if not has_events or not page.entries:
             return page
         first, last = page.entries[0][1], page.entries[-1][1]
-        return replace(page, happened=self._parts.watches.of_entries(first, last))
+        return replace(page, event_range=self._parts.watches.of_entries(first, last))
 
     @property
     def is_out(self) -> bool:

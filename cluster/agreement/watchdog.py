@@ -197,7 +197,7 @@ class Watchdog:
             return
         content = report.serialize()
         for peer, connection in self._driver.mesh.connections.items():
-            if connection.greeting and connection.greeting.machine_version >= REPORTS_FROM:
+            if connection.handshake and connection.handshake.machine_version >= REPORTS_FROM:
                 self._driver.tell(peer, content, channel=Channel.HASHES)
 
     # Healing.

@@ -95,7 +95,7 @@ class Peers:
     ) -> bool:
         """Add what *peer* sends to *found*. Return whether it has answered all requests."""
         connection = self._driver.mesh.connections.get(peer)
-        greeting = connection.greeting if connection else None
+        greeting = connection.handshake if connection else None
         if greeting is None or greeting.machine_version < STORED_FROM:
             return False
         batches = list(pack.batches(bodies, REQUEST_BYTES))
@@ -130,7 +130,7 @@ class Peers:
         asker = self._driver.mesh.connections.get(peer)
         if any(stored.number > self._machine.newest_body for stored in bodies):
             bodies = []  # They may be in this node's log. An empty answer counts as silence.
-        is_old = asker and asker.greeting and asker.greeting.machine_version < _OVERSIZED_FROM
+        is_old = asker and asker.handshake and asker.handshake.machine_version < _OVERSIZED_FROM
         if is_old and pack.size_of(bodies) > FRAME_BYTES_MAX - REQUEST_BYTES:
             bodies = []
         found = await self._read(bodies)

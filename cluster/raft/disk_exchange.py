@@ -110,8 +110,8 @@ class DiskExchange:
 
         If the peer runs an older version of Quorate, it sends no records, so stop waiting for it.
         """
-        assert connection.greeting is not None
-        if connection.greeting.machine_version < DISKS_VERSION:
+        assert connection.handshake is not None
+        if connection.handshake.machine_version < DISKS_VERSION:
             self._engine.skip_report(connection.peer)
             self._heard(connection.peer, is_starting=False)
             return
@@ -119,7 +119,7 @@ class DiskExchange:
         connection.write(pack_frame(Channel.DISKS, self._report()))
         self._waits.pop(connection.peer, None)
         waits = self._waits.get(self._engine.node_id)
-        if waits and connection.greeting.machine_version >= _WAITS_VERSION:
+        if waits and connection.handshake.machine_version >= _WAITS_VERSION:
             connection.write(pack_frame(Channel.DISKS, ["waits_for", waits]))
 
     def received(self, connection: PeerConnection, content: Any) -> None:
@@ -226,7 +226,7 @@ class DiskExchange:
     def _send_to_all(self, content: list[Any], *, since: int) -> None:
         frame = pack_frame(Channel.DISKS, content)
         for connection in self._mesh.connections.values():
-            if connection.greeting is not None and connection.greeting.machine_version >= since:
+            if connection.handshake is not None and connection.handshake.machine_version >= since:
                 connection.write(frame)
 
     def _report(self) -> list[Any]:

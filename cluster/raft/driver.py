@@ -104,7 +104,7 @@ class Driver:
     def __init__(
         self,
         *,
-        greeting: Handshake,
+        handshake: Handshake,
         memory: Memory,
         save_memory: Callable[[bytes], None],
         addresses: Mapping[str, str],
@@ -138,7 +138,7 @@ class Driver:
         self._is_new = not log.last_index
         self._last_seen: dict[str, LastContact] = {}  # Only for peers that are not connected now.
         self.mesh = Mesh(
-            greeting=greeting,
+            handshake=handshake,
             bind=bind,
             receiver=self,
             security=security,
@@ -253,9 +253,9 @@ class Driver:
     # The mesh calls these methods (`Receiver`).
 
     def peer_connected(self, connection: PeerConnection) -> None:
-        assert connection.greeting is not None
+        assert connection.handshake is not None
         self.disks.peer_connected(connection)  # The disk records must be the first message.
-        self.engine.peer_connected(connection.peer, connection.greeting.incarnation)
+        self.engine.peer_connected(connection.peer, connection.handshake.incarnation)
         self.wake()
 
     def peer_disconnected(self, connection: PeerConnection) -> None:
@@ -504,8 +504,8 @@ class Driver:
 
 
 def _last_contact(connection: PeerConnection) -> LastContact:
-    assert connection.greeting is not None, "a connected peer must have sent its greeting"
-    return LastContact(connection.heard_at, connection.greeting.http)
+    assert connection.handshake is not None, "a connected peer must have sent its greeting"
+    return LastContact(connection.heard_at, connection.handshake.http)
 
 
 def _deliver(outbox: Outbox) -> None:

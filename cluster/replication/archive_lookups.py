@@ -21,8 +21,8 @@ from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.archive.commands import ReadRows, WithRows
 from quorate.cluster.state_machine.commands import NotLookedUp, Refusal, Refused
 
-NAMES_A_STEP = 16  # Each id or key may need its own archive block in memory.
-STEPS_MAX = 4  # How many commands are looked up at a time.
+NAMES_PER_QUERY = 16  # Each id or key may need its own archive block in memory.
+LOOKUPS_MAX = 4  # How many commands are looked up at a time.
 ROWS_BYTES_MAX = 8 << 20  # For one command.
 
 
@@ -34,7 +34,7 @@ class ArchiveLookups:
         self._propose = propose
         self._run = run
         self._loop = asyncio.get_running_loop()
-        self._turns = asyncio.Semaphore(STEPS_MAX)
+        self._slots = asyncio.Semaphore(LOOKUPS_MAX)
 
     def start(self, proposal: Proposal, committed: Committed[NotLookedUp]) -> asyncio.Task[None]:
         """Read the rows that *proposal* needs, and propose it again with the same deadline."""
@@ -49,7 +49,7 @@ class ArchiveLookups:
 
     async def _look_up(self, proposal: Proposal, committed: Committed[NotLookedUp]) -> None:
         try:
-            async with asyncio.timeout_at(proposal.deadline), self._turns:
+            async with asyncio.timeout_at(proposal.deadline), self._slots:
                 command = await self._with_rows(proposal, committed.reply)
             packed = b"" if isinstance(command, Refused) else pack_checked(command)
         except TimeoutError:
@@ -71,14 +71,14 @@ class ArchiveLookups:
     async def _with_rows(self, proposal: Proposal, needs: NotLookedUp) -> WithRows[Any] | Refused:
         (command,) = codec.unpack_commands([proposal.packed])
         outer = command if isinstance(command, WithRows) else WithRows(command, ())
-        found = {each.name: each for each in outer.found}
+        found = {item.name: item for item in outer.found}
         size = 0
-        for start in range(0, len(needs.names), NAMES_A_STEP):
-            query = ReadRows(needs.names[start : start + NAMES_A_STEP], needs.needs_whole_rows)
+        for start in range(0, len(needs.names), NAMES_PER_QUERY):
+            query = ReadRows(needs.names[start : start + NAMES_PER_QUERY], needs.needs_whole_rows)
             timeout_seconds = (proposal.deadline - self._loop.time()) / 2
-            for each in await self._reads.answer(query, timeout_seconds):
-                found[each.name] = each
-                size += sum([len(row) for _, _, row in each.rows])
+            for item in await self._reads.answer(query, timeout_seconds):
+                found[item.name] = item
+                size += sum([len(row) for _, _, row in item.rows])
             if size > ROWS_BYTES_MAX and len(needs.names) > 1:
                 detail = (
                     f"the {len(needs.names):,} old tasks that the request names have more than "

@@ -58,34 +58,34 @@ class BodyReads:
         try:
             return self._machine.answer(query)
         except BodiesMissing as error:
-            needs = error
+            missing = error
         unread: set[Stored] = set()
         skipped: dict[Stored, bytes] = {}
         cache = self._machine.state.search_cache
         loads = 0
         while loads < LOADS_MAX:
             additions = cache.additions
-            loaded = await self._load(needs.bodies, timeout_seconds=timeout_seconds)
+            loaded = await self._load(missing.bodies, timeout_seconds=timeout_seconds)
             self._check()
-            failed = [each for each in needs.bodies if each not in loaded]
+            failed = [body for body in missing.bodies if body not in loaded]
             unread.update(failed)
             if query.skips_lost_bodies:
                 # Skip a part of the archive only if it is lost: it may hold hundreds of tasks.
-                awaited = {each for each in needs.of_archive if each not in self.lost()}
-                skipped |= {each: b"" for each in failed if each not in awaited}
+                awaited = {body for body in missing.of_archive if body not in self.lost()}
+                skipped |= {body: b"" for body in failed if body not in awaited}
             try:
-                answer = self._machine.answer(query, {**skipped, **needs.found, **loaded})
+                result = self._machine.answer(query, {**skipped, **missing.found, **loaded})
             except BodiesMissing as error:
-                needs = error
+                missing = error
             else:
                 if skipped:
                     logger.warning("a list or search skips %d unreadable bodies", len(skipped))
-                return answer
-            if needed := tuple([each for each in needs.bodies if each in unread]):
+                return result
+            if unavailable := tuple([body for body in missing.bodies if body in unread]):
                 raise BodyUnavailable(
-                    f"body {needed[0].number} ({needed[0].size:,} bytes) could not be read from "
+                    f"body {unavailable[0].number} ({unavailable[0].size:,} bytes) could not be read from "
                     f"this node's disk, or from another node within {timeout_seconds:g} s",
-                    needed,
+                    unavailable,
                 )
             # A load does not count if the search cache grew: a search then needs further blocks.
             if cache.additions == additions:

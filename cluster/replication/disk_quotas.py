@@ -83,11 +83,11 @@ class DiskQuotas:
     def _correction(self) -> SetDiskQuota | None:
         engine, state = self._engine, self._machine.state
         members = [member.id for member in engine.configuration.members]
-        own = self._settings.disk_bytes_max
-        if own is not None and self._settings.is_disk_measured:
-            own = harmless_quota(state, engine.node_id, own)
-        if engine.node_id in members and state.disk.quotas.get(engine.node_id) != own:
-            return SetDiskQuota(engine.node_id, own)
+        quota = self._settings.disk_bytes_max
+        if quota is not None and self._settings.is_disk_measured:
+            quota = harmless_quota(state, engine.node_id, quota)
+        if engine.node_id in members and state.disk.quotas.get(engine.node_id) != quota:
+            return SetDiskQuota(engine.node_id, quota)
         former = [node for node in state.disk.quotas if node not in members]
         return SetDiskQuota(former[0], None) if former and engine.is_serving else None
 
@@ -104,15 +104,20 @@ class DiskQuotas:
             self._is_proposing = True
 
     def _warn_if_too_small(self) -> None:
-        own = self._settings.disk_bytes_max
-        stated = self._machine.state.disk.quotas.get(self._engine.node_id)
-        if self._has_warned or own is None or stated is None or own >= _TOLERATED_SHARE * stated:
+        measured = self._settings.disk_bytes_max
+        replicated = self._machine.state.disk.quotas.get(self._engine.node_id)
+        if (
+            self._has_warned
+            or measured is None
+            or replicated is None
+            or measured >= _TOLERATED_SHARE * replicated
+        ):
             return
         self._has_warned = True
         logger.warning(
             "this node has measured a disk quota of %d bytes, but the cluster keeps its quota of "
             "%d, so this disk may fill up. Free some space and restart the node, or give "
             "--disk-bytes-max as a size, which may remove finished tasks on all nodes",
-            own,
-            stated,
+            measured,
+            replicated,
         )

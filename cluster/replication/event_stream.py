@@ -51,7 +51,7 @@ class Subscriber(Protocol):
         """Called when this node has installed a snapshot and thereby skipped some events."""
 
 
-class Happened(NamedTuple):
+class EventRange(NamedTuple):
     """Events of a range of log entries, in order.
 
     Each item of `groups` holds the events of one or more entries.
@@ -84,12 +84,12 @@ class Watch:
         self._arrived = asyncio.Event()
         self.is_closed = False
         self._opened_at = history.newest
-        found = history.find(after)
+        group_number = history.find(after)
         # An erasure removes data only from the state's events, so `history` may still have it.
-        if found is None or after.index < machine.state.of(Operations).erase_before - 1:
+        if group_number is None or after.index < machine.state.of(Operations).erase_before - 1:
             self._catch_up()
         else:
-            self._next = found
+            self._next = group_number
 
     def wake(self) -> None:
         """Wake the reader after new events have arrived or a snapshot has replaced the state."""
@@ -110,7 +110,7 @@ class Watch:
         Raises:
             EventsLost: the reader is so far behind that the next events are no longer kept.
         """
-        if not await self._is_some_left():
+        if not await self._wait_for_event():
             raise StopAsyncIteration
         return self._events.popleft()
 
@@ -121,22 +121,22 @@ class Watch:
             EventsLost: see `__anext__`.
         """
         events: list[Event] = []
-        if not await self._is_some_left():
+        if not await self._wait_for_event():
             return events
-        while len(events) < events_max and (self._events or self._take_entry()):
+        while len(events) < events_max and (self._events or self._load_group()):
             events.append(self._events.popleft())
         return events
 
-    async def _is_some_left(self) -> bool:
+    async def _wait_for_event(self) -> bool:
         """Wait for an event; False if there will be no more."""
-        while not self._events and not self._take_entry():
+        while not self._events and not self._load_group():
             if self.is_closed:
                 return False
             self._arrived.clear()
             await self._arrived.wait()
         return True
 
-    def _take_entry(self) -> bool:
+    def _load_group(self) -> bool:
         """Load the next group of events from the history. Return False if there is none yet.
 
         Raises:
@@ -187,7 +187,7 @@ class Watches:
     @property
     def are_awaited(self) -> bool:
         """Whether anybody on this node waits for events."""
-        return bool(self._open) or any(each.has_waiters for each in self._subscribers)
+        return bool(self._open) or any(subscriber.has_waiters for subscriber in self._subscribers)
 
     @contextmanager
     def subscribed(self, subscriber: Subscriber) -> Iterator[None]:
@@ -215,20 +215,20 @@ class Watches:
         self._open[watch] = None
         return watch
 
-    def of_entries(self, first: int, last: int) -> Happened:
+    def of_entries(self, first: int, last: int) -> EventRange:
         """Return the events of the log entries *first* to *last* that are still stored.
 
         The result may also contain events of entries outside this range.
         """
         start = Position(first, -1)
-        found = self._history.find(start)
-        if found is not None:
-            return Happened(first, self._history.groups(found, last))
+        group_number = self._history.find(start)
+        if group_number is not None:
+            return EventRange(first, self._history.groups(group_number, last))
         # Fall back on the state machine, which after a restart has events that `_history` lacks.
         oldest = max(self._machine.answer(GetEventSpan()).oldest, start)
         page = self._machine.answer(EventsAfter(oldest))
         assert isinstance(page, Events)
-        return Happened(first if oldest == start else oldest.index + 1, [page.events])
+        return EventRange(first if oldest == start else oldest.index + 1, [page.events])
 
     def push(self, events: tuple[Event, ...]) -> None:
         """Store the events of one entry, and wake the readers."""

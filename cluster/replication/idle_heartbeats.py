@@ -59,7 +59,7 @@ class IdleHeartbeats:
         worker = state.tables.workers.get(heartbeat.worker_id)
         if worker is None or state.machine_version < WHOLE_LEASES_FROM:
             return False
-        return self._is_punctual(worker) and not self._has_news(worker, heartbeat)
+        return self._is_punctual(worker) and not self._has_changes(worker, heartbeat)
 
     def _is_punctual(self, worker: Worker) -> bool:
         """Whether the heartbeat is on time. A late one is urgent; an early one may be awaited."""
@@ -68,7 +68,7 @@ class IdleHeartbeats:
         silence_ms = now_ms - (worker.deadline_ms - state.lease_ms)
         return 0.5 * state.heartbeat_ms <= silence_ms <= 1.25 * state.heartbeat_ms
 
-    def _has_news(self, worker: Worker, heartbeat: Heartbeat) -> bool:
+    def _has_changes(self, worker: Worker, heartbeat: Heartbeat) -> bool:
         """Whether *heartbeat* does more than extend a session without leases."""
         overruns = self._machine.state.flow.overruns.of_worker(worker.number)
         if worker.leases or heartbeat.lease_tokens or overruns or worker.is_silent:

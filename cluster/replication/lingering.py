@@ -2,7 +2,7 @@
 
 A write *lingers* only while submissions arrive in quick succession. But the next submission may
 depend on the delayed write, so the wait can time out. Each shared entry earns one credit, and each
-timeout costs `MISS_COST`. When the credit runs out, the node stops lingering for `PAUSE_SECONDS`.
+timeout costs `TIMEOUT_COST`. When the credit runs out, the node stops lingering for `PAUSE_SECONDS`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 LINGER_SECONDS = 0.01
 PAUSE_SECONDS = 1.0
-MISS_COST = 10  # This many shared entries make up for one wait that timed out.
+TIMEOUT_COST = 10  # This many shared entries make up for one wait that timed out.
 CREDIT_MAX = 50
 
 
@@ -32,7 +32,7 @@ class Lingering:
         if self._timer is not None:
             return
         if self._paused_until <= self._loop.time() < self._expected_until:
-            self._timer = self._loop.call_at(self._expected_until, self._miss)
+            self._timer = self._loop.call_at(self._expected_until, self._on_timeout)
         else:
             self._dispatch()
 
@@ -55,9 +55,9 @@ class Lingering:
             self._timer = None
             self._credit = min(self._credit + 1, CREDIT_MAX)
 
-    def _miss(self) -> None:
+    def _on_timeout(self) -> None:
         self._timer = None
-        self._credit -= MISS_COST
+        self._credit -= TIMEOUT_COST
         if self._credit < 0:
             self._credit = 0
             self._paused_until = self._loop.time() + PAUSE_SECONDS

@@ -1,6 +1,6 @@
 """Human-readable pages of the applied log: decoded entries, without payloads and secrets.
 
-`cut_out` is fast and runs on the event loop. Decoding a page is slow and can run on any thread.
+`raw_page` is fast and runs on the event loop. Decoding a page is slow and can run on any thread.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from quorate.cluster.raft import membership
 from quorate.cluster.raft.log import PLACEHOLDER, REGULAR, Log, entry_gone
 from quorate.cluster.raft.membership import CONFIGURATION
 from quorate.cluster.raft.segments import Entry
-from quorate.cluster.replication.event_stream import Happened
+from quorate.cluster.replication.event_stream import EventRange
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.handlers import COMMANDS
 
@@ -54,7 +54,7 @@ class RawPage:
     first: int
     last: int
     calendar_offset_ms: int  # Add this to an entry's wall time to get the date.
-    happened: Happened | None = None  # The events of the entries, if they were requested.
+    event_range: EventRange | None = None  # The events of the entries, if they were requested.
 
     def views(self) -> tuple[EntryView, ...]:
         """Decode the entries that fit on the page. Takes up to a few hundred milliseconds.
@@ -82,16 +82,16 @@ class RawPage:
     def _events(self) -> Mapping[int, Sequence[Event]]:
         """The events of each entry. An entry is left out if any of its events may be missing."""
         events: dict[int, list[Event]] = {}
-        if self.happened is not None:
-            complete = range(self.happened.complete_from, self.last + 1)
+        if self.event_range is not None:
+            complete = range(self.event_range.complete_from, self.last + 1)
             events = {index: [] for _, index, _ in self.entries if index in complete}
-            for event in chain.from_iterable(self.happened.groups):
+            for event in chain.from_iterable(self.event_range.groups):
                 if event.index in events:
                     events[event.index].append(event)
         return events
 
 
-def cut_out(
+def raw_page(
     log: Log,
     *,
     from_index: int | None,
@@ -111,11 +111,11 @@ def cut_out(
     limit = min(limit, ENTRIES_MAX)
     first, last = _span(log, applied_index)
     newest = last if before_index is None else min(last, before_index - 1)
-    wanted = from_index
-    if wanted is None and before_index is not None:
-        wanted = before_index - 1
-    if wanted is not None and 0 < wanted < first:
-        raise entry_gone(wanted, first)
+    required_index = from_index
+    if required_index is None and before_index is not None:
+        required_index = before_index - 1
+    if required_index is not None and 0 < required_index < first:
+        raise entry_gone(required_index, first)
     start = max(first, newest - limit + 1) if from_index is None else from_index
     end = min(start + limit, newest + 1)
     entries = log[start - log.first_index : end - log.first_index] if start < end else []
@@ -134,9 +134,9 @@ def _span(log: Log, applied_index: int) -> tuple[int, int]:
 def _view(entry: Entry, calendar_offset_ms: int) -> EntryView:
     content, index, term = entry
     if content[:1] != REGULAR:
-        return EntryView(index, term, None, None, (_of_the_cluster(content),))
+        return EntryView(index, term, None, None, (_describe_raft_entry(content),))
     described = describe(codec.unpack_entry(content[1:]))
-    commands = tuple(_bounded(described["commands"]))
+    commands = tuple(_truncate_commands(described["commands"]))
     date_ms = described["wall_time_ms"] + calendar_offset_ms
     return EntryView(index, term, described["cluster_time_ms"], date_ms, commands)
 
@@ -144,13 +144,14 @@ def _view(entry: Entry, calendar_offset_ms: int) -> EntryView:
 def _with_events(view: EntryView, events: Mapping[int, Sequence[Event]]) -> EntryView:
     if view.index not in events:
         return view
-    own = events[view.index]
+    entry_events = events[view.index]
     return view._replace(
-        events=tuple(own[:EVENTS_MAX]), events_left_out=max(0, len(own) - EVENTS_MAX)
+        events=tuple(entry_events[:EVENTS_MAX]),
+        events_left_out=max(0, len(entry_events) - EVENTS_MAX),
     )
 
 
-def _bounded(commands: Iterable[dict[str, Any]]) -> Iterable[dict[str, Any]]:
+def _truncate_commands(commands: Iterable[dict[str, Any]]) -> Iterable[dict[str, Any]]:
     weight_left = COMMANDS_MAX
     left_out = 0
     for command in commands:
@@ -172,7 +173,7 @@ def _weight(command: dict[str, Any]) -> int:
     return max(1, len(command.get("tasks", ())))
 
 
-def _of_the_cluster(content: bytes) -> dict[str, Any]:
+def _describe_raft_entry(content: bytes) -> dict[str, Any]:
     """Describe one of Raft's own entries: a configuration or a leader's no-op."""
     if content[:1] != CONFIGURATION:
         return {"op": "no_op"}

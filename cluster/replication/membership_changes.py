@@ -48,18 +48,18 @@ class MembershipChanges:
         self._upgrade = upgrade
         self._engine = driver.engine
         self._loop = asyncio.get_running_loop()
-        self._moved = asyncio.Event()  # Makes `_until` check its condition again.
+        self._recheck = asyncio.Event()  # Makes `_until` check its condition again.
         self._is_busy = False
         self.newcomer = Newcomer(driver)
         self._requests = 0
         # Requests that the leader has not answered yet: request number -> (leader's id, future).
-        self._asked: dict[int, tuple[str, asyncio.Future[None]]] = {}
+        self._pending: dict[int, tuple[str, asyncio.Future[None]]] = {}
         self._tasks: dict[asyncio.Task[None], None] = {}
 
-    async def ask(self, what: str, *arguments: str | None, timeout_seconds: float) -> None:
+    async def ask(self, action: str, *arguments: str | None, timeout_seconds: float) -> None:
         """Ask the leader for a change.
 
-        *what* is one of the following, with its *arguments* in parentheses: "add" (id, address),
+        *action* is one of the following, with its *arguments* in parentheses: "add" (id, address),
         "remove" (id), "lead" (id or None) or "upgrade".
 
         Raises:
@@ -74,14 +74,14 @@ class MembershipChanges:
                 await self._until(lambda: self._engine.is_serving or self._leader() is not None)
                 is_sent = True
                 if self._engine.is_serving:
-                    await self._do(what, list(arguments))
+                    await self._execute(action, list(arguments))
                 else:
-                    await self._forward(what, arguments)
+                    await self._forward(action, arguments)
         except TimeoutError:
             if not is_sent:
                 raise NoQuorum("no leader could be reached in time") from None
             raise OutcomeUnknown(
-                f"the leader did not confirm the requested change ({what}) in time"
+                f"the leader did not confirm the requested change ({action}) in time"
             ) from None
 
     async def hand_over(self, to: str | None) -> None:
@@ -95,17 +95,17 @@ class MembershipChanges:
                 f"{to} cannot become the leader now" if to else "no other member can become leader"
             )
         self._driver.wake()
-        engine, heir = self._engine, self._engine.transfer_target
+        engine, target = self._engine, self._engine.transfer_target
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(HAND_OVER_SECONDS):
                 # If the whole cluster is being stopped, that member may be gone already.
                 await self._until(
-                    lambda: not (engine.is_leader and heir in engine.connected_voters())
+                    lambda: not (engine.is_leader and target in engine.connected_voters())
                 )
         if engine.is_leader:
             raise ChangeRefused(f"{to or 'the chosen member'} did not take over in time")
 
-    def give_way(self, to: Sequence[str]) -> None:
+    def start_transfer(self, to: Sequence[str]) -> None:
         """As the leader, start a leadership transfer to the first member in *to* that can lead."""
         self._run(self._transfer_to_first(to))
 
@@ -126,8 +126,8 @@ class MembershipChanges:
             WireError: it is invalid.
         """
         match content:
-            case ["steer", int(request), str(what), list(arguments)]:
-                self._run(self._answer(peer, request, what, arguments))
+            case ["steer", int(request), str(action), list(arguments)]:
+                self._run(self._serve_request(peer, request, action, arguments))
             case ["steered", int(request), "done", str()]:
                 if (future := self._pending_future(request)) is not None:
                     future.set_result(None)
@@ -139,7 +139,7 @@ class MembershipChanges:
 
     def peer_disconnected(self, peer: str) -> None:
         """Fail the pending requests to *peer*, because their replies can no longer arrive."""
-        for leader, future in self._asked.values():
+        for leader, future in self._pending.values():
             if leader == peer and not future.done():
                 lost = f"the connection to the leader {peer} broke before it answered"
                 future.set_exception(OutcomeUnknown(lost))
@@ -154,10 +154,10 @@ class MembershipChanges:
 
     # These methods run on the leader.
 
-    async def _do(self, what: str, arguments: list[Any]) -> None:
-        match what, arguments:
+    async def _execute(self, action: str, arguments: list[Any]) -> None:
+        match action, arguments:
             case "add", [str(node_id), str(address)]:
-                await self._alone(self._add(node_id, address))
+                await self._exclusively(self._add(node_id, address))
             case "remove", [str(node_id)]:
                 await self._remove(node_id)
             case "lead", [(str() | None) as node_id]:
@@ -165,11 +165,11 @@ class MembershipChanges:
             case "upgrade", []:
                 await self._switch_rules()
             case _:
-                raise WireError(f"unknown request {what!r:.40} with {len(arguments)} arguments")
+                raise WireError(f"unknown request {action!r:.40} with {len(arguments)} arguments")
 
     async def _add(self, node_id: str, address: str) -> None:
         engine = self._engine
-        await self._until_sure()
+        await self._until_committed()
         for member in engine.configuration.members:
             if (member.id, member.raft) == (node_id, address):
                 return  # The node is already a member, so this request is a retry.
@@ -186,7 +186,7 @@ class MembershipChanges:
             raise
         self.newcomer.dismiss()
         member = Member(node_id, address, incarnation=engine.incarnation_of(node_id) or "")
-        await self._change(lambda now: now.with_member(member))
+        await self._change(lambda current: current.with_member(member))
 
     async def _until_caught_up(self, node_id: str, address: str) -> None:
         """Wait for the new node, or until this node no longer leads.
@@ -206,7 +206,7 @@ class MembershipChanges:
                     )
                 )
         except TimeoutError:
-            if newcomer.has_moved_since(before):
+            if newcomer.has_progressed_since(before):
                 raise ChangeRefused(
                     f"{node_id} is still copying the cluster's data. Repeat this request within "
                     f"{CATCH_UP_SECONDS:.0f} s, and it goes on without a break"
@@ -221,10 +221,10 @@ class MembershipChanges:
 
     async def _remove(self, node_id: str) -> None:
         engine = self._engine
-        await self._until_sure()
+        await self._until_committed()
         if node_id == self.newcomer.id and engine.configuration.member(node_id) is None:
             self.newcomer.dismiss()
-            self._moved.set()
+            self._recheck.set()
             return
         if engine.configuration.member(node_id) is None:
             raise MemberUnknown(f"{node_id} is not a member")
@@ -235,7 +235,7 @@ class MembershipChanges:
             await self._until(lambda: self._leader() is not None)
             await self._forward("remove", (node_id,))
             return
-        await self._alone(self._change(lambda now: now.without(node_id)))
+        await self._exclusively(self._change(lambda current: current.without(node_id)))
 
     async def _lead(self, node_id: str | None) -> None:
         engine = self._engine
@@ -258,7 +258,7 @@ class MembershipChanges:
         if self._machine.version < version:
             raise OutcomeUnknown("the leader changed before the cluster was upgraded")
 
-    async def _alone(self, change: Coroutine[Any, Any, None]) -> None:
+    async def _exclusively(self, change: Coroutine[Any, Any, None]) -> None:
         """Run *change*, or refuse it if another one is in progress (see D3 in `raft.md`)."""
         if self._is_busy:
             change.close()
@@ -269,7 +269,7 @@ class MembershipChanges:
         finally:
             self._is_busy = False
 
-    async def _until_sure(self) -> None:
+    async def _until_committed(self) -> None:
         """Wait until the current configuration is committed and so can no longer be undone.
 
         Raises:
@@ -280,10 +280,10 @@ class MembershipChanges:
         if not engine.is_serving:
             raise ChangeRefused("this node is no longer the leader; try again")
 
-    async def _change(self, changed: Callable[[Configuration], Configuration]) -> None:
+    async def _change(self, modify: Callable[[Configuration], Configuration]) -> None:
         engine = self._engine
-        await self._until_sure()
-        index, term = engine.change(changed(engine.configuration))
+        await self._until_committed()
+        index, term = engine.change(modify(engine.configuration))
         self._driver.wake()
         await self._until(lambda: engine.certain_index >= index or engine.term != term)
         if engine.log.term_at(index) != term or engine.certain_index < index:
@@ -292,7 +292,7 @@ class MembershipChanges:
     # These methods exchange requests and replies between nodes.
 
     def _pending_future(self, request: int) -> asyncio.Future[None] | None:
-        _, future = self._asked.get(request, (None, None))
+        _, future = self._pending.get(request, (None, None))
         return None if future is None or future.done() else future
 
     def _leader(self) -> str | None:
@@ -300,41 +300,43 @@ class MembershipChanges:
         leader = self._engine.leader
         return leader if leader in self._driver.mesh.connections else None
 
-    async def _forward(self, what: str, arguments: tuple[str | None, ...]) -> None:
+    async def _forward(self, action: str, arguments: tuple[str | None, ...]) -> None:
         leader = self._leader()
         if leader is None:
             raise NoQuorum("no leader can be reached")
-        if what == "upgrade":
+        if action == "upgrade":
             # A leader that runs an older version of Quorate would not understand this request.
             self._upgrade.check_program(leader)
         self._requests += 1
         request = self._requests
         future: asyncio.Future[None] = self._loop.create_future()
-        self._asked[request] = (leader, future)
-        self._driver.tell(leader, ["steer", request, what, list(arguments)])
+        self._pending[request] = (leader, future)
+        self._driver.tell(leader, ["steer", request, action, list(arguments)])
         try:
             await future
         finally:
-            del self._asked[request]
+            del self._pending[request]
 
-    async def _answer(self, peer: str, request: int, what: str, arguments: list[Any]) -> None:
+    async def _serve_request(
+        self, peer: str, request: int, action: str, arguments: list[Any]
+    ) -> None:
         problem: QuorateError | None = None
         engine = self._engine
         try:
             await self._until(lambda: engine.is_serving or not engine.is_leader)
             if not engine.is_serving:
                 raise ChangeRefused("the request reached a node that is not the leader; try again")
-            await self._do(what, arguments)
+            await self._execute(action, arguments)
         except QuorateError as error:
             problem = error
-        told = ["done", ""] if problem is None else [_kind_of(problem), str(problem)]
-        self._driver.tell(peer, ["steered", request, *told])
+        outcome = ["done", ""] if problem is None else [_kind_of(problem), str(problem)]
+        self._driver.tell(peer, ["steered", request, *outcome])
 
-    async def _until(self, holds: Callable[[], object]) -> None:
-        while not holds():
-            self._moved.clear()
-            self._driver.after_tick(self._moved.set)
-            await self._moved.wait()
+    async def _until(self, condition: Callable[[], object]) -> None:
+        while not condition():
+            self._recheck.clear()
+            self._driver.after_tick(self._recheck.set)
+            await self._recheck.wait()
 
     def _run(self, work: Coroutine[Any, Any, None]) -> None:
         task = self._loop.create_task(work)

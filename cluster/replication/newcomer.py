@@ -60,7 +60,7 @@ class Newcomer:
         copied_bytes = 0 if connection is None else connection.copied_bytes
         return Joining(self.id, copied_bytes, self._driver.engine.match_index(self.id) or 0)
 
-    def has_moved_since(self, before: Joining | None) -> bool:
+    def has_progressed_since(self, before: Joining | None) -> bool:
         """Whether the node has received anything since `progress` returned *before*."""
         now = self.progress()
         if now is None or before is None:

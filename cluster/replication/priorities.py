@@ -26,7 +26,7 @@ STEADY_SECONDS = 10.0  # How long a member must have been fit, if it has had at 
 SETBACK_FACTOR = 4  # Each further setback multiplies `STEADY_SECONDS` by this factor.
 SETBACK_SECONDS = 3_600.0  # How long a setback counts.
 _SETBACK_EXPONENT_MAX = 10
-_LOOK_SECONDS = 1.0
+_POLL_SECONDS = 1.0
 _OFFER_SECONDS = 1.5  # After this long without its next offer, a member is not fit.
 
 
@@ -36,7 +36,7 @@ class _Offer(NamedTuple):
     priority: int
     reaches_majority: bool
     is_disk_slow: bool
-    came_at: float
+    received_at: float
 
 
 class Priorities:
@@ -46,19 +46,21 @@ class Priorities:
         self._driver = driver
         self._engine = driver.engine
         self._clock = clock
-        self._own = priority
+        self._priority = priority
         self._loop = asyncio.get_running_loop()
         self._offers: dict[str, _Offer] = {}
         self._fit_since: dict[str, float] = {}  # Only while this node leads.
         self._setbacks: list[tuple[str, float]] = []  # The member and the time of each setback.
-        self._latest: str | None = None  # The latest leader, or the target of this node's transfer.
+        self._last_leader: str | None = (
+            None  # The latest leader, or the target of this node's transfer.
+        )
         self._goal = 0  # The end of the log at the last check. A fit member has reached it.
-        self._looks_next = 0.0
+        self._next_poll_at = 0.0
 
     def of(self, node_id: str) -> int | None:
         """The priority of a member; None if it is not connected."""
         if node_id == self._engine.node_id:
-            return self._own
+            return self._priority
         if node_id in self._offers:
             return self._offers[node_id].priority
         return 0 if node_id in self._driver.mesh.connections else None
@@ -82,42 +84,42 @@ class Priorities:
         if not self._engine.is_leader:
             self._fit_since.clear()
         if self._engine.leader is not None:
-            self._succeed(self._engine.leader)
+            self._note_leader(self._engine.leader)
 
     def poll(self, *, may_transfer: bool) -> None:
         """Send this node's offer, and as the leader start a transfer if it is due. Called often."""
         now = self._loop.time()
-        if now < self._looks_next or not (self._own or self._offers):
+        if now < self._next_poll_at or not (self._priority or self._offers):
             return
-        self._looks_next = now + _LOOK_SECONDS
-        if self._own:
-            self._offer()
+        self._next_poll_at = now + _POLL_SECONDS
+        if self._priority:
+            self._send_offer()
         if not self._engine.is_serving:
             return
-        self._succeed(self._engine.node_id)  # A transfer may have failed.
+        self._note_leader(self._engine.node_id)  # A transfer may have failed.
         fit = [peer for peer in self._offers if self._is_preferred(peer) and self._is_fit(peer)]
         self._fit_since = {peer: self._fit_since.get(peer, now) for peer in fit}
         self._goal = self._engine.log.last_index
-        steady = [peer for peer in fit if now - self._fit_since[peer] >= self._patience(peer)]
+        steady = [peer for peer in fit if now - self._fit_since[peer] >= self._steady_seconds(peer)]
         if steady and may_transfer and not self._engine.is_changing:
             self._transfer(max(steady, key=lambda peer: (self._offers[peer].priority, peer)))
 
-    def _offer(self) -> None:
+    def _send_offer(self) -> None:
         engine = self._engine
         reaches_majority = len(engine.connected_voters()) + 1 >= engine.configuration.votes_needed
-        offer = ["priority", self._own, reaches_majority, self._driver.disk_speed.is_slow]
+        offer = ["priority", self._priority, reaches_majority, self._driver.disk_speed.is_slow]
         for peer, connection in self._driver.mesh.connections.items():
-            if connection.greeting and connection.greeting.machine_version >= PRIORITY_VERSION:
+            if connection.handshake and connection.handshake.machine_version >= PRIORITY_VERSION:
                 self._driver.tell(peer, offer, is_urgent=True)
 
     def _is_preferred(self, peer: str) -> bool:
-        return self._offers[peer].priority > self._own
+        return self._offers[peer].priority > self._priority
 
     def _is_fit(self, peer: str) -> bool:
         """Whether *peer* could win the election, and would not pass the leadership on again."""
         engine, offer = self._engine, self._offers[peer]
         return (
-            self._loop.time() - offer.came_at < _OFFER_SECONDS
+            self._loop.time() - offer.received_at < _OFFER_SECONDS
             and offer.reaches_majority
             and (self._driver.disk_speed.is_slow or not offer.is_disk_slow)
             and (engine.match_index(peer) or 0) >= self._goal
@@ -126,22 +128,22 @@ class Priorities:
             and peer in self._clock.right_peers()
         )
 
-    def _patience(self, peer: str) -> float:
+    def _steady_seconds(self, peer: str) -> float:
         since = self._loop.time() - SETBACK_SECONDS
         count = sum(node_id == peer and at > since for node_id, at in self._setbacks)
         exponent = min(max(count - 1, 0), _SETBACK_EXPONENT_MAX)
         return float(STEADY_SECONDS * SETBACK_FACTOR**exponent)
 
-    def _succeed(self, node_id: str) -> None:
-        if self._latest not in (None, node_id):
+    def _note_leader(self, node_id: str) -> None:
+        if self._last_leader not in (None, node_id):
             now = self._loop.time()
             recent = [(peer, at) for peer, at in self._setbacks if at > now - SETBACK_SECONDS]
-            self._setbacks = [*recent, (str(self._latest), now)]
-        self._latest = node_id
+            self._setbacks = [*recent, (str(self._last_leader), now)]
+        self._last_leader = node_id
 
-    def _transfer(self, heir: str) -> None:
-        if self._engine.hand_over(heir):
-            logger.info("transferring leadership to %s, which has a higher priority", heir)
-            self._succeed(heir)
+    def _transfer(self, target: str) -> None:
+        if self._engine.hand_over(target):
+            logger.info("transferring leadership to %s, which has a higher priority", target)
+            self._note_leader(target)
             self._fit_since.clear()
             self._driver.wake()

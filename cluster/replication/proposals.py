@@ -47,7 +47,7 @@ BATCH_BYTES_MAX: Final = 1024 * 1024
 _REFUSED_SECONDS: Final = 0.05
 _EXPIRY_SECONDS: Final = 0.1  # Seconds between two checks for proposals that have timed out.
 SLOW_SECONDS_MAX: Final = 120.0  # How far a slow link can extend a deadline.
-_TELL_SECONDS: Final = 0.5  # How often `on_slow` is called.
+_NOTIFY_SECONDS: Final = 0.5  # How often `on_slow` is called.
 _URGENT: Final = "/urgent"  # Appended to the origin of batches that overtake the others.
 _SUBMISSION: Final = Traffic.SUBMISSION
 
@@ -55,7 +55,7 @@ _SUBMISSION: Final = Traffic.SUBMISSION
 class Proposal:
     """One command, and the future that its caller awaits."""
 
-    __slots__ = ("deadline", "future", "is_urgent", "packed", "waits_until")
+    __slots__ = ("deadline", "deadline_max", "future", "is_urgent", "packed")
 
     def __init__(
         self, packed: bytes, future: asyncio.Future[Committed[Any]], deadline: float
@@ -63,7 +63,7 @@ class Proposal:
         self.packed = packed
         self.future = future
         self.deadline = deadline
-        self.waits_until = deadline  # A slow link can extend `deadline` up to this time.
+        self.deadline_max = deadline  # A slow link can extend `deadline` up to this time.
         self.is_urgent = False
 
     def fail(self, error: Exception) -> None:
@@ -108,7 +108,7 @@ class Proposals:
         """Each of *on_slow* is called regularly while a slow link delays a proposal."""
         self.origin = origin  # Identifies this process in log entries.
         self._on_slow = on_slow
-        self._told_at = -math.inf
+        self._notified_at = -math.inf
         self._driver = driver
         self._engine = driver.engine
         self._backlog = backlog  # Counts each proposal from `add` until it commits or fails.
@@ -139,7 +139,7 @@ class Proposals:
         packed = pack_checked(command)
         proposal = Proposal(packed, self._loop.create_future(), self._loop.time() + timeout_seconds)
         if timeout_seconds >= PROPOSE_TIMEOUT_SECONDS:  # Otherwise the caller is in a hurry.
-            proposal.waits_until += SLOW_SECONDS_MAX
+            proposal.deadline_max += SLOW_SECONDS_MAX
         proposal.is_urgent = type(command) is Heartbeat
         self._backlog.add(1, len(packed))
         self._waiting[traffic].append(proposal)
@@ -226,7 +226,7 @@ class Proposals:
         return batches
 
     def _take_batch(self, traffic: Traffic, waiting: list[Proposal]) -> SentBatch:
-        count = _fitting(waiting)
+        count = _count_fitting(waiting)
         self._number += 1
         batch = SentBatch(
             self._number, self._engine.term, traffic, waiting[:count], self._loop.time()
@@ -244,8 +244,8 @@ class Proposals:
 
     def _forward_heartbeats(self, connection: PeerConnection) -> None:
         waiting = self._waiting[Traffic.UPKEEP]
-        urgent = [each for each in waiting if each.is_urgent]
-        waiting[:] = [each for each in waiting if not each.is_urgent]
+        urgent = [proposal for proposal in waiting if proposal.is_urgent]
+        waiting[:] = [proposal for proposal in waiting if not proposal.is_urgent]
         while urgent:
             batch = self._take_batch(Traffic.UPKEEP, urgent)
             batch.is_urgent = True
@@ -320,7 +320,7 @@ class Proposals:
         for batch in self._sent.values():
             self._ended(batch.proposals)
             for proposal in batch.proposals:
-                proposal.fail(_unknown())
+                proposal.fail(_outcome_unknown())
         self._sent.clear()
 
     def expire(self, now: float) -> None:
@@ -328,7 +328,7 @@ class Proposals:
         for batch in list(self._sent.values()):
             for proposal in batch.proposals:
                 if proposal.deadline <= now:
-                    proposal.fail(_unknown())
+                    proposal.fail(_outcome_unknown())
             if all(proposal.future.done() for proposal in batch.proposals):
                 del self._sent[batch.number]  # No caller waits for the batch's outcome any more.
                 self._ended(batch.proposals)
@@ -337,8 +337,8 @@ class Proposals:
             for proposal in overdue:
                 proposal.fail(NoQuorum("no leader with a majority was reached in time"))
             if overdue:
-                self._ended([each for each in waiting if each.future.done()])
-                waiting[:] = [each for each in waiting if not each.future.done()]
+                self._ended([proposal for proposal in waiting if proposal.future.done()])
+                waiting[:] = [proposal for proposal in waiting if not proposal.future.done()]
 
     def _schedule_expiry(self) -> None:
         if self._expiry is None and (self._sent or any(self._waiting.values())):
@@ -355,13 +355,13 @@ class Proposals:
     def _wait_for_link(self, now: float) -> None:
         """Extend the deadlines, because a timeout would only make callers resend the same bytes."""
         for batch in self._sent.values():
-            for each in batch.proposals:
-                later = min(now + PROPOSE_TIMEOUT_SECONDS, each.waits_until)
-                each.deadline = max(each.deadline, later)
+            for proposal in batch.proposals:
+                later = min(now + PROPOSE_TIMEOUT_SECONDS, proposal.deadline_max)
+                proposal.deadline = max(proposal.deadline, later)
         oldest = next(iter(self._sent.values()))
-        is_late = now > oldest.sent_at + _TELL_SECONDS
-        if is_late and now >= self._told_at + _TELL_SECONDS:
-            self._told_at = now
+        is_late = now > oldest.sent_at + _NOTIFY_SECONDS
+        if is_late and now >= self._notified_at + _NOTIFY_SECONDS:
+            self._notified_at = now
             for listener in self._on_slow:
                 listener()
 
@@ -376,10 +376,10 @@ class Proposals:
             proposal.fail(Overloaded(reason))
 
     def _ended(self, proposals: list[Proposal]) -> None:
-        self._backlog.remove(len(proposals), sum([len(each.packed) for each in proposals]))
+        self._backlog.remove(len(proposals), sum([len(proposal.packed) for proposal in proposals]))
 
 
-def _fitting(proposals: list[Proposal]) -> int:
+def _count_fitting(proposals: list[Proposal]) -> int:
     """How many proposals from the start of the list fit into one batch; at least one."""
     size = 0
     for count, proposal in enumerate(proposals):
@@ -389,5 +389,5 @@ def _fitting(proposals: list[Proposal]) -> int:
     return len(proposals)
 
 
-def _unknown() -> OutcomeUnknown:
+def _outcome_unknown() -> OutcomeUnknown:
     return OutcomeUnknown("the command was sent to a leader, but was not committed in time")

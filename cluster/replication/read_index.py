@@ -35,7 +35,7 @@ class AppliedWaiters:
         self._loop = asyncio.get_running_loop()
         # A heap of (log index, sequence number, future). The lowest index comes first.
         self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []
-        self._given_up = 0  # How many entries of `_waiting` were cancelled.
+        self._cancelled = 0  # How many entries of `_waiting` were cancelled.
         self._waits = 0  # A sequence number that keeps waiters for the same index in order.
 
     async def wait(self, index: int, deadline: float) -> None:
@@ -47,7 +47,7 @@ class AppliedWaiters:
         """
         if index <= self._applied_index():
             return
-        if len(self._waiting) - self._given_up >= WAITING_MAX:
+        if len(self._waiting) - self._cancelled >= WAITING_MAX:
             raise Overloaded(f"{WAITING_MAX} reads already wait on this node; try again later")
         future: asyncio.Future[None] = self._loop.create_future()
         self._waits += 1
@@ -62,12 +62,12 @@ class AppliedWaiters:
             ) from None
         finally:
             if future.cancelled():
-                self._give_up()
+                self._note_cancelled()
 
     def fail_all(self, reason: str) -> None:
         """Raise `OutOfService` in all callers that are waiting."""
         waiting, self._waiting = self._waiting, []
-        self._given_up = 0
+        self._cancelled = 0
         for _, _, future in waiting:
             if not future.done():
                 future.set_exception(OutOfService(reason))
@@ -78,20 +78,20 @@ class AppliedWaiters:
         while self._waiting and self._waiting[0][0] <= applied:
             _, _, future = heapq.heappop(self._waiting)
             if future.cancelled():
-                self._given_up -= 1
+                self._cancelled -= 1
             else:
                 future.set_result(None)
         if self._waiting:
             self._after_tick(self._wake)
 
-    def _give_up(self) -> None:
+    def _note_cancelled(self) -> None:
         """Count a cancelled waiter. Once most waiters are cancelled, remove the cancelled ones."""
-        self._given_up += 1
-        if self._given_up * 2 > len(self._waiting):
-            still = [entry for entry in self._waiting if not entry[2].cancelled()]
-            self._given_up -= len(self._waiting) - len(still)
-            heapq.heapify(still)
-            self._waiting = still
+        self._cancelled += 1
+        if self._cancelled * 2 > len(self._waiting):
+            remaining = [entry for entry in self._waiting if not entry[2].cancelled()]
+            self._cancelled -= len(self._waiting) - len(remaining)
+            heapq.heapify(remaining)
+            self._waiting = remaining
 
 
 # The limit for unanswered requests from all peers together. One request covers all reads that are
@@ -161,7 +161,7 @@ class ReadIndex:
                     )
                 self._add(_Peer(peer, request))
             case ["read_at", int(request), int(index)]:
-                self._tell(self._asked.pop(request, ()), index)
+                self._deliver(self._asked.pop(request, ()), index)
             case _:
                 raise WireError(f"invalid read request: {content!r:.80}")
 
@@ -173,19 +173,19 @@ class ReadIndex:
             asked.append(self._round.readers)
             self._round = None
         for readers in asked:
-            self._waiting |= {reader: None for reader in readers if not _has_gone(reader)}
+            self._waiting |= {reader: None for reader in readers if not _is_done(reader)}
         self._driver.after_tick(self.advance)
 
     def peer_disconnected(self, peer: str) -> None:
         """Drop the requests of *peer*: it repeats them over its next connection."""
-        self._waiting = {reader: None for reader in self._waiting if not _is_of(peer, reader)}
-        under_way = list(self._asked.values())
+        self._waiting = {reader: None for reader in self._waiting if not _is_from(peer, reader)}
+        in_flight = list(self._asked.values())
         if self._round is not None:
-            under_way.append(self._round.readers)
-        for readers in under_way:
+            in_flight.append(self._round.readers)
+        for readers in in_flight:
             # A restarted process numbers its requests from 1 again, so it could mistake the reply
             # to an old request for the reply to a new one.
-            readers[:] = [reader for reader in readers if not _is_of(peer, reader)]
+            readers[:] = [reader for reader in readers if not _is_from(peer, reader)]
 
     def advance(self) -> None:
         """Finish the heartbeat round if a majority has answered, then handle waiting reads.
@@ -224,9 +224,9 @@ class ReadIndex:
     def _end_round(self) -> None:
         if self._round is not None and self._driver.engine.has_confirmed(self._round.number):
             confirmed, self._round = self._round, None
-            self._tell(confirmed.readers, confirmed.at_index)
+            self._deliver(confirmed.readers, confirmed.at_index)
 
-    def _tell(self, readers: Iterable[_Reader], index: int) -> None:
+    def _deliver(self, readers: Iterable[_Reader], index: int) -> None:
         for reader in readers:
             if isinstance(reader, _Peer):
                 self._driver.tell(reader.name, ["read_at", reader.request, index], is_urgent=True)
@@ -244,9 +244,9 @@ class ReadIndex:
             self._asked[self._requests] = self._take_waiting()
 
 
-def _is_of(peer: str, reader: _Reader) -> bool:
+def _is_from(peer: str, reader: _Reader) -> bool:
     return isinstance(reader, _Peer) and reader.name == peer
 
 
-def _has_gone(reader: _Reader) -> bool:
+def _is_done(reader: _Reader) -> bool:
     return not isinstance(reader, _Peer) and reader.done()

@@ -106,26 +106,26 @@ class ReadingPlanner:
         self._sequencer = sequencer
         self._failures = failures = sequencer.failures
         self._reads = reads
-        self._work = all_work(reads.lost, lambda block: failures.is_paused(_changing(block)))
+        self._work = all_work(reads.lost, lambda block: failures.is_paused(_block_work_name(block)))
         self._loop = asyncio.get_running_loop()
         self._steps: dict[Duty, asyncio.Task[None]] = {}
-        self._looked_at = -1  # The applied index at the last check.
-        self._looks_again_at = 0.0  # When to check again even if no entry is applied.
-        self._rests_until = 0.0
+        self._polled_index = -1  # The applied index at the last check.
+        self._next_poll_at = 0.0  # When to check again even if no entry is applied.
+        self._idle_until = 0.0
 
     def begin(self) -> None:
         """Check for work again. The state records where a former leader has stopped."""
-        self._looked_at = -1
+        self._polled_index = -1
 
     def poll(self) -> None:
         """Start a step for each kind of work that is due."""
         now = self._loop.time()
-        if now < self._rests_until:
+        if now < self._idle_until:
             return
-        if self._looked_at == self._machine.applied_index and now < self._looks_again_at:
+        if self._polled_index == self._machine.applied_index and now < self._next_poll_at:
             return
-        self._looked_at = self._machine.applied_index
-        self._looks_again_at = now + PAUSE_SECONDS
+        self._polled_index = self._machine.applied_index
+        self._next_poll_at = now + PAUSE_SECONDS
         is_awaited = False
         for work in self._work:
             if work.duty in self._steps or self._sequencer.is_busy(work.duty):
@@ -134,7 +134,7 @@ class ReadingPlanner:
                 self._steps[work.duty] = asyncio.create_task(self._try_step(work))
                 self._steps[work.duty].add_done_callback(self._ended)
         if not (is_awaited or self._steps):
-            self._rests_until = now + IDLE_SECONDS
+            self._idle_until = now + IDLE_SECONDS
 
     def stop(self) -> None:
         """Cancel the steps."""
@@ -145,7 +145,7 @@ class ReadingPlanner:
         try:
             await self._step(work)
         except removals.BlockFailed as error:
-            self._failures.note(_changing(error.block), error)
+            self._failures.note(_block_work_name(error.block), error)
         except Exception as error:  # noqa: BLE001 - `note` logs it with its traceback.
             self._failures.note(work.name, error)
 
@@ -161,9 +161,9 @@ class ReadingPlanner:
             await asyncio.sleep(PAUSE_SECONDS)
 
     def _ended(self, step: asyncio.Task[None]) -> None:
-        self._steps = {duty: each for duty, each in self._steps.items() if each is not step}
-        self._looked_at = -1
+        self._steps = {duty: task for duty, task in self._steps.items() if task is not step}
+        self._polled_index = -1
 
 
-def _changing(block: int) -> str:
+def _block_work_name(block: int) -> str:
     return f"changing block {block} of the archive"

@@ -40,7 +40,9 @@ class _Columns:
         return self._count
 
     def __iter__(self) -> Iterator[Event]:
-        columns = [each if len(each) > 1 else repeat(each[0], len(self)) for each in self._columns]
+        columns = [
+            column if len(column) > 1 else repeat(column[0], len(self)) for column in self._columns
+        ]
         return map(Event._make, zip(*columns, strict=True))
 
 

@@ -33,13 +33,13 @@ from quorate.cluster.state_machine.schedules.records import (
 logger = logging.getLogger(__name__)
 
 # Due times are computed this far in advance, or further if needed to get `OCCURRENCES_MIN` of them.
-AHEAD_MS = 60_000
+HORIZON_MS = 60_000
 MOMENTS_MAX = 60  # The maximum number of future due times that are planned for a schedule.
 # How many schedules the planner works on at a time, and how many plans one command may contain.
 _SCHEDULES_MAX = 200
 _STEP_SECONDS = 0.005  # How long the planner works at a time, and how long it then pauses.
 # A step without other work rechecks this many schedules against this host's time zone data.
-_COMPARED_MAX = 10
+_RECHECKS_MAX = 10
 _PLANNING = "planning schedules"
 
 # Identifies the state of a schedule: its `number`, which changes with its timing, and the time up
@@ -66,18 +66,18 @@ class SchedulePlanner:
         self._failed: set[_Version] = set()
         # The last schedule that was rechecked against this host's time zone data. None once all
         # schedules have been rechecked.
-        self._compares_next: str | None = None
+        self._recheck_after: str | None = None
 
     def begin(self) -> None:
         """Start to plan, because this node has become the leader. Call `stop` first."""
-        self._compares_next = ""
+        self._recheck_after = ""
 
     def poll(self) -> None:
         """On the leader, schedule a planning step if there is work to do. Called often."""
         if self._next_step is not None or self._sequencer.is_busy(Duty.SCHEDULES):
             return
-        is_any = self._working or self._plans or self._machine.state.of(Schedules).unplanned
-        if is_any or self._compares_next is not None:
+        has_work = self._working or self._plans or self._machine.state.of(Schedules).unplanned
+        if has_work or self._recheck_after is not None:
             self._next_step = self._loop.call_later(0, self._step)
 
     def stop(self) -> None:
@@ -88,7 +88,7 @@ class SchedulePlanner:
         self._working.clear()
         self._plans.clear()
         self._failed.clear()
-        self._compares_next = None
+        self._recheck_after = None
 
     def _step(self) -> None:
         self._next_step = None
@@ -116,12 +116,12 @@ class SchedulePlanner:
             version = schedule.number, schedule.after_ms
             if not (version in self._working or version in self._plans or version in self._failed):
                 self._working[version] = schedule.name, _plan(schedule, now_ms)
-        if self._working or self._plans or self._compares_next is None:
+        if self._working or self._plans or self._recheck_after is None:
             return
-        page = self._machine.answer(ListZoned(_COMPARED_MAX, self._compares_next))
-        self._compares_next = page.next
+        page = self._machine.answer(ListZoned(_RECHECKS_MAX, self._recheck_after))
+        self._recheck_after = page.next
         for schedule in page.schedules:
-            work = schedule.name, _compare(schedule, now_ms)
+            work = schedule.name, _recheck(schedule, now_ms)
             self._working[schedule.number, schedule.after_ms] = work
 
     def _advance(self, version: _Version, name: str, work: _Work, until: float) -> None:
@@ -146,27 +146,27 @@ def _plan(schedule: Unplanned, now_ms: int) -> _Work:
     """Compute the next due times. Keep only as many overdue ones as `catch_up` allows."""
     late_ms = now_ms - ON_TIME_MS - schedule.jitter_ms
     late_max = CAUGHT_UP_MAX[schedule.catch_up]
-    found = deque(schedule.occurrences)
+    due_times = deque(schedule.occurrences)
     missed = missed_until_ms = 0
     is_last_known = True
-    newest_ms = found[-1] if found else schedule.after_ms
+    newest_ms = due_times[-1] if due_times else schedule.after_ms
     late = _late_intervals(schedule.timing, newest_ms, late_ms)
     skipped = late[: -late_max - 1]  # The loop below computes the last `late_max + 1` again.
     if skipped:
-        missed = len(found) + len(skipped)
+        missed = len(due_times) + len(skipped)
         missed_until_ms = newest_ms = skipped[-1]
-        found.clear()
+        due_times.clear()
     for moment_ms in moments(schedule.timing, after_ms=newest_ms):
-        found.append(moment_ms)
-        if len(found) > late_max and found[late_max] <= late_ms:
+        due_times.append(moment_ms)
+        if len(due_times) > late_max and due_times[late_max] <= late_ms:
             missed += 1
-            missed_until_ms = found.popleft()
-        if _is_enough(found, now_ms):
+            missed_until_ms = due_times.popleft()
+        if _is_enough(due_times, now_ms):
             is_last_known = False
             break
         yield None
     yield Plan(
-        DEFAULT_NAMESPACE, *schedule[:3], tuple(found), is_last_known, missed, missed_until_ms
+        DEFAULT_NAMESPACE, *schedule[:3], tuple(due_times), is_last_known, missed, missed_until_ms
     )
 
 
@@ -183,7 +183,7 @@ def _late_intervals(timing: Timing, after_ms: int, until_ms: int) -> range:
     return range(first_ms, until_ms, timing.every_ms)
 
 
-def _compare(schedule: Unplanned, now_ms: int) -> _Work:
+def _recheck(schedule: Unplanned, now_ms: int) -> _Work:
     """Replan a schedule if its stored due times differ from those that this host computes."""
     for plan in _plan(schedule._replace(occurrences=()), now_ms):
         if plan is None:
@@ -194,8 +194,8 @@ def _compare(schedule: Unplanned, now_ms: int) -> _Work:
             yield plan
 
 
-def _is_enough(found: deque[int], now_ms: int) -> bool:
-    if len(found) < OCCURRENCES_MIN or found[-OCCURRENCES_MIN] <= now_ms:
+def _is_enough(due_times: deque[int], now_ms: int) -> bool:
+    if len(due_times) < OCCURRENCES_MIN or due_times[-OCCURRENCES_MIN] <= now_ms:
         return False
-    is_full = len(found) >= MOMENTS_MAX and found[-MOMENTS_MAX] > now_ms
-    return is_full or found[-1] > now_ms + AHEAD_MS
+    is_full = len(due_times) >= MOMENTS_MAX and due_times[-MOMENTS_MAX] > now_ms
+    return is_full or due_times[-1] > now_ms + HORIZON_MS

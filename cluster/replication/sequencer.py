@@ -236,7 +236,7 @@ class Sequencer:
             return  # Ignore a duplicate that was resent over a new connection.
         elif not engine.is_serving:
             self._held.append(batch)
-        elif self._is_too_much(commands) or sum(map(len, batch.commands)) > COMMAND_BYTES_MAX:
+        elif self._is_overloaded(commands) or sum(map(len, batch.commands)) > COMMAND_BYTES_MAX:
             self._refuse(batch, is_overloaded=True)
         else:
             if self._taken_term != batch.term:
@@ -334,7 +334,7 @@ class Sequencer:
         is_held = self._machine.state.of(Maintenance).mode is not None and duty in _HELD_DUTIES
         return is_held or duty in self._busy
 
-    def own_applied(self, number: int) -> None:
+    def duty_applied(self, number: int) -> None:
         """Record that the leader's own command with this batch number was applied."""
         self._busy.discard(number)
 
@@ -374,8 +374,10 @@ class Sequencer:
     def _refuse(self, batch: ForwardedBatch, *, is_overloaded: bool = False) -> None:
         self._driver.tell(batch.peer, ["refuse", batch.origin, batch.number, is_overloaded])
 
-    def _is_too_much(self, commands: Sequence[Command[Any]]) -> bool:
-        is_submission = any(COMMANDS[type(each)].traffic is Traffic.SUBMISSION for each in commands)
+    def _is_overloaded(self, commands: Sequence[Command[Any]]) -> bool:
+        is_submission = any(
+            COMMANDS[type(command)].traffic is Traffic.SUBMISSION for command in commands
+        )
         try:
             self.backlog.check(Traffic.SUBMISSION if is_submission else Traffic.UPKEEP)
         except Overloaded:

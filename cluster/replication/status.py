@@ -34,7 +34,7 @@ from quorate.cluster.state_machine.memory.quota import unended_bytes_max
 
 logger = logging.getLogger(__name__)
 
-_LOOK_SECONDS = 1.0
+_POLL_SECONDS = 1.0
 
 
 class Role(StrEnum):
@@ -109,7 +109,7 @@ class View:
     ) -> None:
         self._priorities = priorities
         self._logged: tuple[str, ...] = ()  # The `lost_majority` at the last check.
-        self._looks_next = 0.0
+        self._next_poll_at = 0.0
         self._settings = settings
         self._driver = driver
         self._engine = driver.engine
@@ -127,9 +127,9 @@ class View:
 
     def poll(self) -> None:
         """Log once that a majority is lost. Called often."""
-        if self._loop.time() < self._looks_next:
+        if self._loop.time() < self._next_poll_at:
             return
-        self._looks_next = self._loop.time() + _LOOK_SECONDS
+        self._next_poll_at = self._loop.time() + _POLL_SECONDS
         lost = self._lost_majority()
         if lost and lost != self._logged:
             logger.error(
@@ -194,19 +194,21 @@ class View:
 
     def _lost_majority(self) -> tuple[str, ...]:
         configuration = self._engine.configuration
-        new = tuple(each.id for each in configuration.members if self._engine.has_new_disk(each))
+        new = tuple(
+            member.id for member in configuration.members if self._engine.has_new_disk(member)
+        )
         return new if len(configuration.members) - len(new) < configuration.votes_needed else ()
 
     def _is_empty(self) -> bool:
         mesh = self._driver.mesh
         return not mesh.cluster_id and any(
-            connection.greeting and connection.greeting.cluster_id
+            connection.handshake and connection.handshake.cluster_id
             for connection in mesh.connections.values()
         )
 
     def _member(self, member: Member) -> MemberStatus:
         id_, engine = member.id, self._engine
-        known = MemberStatus(
+        status = MemberStatus(
             id=id_,
             raft=self._settings.members.get(id_, member.raft),
             http=None,
@@ -220,7 +222,7 @@ class View:
             other_cluster=self._driver.mesh.other_clusters.get(id_),
         )
         if id_ == self._settings.node_id:
-            return known._replace(
+            return status._replace(
                 http=self._settings.http,
                 role=self._role(),
                 match_index=engine.log.last_index,
@@ -230,11 +232,11 @@ class View:
             )
         if (seen := self._driver.seen(id_)) is not None:
             silence = max(0.0, self._loop.time() - seen.heard_at)
-            known = known._replace(http=seen.http, last_contact_seconds=silence)
+            status = status._replace(http=seen.http, last_contact_seconds=silence)
         if (connection := self._driver.mesh.connections.get(id_)) is None:
-            return known
+            return status
         delay_ms = connection.clock.delay_ms
-        return known._replace(
+        return status._replace(
             role=Role.LEADER if id_ == engine.leader else Role.FOLLOWER,
             is_reachable=True,
             round_trip_seconds=None if delay_ms == math.inf else delay_ms / 1000,
@@ -270,14 +272,14 @@ def usage(
     machine: StateMachine, log: Log, packs: Packs, *, damaged_files: int, missing_bodies: int
 ) -> Usage:
     """Measure the state and the files."""
-    most = machine.memory_bytes_max
+    bytes_max = machine.memory_bytes_max
     disk, storage = machine.state.disk, packs.storage
     others = set(storage.names()).difference(pack.name for pack in packs.all)
     return Usage(
         state_bytes=machine.bytes_used,
-        state_bytes_max=most,
+        state_bytes_max=bytes_max,
         unfinished_bytes=machine.bytes_unended,
-        unfinished_bytes_max=None if most is None else unended_bytes_max(most),
+        unfinished_bytes_max=None if bytes_max is None else unended_bytes_max(bytes_max),
         disk_quotas=dict(disk.quotas),
         stored_bytes=disk_quota.used(machine.state),
         stored_bytes_max=disk.capacity if disk.quotas else None,

@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.rule_versions import FIRST_VERSION, NEWEST_VERSION
 
-_LOOK_SECONDS = 0.1
+_POLL_SECONDS = 0.1
 
 
 def check_version(machine: StateMachine, *, newest: int = NEWEST_VERSION) -> None:
@@ -44,22 +44,22 @@ class Upgrade:
         self._newest = newest_version
         self._after_seconds = after_seconds
         self._loop = asyncio.get_running_loop()
-        self._known: dict[str, int] = {driver.engine.node_id: newest_version}
+        self._versions: dict[str, int] = {driver.engine.node_id: newest_version}
         self._possible_since: float | None = None
         self._is_asked = False
-        self._looks_next = 0.0
+        self._next_poll_at = 0.0
 
     def poll(self) -> None:
         """Record each connected member's newest supported version. Called often, on all nodes."""
         now = self._loop.time()
-        if now >= self._looks_next:
-            self._looks_next = now + _LOOK_SECONDS
-            self._look(now)
+        if now >= self._next_poll_at:
+            self._next_poll_at = now + _POLL_SECONDS
+            self._update_versions(now)
 
-    def _look(self, now: float) -> None:
+    def _update_versions(self, now: float) -> None:
         for node_id, connection in self._driver.mesh.connections.items():
-            if connection.greeting is not None:
-                self._known[node_id] = connection.greeting.machine_version
+            if connection.handshake is not None:
+                self._versions[node_id] = connection.handshake.machine_version
         if self._possible_version() <= self._machine.version:
             self._possible_since = None
             self._is_asked = False
@@ -72,9 +72,9 @@ class Upgrade:
         Raises:
             ChangeRefused: a member does not support the newest version or cannot be reached.
         """
-        self._look(self._loop.time())
+        self._update_versions(self._loop.time())
         for member in self._driver.engine.configuration.members:
-            if not self._is_reached(member.id):
+            if not self._is_connected(member.id):
                 raise ChangeRefused(
                     f"{member.id} cannot be reached, so its version cannot be checked"
                 )
@@ -88,11 +88,11 @@ class Upgrade:
         Raises:
             ChangeRefused: the member runs an older version.
         """
-        known = self._known.get(node_id, self._newest)
-        if known < self._newest:
+        supported = self._versions.get(node_id, self._newest)
+        if supported < self._newest:
             raise ChangeRefused(
                 f"{node_id} runs an older version of Quorate, which supports state machine "
-                f"versions up to {known}, not {self._newest}; upgrade it first"
+                f"versions up to {supported}, not {self._newest}; upgrade it first"
             )
 
     def decision(self) -> RaiseVersion | None:
@@ -101,7 +101,7 @@ class Upgrade:
         members = self._driver.engine.configuration.members
         if version <= self._machine.version or not self._is_due():
             return None
-        return RaiseVersion(version) if all(self._is_reached(m.id) for m in members) else None
+        return RaiseVersion(version) if all(self._is_connected(m.id) for m in members) else None
 
     def _is_due(self) -> bool:
         if self._is_asked or self._machine.version == FIRST_VERSION:
@@ -111,7 +111,7 @@ class Upgrade:
 
     def _possible_version(self) -> int:
         members = self._driver.engine.configuration.members
-        return min(self._known.get(member.id, 0) for member in members)
+        return min(self._versions.get(member.id, 0) for member in members)
 
-    def _is_reached(self, node_id: str) -> bool:
+    def _is_connected(self, node_id: str) -> bool:
         return node_id == self._driver.engine.node_id or node_id in self._driver.mesh.connections

@@ -41,7 +41,7 @@ SILENCE_SECONDS = 1.0
 QUIET_SECONDS = 5.0
 # For this fraction of `erase_seconds`, an entry with users' data may stay the last one of the log.
 _NEWEST_SHARE = 1 / 12
-_LOOK_SECONDS = 0.1
+_POLL_SECONDS = 0.1
 _TRANSFER_PAUSE_SECONDS = 5.0  # Seconds between two attempts to transfer leadership.
 
 
@@ -71,10 +71,10 @@ class Upkeep:
         self._key_retention_ms = key_retention_ms
         self._archive = archive
         self._loop = asyncio.get_running_loop()
-        self._heard: dict[str, float] = {}  # The event-loop time of each node's last message.
-        self._began = 0.0
-        self._looks_next = 0.0
-        self._transfers_next = 0.0
+        self._heard_at: dict[str, float] = {}  # The event-loop time of each node's last message.
+        self._began_at = 0.0
+        self._next_poll_at = 0.0
+        self._next_transfer_at = 0.0
         self._quiet_until = 0.0
         self._quiet_index = 0  # The applied index when the current period began.
         self._newest_seconds = erase_seconds * _NEWEST_SHARE
@@ -84,15 +84,15 @@ class Upkeep:
 
     def begin(self) -> None:
         """On becoming leader, restart the silence timeout of every disconnected node."""
-        self._heard.clear()
-        self._began = self._looks_next = self._loop.time()
+        self._heard_at.clear()
+        self._began_at = self._next_poll_at = self._loop.time()
 
     def poll(self) -> None:
         """As the leader, check the nodes and clocks regularly, and propose a command if needed."""
         now = self._loop.time()
-        if now < self._looks_next:
+        if now < self._next_poll_at:
             return
-        self._looks_next = now + _LOOK_SECONDS
+        self._next_poll_at = now + _POLL_SECONDS
         attempt = self._sequencer.failures.attempt
         attempt("following the clocks", self._sequencer.follow_clock)
         attempt("checking this host's clock", partial(self._transfer_if_clock_is_wrong, now))
@@ -118,22 +118,22 @@ class Upkeep:
 
     def _watch_nodes(self) -> None:
         for node, connection in self._driver.mesh.connections.items():
-            self._heard[node] = max(self._heard.get(node, 0.0), connection.heard_at)
+            self._heard_at[node] = max(self._heard_at.get(node, 0.0), connection.heard_at)
         for node in self._machine.worker_nodes:
             self._engine.note_clients(node)
 
     def _transfer_if_clock_is_wrong(self, now: float) -> None:
         """Transfer leadership to a member with a correct clock if this host's clock is far off."""
-        if now < self._transfers_next or abs(self._clock.own_error_ms()) <= FAR_OFF_MS:
+        if now < self._next_transfer_at or abs(self._clock.own_error_ms()) <= FAR_OFF_MS:
             return
-        self._transfers_next = now + _TRANSFER_PAUSE_SECONDS
+        self._next_transfer_at = now + _TRANSFER_PAUSE_SECONDS
         peers = self._clock.right_peers()
         if peers:
             logger.warning(
                 "the clock of this host is %.0f s off; transferring leadership to another member",
                 self._clock.own_error_ms() / 1000,
             )
-            self._membership_changes.give_way(peers)
+            self._membership_changes.start_transfer(peers)
 
     def _transfer_from_slow_disk(self, outpaced: Outpaced) -> None:
         """Transfer leadership to the fastest member that will not pass it on for a wrong clock.
@@ -141,16 +141,16 @@ class Upkeep:
         The transfer begins before the next write does. Entries that were appended during that write
         would not reach the other member until it ends.
         """
-        right = self._clock.right_peers()
-        heir = next((peer for peer in outpaced.faster if peer in right), None)
-        if heir is None or not self._engine.hand_over(heir):
+        right_peers = self._clock.right_peers()
+        target = next((peer for peer in outpaced.faster if peer in right_peers), None)
+        if target is None or not self._engine.hand_over(target):
             return
         logger.warning(
             "a write to this node's disk takes %.0f ms, but a majority needs only %.0f ms; "
             "transferring leadership to %s",
             outpaced.leader_seconds * 1000,
             outpaced.majority_seconds * 1000,
-            heir,
+            target,
         )
         self._driver.wake()
 
@@ -198,7 +198,7 @@ class Upkeep:
     def _suspension(self, now: float) -> Command[Any] | None:
         for node, is_suspended in self._machine.worker_nodes.items():
             is_self = node == self._engine.node_id
-            heard_at = now if is_self else self._heard.get(node, self._began)
+            heard_at = now if is_self else self._heard_at.get(node, self._began_at)
             is_silent = now - heard_at > SILENCE_SECONDS
             if is_silent and not is_suspended:
                 return SuspendNode(node)

@@ -48,11 +48,11 @@ logger = logging.getLogger(__name__)
 LOG_GROWTH = 0.5
 # The number of entries between two snapshots also scales with the snapshot size. The log must grow
 # by at least one entry for this many bytes of the last snapshot.
-BYTES_AN_ENTRY = 1_000
+BYTES_PER_ENTRY = 1_000
 # Batch submissions make few entries, which take long to replay. So once the last snapshot is
-# `BATCHES_SECONDS` old, each new task counts as `ENTRIES_A_TASK` entries.
+# `BATCHES_SECONDS` old, each new task counts as `ENTRIES_PER_TASK` entries.
 BATCHES_SECONDS = 60.0
-ENTRIES_A_TASK = 2
+ENTRIES_PER_TASK = 2
 DELETED_PACKS = 8  # A snapshot is also due once it would free this many packs.
 # Nodes normally take snapshots one at a time. A node stops waiting for the other nodes once its log
 # has grown by this multiple of the snapshot threshold.
@@ -94,16 +94,16 @@ class Snapshots:
         # Where the log, the task numbers and the clock stood when the last snapshot began.
         self._taken_at_bytes = 0
         self._taken_at_index = machine.applied_index
-        self._number_then = machine.state.newest_number
+        self._taken_at_number = machine.state.newest_number
         self._taken_at = self._loop.time()
         self._last_size = 0
         self._taking: asyncio.Task[None] | None = None
         self._is_stopped = False
-        self._has_compared = False  # Whether body files were checked since the node started.
+        self._has_checked_bodies = False  # Whether body files were checked since the node started.
         self._pace = Pace()
         self._turns = SnapshotTurns(driver)
         self._tasks: dict[asyncio.Task[None], None] = {}
-        self._kept: Counter[str] = Counter()  # The number of writers and readers of each file.
+        self._users: Counter[str] = Counter()  # The number of writers and readers of each file.
         self._error: StorageError | None = None  # Why the last snapshot could not be taken.
         self._damaged: str | None = None  # The name of a snapshot that could not be read.
         self._has_leftovers = False  # Whether a snapshot was kept for a reader that has finished.
@@ -117,7 +117,7 @@ class Snapshots:
             log_thread=log_thread,
             run=self.run,
         )
-        self._deleted_then = self._deleted_bytes()  # When the last snapshot began.
+        self._taken_at_deleted = self._deleted_bytes()  # When the last snapshot began.
         self._open_components()
 
     def _open_components(self) -> None:
@@ -129,7 +129,7 @@ class Snapshots:
         self.collector = Collector(
             self.bodies,
             read_lists=self._live_lists,
-            take_snapshot=lambda: self._name_since(self._engine.applied_index),
+            take_snapshot=lambda: self._snapshot_covering(self._engine.applied_index),
             on_damage=self.scrubber.found,
             run=self.run,
         )
@@ -173,8 +173,10 @@ class Snapshots:
         self.scrubber.poll()
         if self._machine.version >= STORED_FROM:
             self.eraser.poll(self._machine.state.of(Operations).erase_before)
-        if not self._has_compared and self._engine.leader is not None:
-            self._has_compared = True  # The node has joined its peers, from which it can fetch.
+        if not self._has_checked_bodies and self._engine.leader is not None:
+            self._has_checked_bodies = (
+                True  # The node has joined its peers, from which it can fetch.
+            )
             self.collect()
         if self._has_leftovers:
             self._has_leftovers = False
@@ -222,8 +224,8 @@ class Snapshots:
         """
         if self._is_taking():
             await asyncio.shield(self.take())
-        place = self._place()
-        await self._host.save(self._storage, name, lambda: self._frames(place))
+        point = self._current_point()
+        await self._host.save(self._storage, name, lambda: self._frames(point))
 
     @property
     def is_log_long(self) -> bool:
@@ -243,11 +245,11 @@ class Snapshots:
         settings, size = self._settings, self._last_size
         grown = self._log.bytes_appended - self._taken_at_bytes
         entries = self._engine.applied_index - self._taken_at_index
-        entries_max = max(settings.snapshot_entries, size // BYTES_AN_ENTRY, 1)
+        entries_max = max(settings.snapshot_entries, size // BYTES_PER_ENTRY, 1)
         if self._loop.time() > self._taken_at + BATCHES_SECONDS:
-            tasks = self._machine.state.newest_number - self._number_then
-            entries = max(entries, min(ENTRIES_A_TASK * tasks, entries_max + 1))  # Never overdue.
-        deleted = self._deleted_bytes() - self._deleted_then
+            tasks = self._machine.state.newest_number - self._taken_at_number
+            entries = max(entries, min(ENTRIES_PER_TASK * tasks, entries_max + 1))  # Never overdue.
+        deleted = self._deleted_bytes() - self._taken_at_deleted
         return max(
             deleted / max(settings.snapshot_bytes, size, DELETED_PACKS * settings.pack_bytes),
             grown / max(settings.snapshot_bytes, size * LOG_GROWTH, 1),
@@ -258,9 +260,9 @@ class Snapshots:
         return self._taking is not None and not self._taking.done()
 
     def _start(self) -> None:
-        self._number_then = self._machine.state.newest_number
+        self._taken_at_number = self._machine.state.newest_number
         self._taken_at = self._loop.time()
-        self._deleted_then = self._deleted_bytes()
+        self._taken_at_deleted = self._deleted_bytes()
         self._taken_at_bytes = self._log.bytes_appended
         self._taken_at_index = self._engine.applied_index
         self._pace = Pace()
@@ -271,19 +273,19 @@ class Snapshots:
         if self._engine.is_out:
             self._error = StorageError("this node is out of service")
             return
-        place = self._place()
-        index = place.log_index
+        point = self._current_point()
+        index = point.log_index
         erases, self.eraser.wants_snapshot = self.eraser.wants_snapshot, False
         keep_from = self.eraser.keep_from
         # An unwatched follower may lack entries that this snapshot is about to replace.
         self._engine.replicate_soon()
         self._driver.wake()
-        name = file.name_of(index, place.term)
+        name = file.name_of(index, point.term)
         if name not in file.names(self._storage) or name == self._damaged:
             started = self._loop.time()
             try:
                 with self._in_use(name):  # A newer snapshot may arrive from the leader meanwhile.
-                    await self._host.save(self._storage, name, lambda: self._frames(place))
+                    await self._host.save(self._storage, name, lambda: self._frames(point))
             except StorageError as error:
                 # Nothing is lost: log entries are deleted only after a snapshot has succeeded.
                 logger.warning("cannot take a snapshot: %s", error)
@@ -298,7 +300,7 @@ class Snapshots:
             self.eraser.snapshot_taken(keep_from)
             self.collect(erases=True)
 
-    def _place(self) -> SnapshotPoint:
+    def _current_point(self) -> SnapshotPoint:
         index = self._engine.applied_index
         term = self._log.term_at(index)
         assert term is not None, "the last applied entry must be in the log"
@@ -329,7 +331,7 @@ class Snapshots:
         Raises:
             StorageError: no snapshot could be taken.
         """
-        name = await self._name_since(index)
+        name = await self._snapshot_covering(index)
         try:
             with self._in_use(name):
                 yield SnapshotCopy(self.bodies, name, self._thread)
@@ -340,20 +342,20 @@ class Snapshots:
                 self.scrubber.hurry()
             raise
         finally:
-            self._has_leftovers |= name not in self._kept
+            self._has_leftovers |= name not in self._users
 
     @contextmanager
     def _in_use(self, name: str) -> Iterator[None]:
         """Keep the snapshot *name* from being deleted."""
-        self._kept[name] += 1
+        self._users[name] += 1
         try:
             yield
         finally:
-            self._kept[name] -= 1
-            if not self._kept[name]:
-                del self._kept[name]
+            self._users[name] -= 1
+            if not self._users[name]:
+                del self._users[name]
 
-    async def _name_since(self, index: int) -> str:
+    async def _snapshot_covering(self, index: int) -> str:
         """Return the newest snapshot's name, first taking one if none covers entry *index*."""
         if self.newest_index() < index and self._is_taking():
             # Finish the snapshot in progress, which may have started before entry *index*.
@@ -370,8 +372,8 @@ class Snapshots:
         names = file.names(self._storage)
         return file.index_of(names[-1]) if names and names[-1] != self._damaged else -1
 
-    def _frames(self, place: SnapshotPoint) -> Iterator[bytes]:
-        for frame in file.frames(file.contents(place, codec.dump_state_machine(self._machine))):
+    def _frames(self, point: SnapshotPoint) -> Iterator[bytes]:
+        for frame in file.frames(file.contents(point, codec.dump_state_machine(self._machine))):
             reach("snapshot.before_frame")
             yield frame
             self._pace.pause()
@@ -382,7 +384,7 @@ class Snapshots:
         Raises:
             StorageError: no snapshot could be taken.
         """
-        await self._name_since(index)
+        await self._snapshot_covering(index)
         await self._cut(index)
 
     def _first_to_keep(self, index: int) -> int:
@@ -398,7 +400,7 @@ class Snapshots:
         oldest = self._log.tail_of(
             tail,
             bytes_max=CATCH_UP_GROWTH * max(settings.snapshot_bytes, size),
-            entries_max=CATCH_UP_GROWTH * max(settings.snapshot_entries, size // BYTES_AN_ENTRY),
+            entries_max=CATCH_UP_GROWTH * max(settings.snapshot_entries, size // BYTES_PER_ENTRY),
         )
         return self._engine.start_for_followers(tail, oldest=oldest)
 
@@ -412,7 +414,7 @@ class Snapshots:
     async def _drop_older(self) -> None:
         """Delete all snapshots except the newest and those that are in use, then bodies."""
         for name in file.names(self._storage)[:-1]:
-            if name not in self._kept:
+            if name not in self._users:
                 reach("snapshot.before_older_removed")
                 await self._loop.run_in_executor(self._thread, self._storage.remove, name)
         self.collect()
@@ -467,28 +469,28 @@ class Snapshots:
         await self.await_confirmation(sender, machine)
         await self._lost.before_installing(machine)
 
-    async def _install(self, machine: StateMachine, place: SnapshotPoint) -> None:
+    async def _install(self, machine: StateMachine, point: SnapshotPoint) -> None:
         """Install a received snapshot, unless this node has meanwhile applied all its entries."""
         was_out = self._engine.is_out
-        if place.log_index <= self._engine.applied_index:
+        if point.log_index <= self._engine.applied_index:
             self._engine.confirm_snapshot(self._engine.applied_index)
         else:
             check_version(machine, newest=self._settings.newest_version)
             reach("snapshot.before_install")
             remains = self._machine.become(machine)
             reach("snapshot.machine_replaced")
-            self._engine.installed(*place)
-            self._taken_at_index = place.log_index
+            self._engine.installed(*point)
+            self._taken_at_index = point.log_index
             self._taken_at_bytes = self._log.bytes_appended
-            self._number_then = self._machine.state.newest_number
-            self._deleted_then = self._deleted_bytes()
+            self._taken_at_number = self._machine.state.newest_number
+            self._taken_at_deleted = self._deleted_bytes()
             reach("snapshot.installed")
-            self._on_installed(place)
-            logger.info("installed a snapshot at %d", place.log_index)
+            self._on_installed(point)
+            logger.info("installed a snapshot at %d", point.log_index)
             self.run(_free_gradually(remains))
         self._driver.wake()
         if was_out:  # Such a node takes no snapshots itself, so nothing else would cut its log.
-            await self._cut(self._first_to_keep(place.log_index))
+            await self._cut(self._first_to_keep(point.log_index))
         else:
             await self._drop_older()
 

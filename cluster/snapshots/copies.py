@@ -60,12 +60,14 @@ class SnapshotCopy:
             live.feed(content)
             yield start + frame(content)
             start = b""
-        wanted = (stored for stored in live.references if stored not in live.carried)
-        async for part in self._with_bodies(wanted):
+        remaining = (stored for stored in live.references if stored not in live.carried)
+        async for part in self._with_bodies(remaining):
             yield part
         for number, manifests in live.archived.ranges.items():
-            read = live.carried | await self._load([m for m in manifests if m not in live.carried])
-            archived, _ = await self._bodies.on_thread(live.archived.in_range, number, read.get)
+            loaded = live.carried | await self._load(
+                [m for m in manifests if m not in live.carried]
+            )
+            archived, _ = await self._bodies.on_thread(live.archived.in_range, number, loaded.get)
             archived = [stored for stored in archived if stored not in live.carried]
             yield frame(body_frames.pack_owed(len(archived)))
             async for part in self._with_bodies(archived):
@@ -80,11 +82,11 @@ class SnapshotCopy:
                 yield frame(content)
 
     async def _load(self, bodies: list[Stored]) -> dict[Stored, bytes]:
-        found = await self._bodies.load(bodies, timeout_seconds=FETCH_SECONDS)
-        unread = [stored for stored in bodies if stored not in found]
+        loaded = await self._bodies.load(bodies, timeout_seconds=FETCH_SECONDS)
+        unread = [stored for stored in bodies if stored not in loaded]
         if not await self._bodies.are_lost(unread, timeout_seconds=FETCH_SECONDS):
             raise StorageError(f"body {unread[0].number} cannot be read from any node")
-        return found
+        return loaded
 
     async def file_parts(self) -> AsyncIterator[bytes]:
         """Yield the file's bytes in order.
@@ -179,18 +181,18 @@ class _BackupFile:
         self.missing_bodies = 0
 
     def open(self) -> None:
-        with self._explained():
+        with self._translate_errors():
             self._writing = self._target.begin()
 
     def add(self, part: bytes) -> None:
         assert self._writing is not None, "open() was called"
-        with self._explained():
+        with self._translate_errors():
             self.missing_bodies += sum(map(body_frames.owed_bodies, self._reader.feed(part)))
             self._writing.add(part)
 
     def commit(self, *, must_be_whole: bool) -> int:
         assert self._writing is not None, "open() was called"
-        with self._explained():
+        with self._translate_errors():
             self._reader.finish()
             if self.missing_bodies and (must_be_whole or self._target.is_taken()):
                 raise BackupDiscarded(
@@ -205,7 +207,7 @@ class _BackupFile:
             self._writing.discard()
 
     @contextmanager
-    def _explained(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
         try:
             with write_errors(self._target.name):
                 yield

@@ -53,10 +53,10 @@ def names(storage: Files) -> list[str]:
     return [name for name in storage.names() if name.endswith(_SUFFIX)]
 
 
-def contents(place: SnapshotPoint, sections: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield the content of each frame of a snapshot: first *place*, then the state's sections."""
+def contents(point: SnapshotPoint, sections: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield the content of each frame of a snapshot: first *point*, then the state's sections."""
     yield msgpack.packb(
-        [SNAPSHOT_FILE_VERSION, place.log_index, place.term, place.configuration.pack()]
+        [SNAPSHOT_FILE_VERSION, point.log_index, point.term, point.configuration.pack()]
     )
     yield from sections
 

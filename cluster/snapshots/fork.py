@@ -31,10 +31,10 @@ class Pace:
 
     def pause(self) -> None:
         """Sleep while the child process is over its CPU budget. Does nothing in the parent."""
-        while self.is_ahead(time.process_time()):
+        while self.is_over_budget(time.process_time()):
             time.sleep(_POLL_SECONDS)
 
-    def is_ahead(self, cpu_seconds: float) -> bool:
+    def is_over_budget(self, cpu_seconds: float) -> bool:
         """Whether this process must pause after it has used *cpu_seconds*."""
         if self._is_urgent[0] or os.getpid() == self._parent:
             return False

@@ -40,11 +40,11 @@ def contradicts(machine: StateMachine, committed: Held) -> bool:
     Terms never decrease along a log. So the history lacks the entry if it has a later term at or
     before the entry's index, or an earlier term at or after that index.
     """
-    known = (*machine.state.term_starts, (machine.applied_term, machine.applied_index))
+    positions = (*machine.state.term_starts, (machine.applied_term, machine.applied_index))
     return committed.log_index > 0 and any(
         (term > committed.log_term and index <= committed.log_index)
         or (term < committed.log_term and index >= committed.log_index)
-        for term, index in known
+        for term, index in positions
     )
 
 
@@ -88,15 +88,15 @@ class LostEntries:
             StorageError: the backup cannot be saved.
         """
         async with self._lock, self._bodies.keeping_packs():
-            known = self._engine.memory.committed
-            if not known.log_index:
+            committed = self._engine.memory.committed
+            if not committed.log_index:
                 return  # It was saved meanwhile.
             if self._engine.is_out:
                 raise StorageError(
                     "the leader lacks acknowledged entries, and this node is out of service, so it "
                     "cannot save them. Keep its data directory, and run: quorate resubmit DIRECTORY"
                 )
-            name = f"{_PREFIX}{known.log_index}-{known.log_term}{_SUFFIX}"
+            name = f"{_PREFIX}{committed.log_index}-{committed.log_term}{_SUFFIX}"
             await self._host.save(self._storage, name, self._frames)
             self._engine.memory.forget_committed()
         path = _absolute(self._storage.path(name))
@@ -104,7 +104,7 @@ class LostEntries:
             "ACKNOWLEDGED TASKS ARE LOST: the leader lacks entry %d, which this node knows to be "
             "committed. Other nodes were started from older copies of their data directories. "
             "This node has saved its tasks. To submit them again, run: quorate resubmit %s%s",
-            known.log_index, path, "" if first_index is None else f" --from-index {first_index}",
+            committed.log_index, path, "" if first_index is None else f" --from-index {first_index}",
         )  # fmt: skip
 
     def _frames(self) -> Iterator[bytes]:
@@ -114,5 +114,5 @@ class LostEntries:
         machine, log = loader.finish(), self._engine.log
         offline.apply(machine, log[self._engine.applied_index + 1 - log.first_index :])
         _, last_index, last_term = log[-1]
-        place = SnapshotPoint(last_index, last_term, self._engine.configuration)
-        return file.frames(file.contents(place, codec.dump_state_machine(machine)))
+        point = SnapshotPoint(last_index, last_term, self._engine.configuration)
+        return file.frames(file.contents(point, codec.dump_state_machine(machine)))

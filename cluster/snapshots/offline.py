@@ -79,7 +79,7 @@ def read_files(files: Files, until: Until = THE_END) -> Backup:
     for content, _, _ in entries:
         if content[:1] == CONFIGURATION:  # It has the cluster's id, which a restore needs.
             place = place._replace(configuration=unpack(content))
-    for entry in takewhile(lambda each: _is_before(each, until, machine), entries):
+    for entry in takewhile(lambda entry: _is_before(entry, until, machine), entries):
         apply(machine, [entry])
         _, index, term = entry
         place = place._replace(log_index=index, term=term)
@@ -101,10 +101,10 @@ def apply(machine: StateMachine, entries: Iterable[Entry]) -> None:
         except UnsupportedVersion:
             raise
         except Exception as error:
-            found = trouble.halted(machine, content[1:], index, error)
-            suspects = "".join(f" It was working on the {each}." for each in found.suspects)
+            halt = trouble.halted(machine, content[1:], index, error)
+            suspects = "".join(f" It was working on the {suspect}." for suspect in halt.suspects)
             raise EntryRaised(
-                f"the replay has {found.message}: {found.error}.{suspects} To save the state "
+                f"the replay has {halt.message}: {halt.error}.{suspects} To save the state "
                 f"before that entry, run: quorate backup FILE --data DIRECTORY --until {index}"
             ) from error
 
@@ -160,13 +160,13 @@ def _entries_after(files: Files, place: SnapshotPoint) -> list[Entry]:
     names = segments.names(files)
     damage: StorageDamaged | None = None
     for skipped in range(len(names)):
-        found = Replay(files)
+        replayed = Replay(files)
         try:
-            found.read(names[skipped:])
+            replayed.read(names[skipped:])
         except StorageDamaged as error:
             damage = damage or error
             continue
-        entries = found.entries
+        entries = replayed.entries
         if not entries or entries[0][1] > place.log_index + 1:
             break
         if any(index == place.log_index and term != place.term for _, index, term in entries):

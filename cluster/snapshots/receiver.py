@@ -134,8 +134,8 @@ class SnapshotReceiver:
             self._stop(peer, number)
             return
         paused.connected.set()
-        for answer in (["got", number, paused.written], ["have", number, paused.queued]):
-            self._driver.tell(peer, answer, channel=Channel.SNAPSHOT)
+        for reply in (["got", number, paused.written], ["have", number, paused.queued]):
+            self._driver.tell(peer, reply, channel=Channel.SNAPSHOT)
 
     def _queue(self, peer: str, number: int, count: int, frame: bytes | None) -> None:
         """Queue *frame* if the current transfer expects it next. None marks the end."""
@@ -148,7 +148,7 @@ class SnapshotReceiver:
 
     async def _receive(self, transfer: _Transfer) -> None:
         try:
-            machine, place = await self._take_in(transfer)
+            machine, point = await self._load(transfer)
         except (QuorateError, OSError) as error:
             logger.warning("cannot receive the snapshot from %s: %s", transfer.peer, error)
             self._paused_until = self._loop.time() + PAUSE_SECONDS
@@ -164,21 +164,21 @@ class SnapshotReceiver:
             self._loop.run_in_executor(self._thread, transfer.discard)
             if self._transfer is transfer:
                 self._transfer = None
-        await self._install(machine, place)
+        await self._install(machine, point)
         self._stop(transfer.peer, transfer.number)
 
-    async def _take_in(self, transfer: _Transfer) -> tuple[StateMachine, SnapshotPoint]:
+    async def _load(self, transfer: _Transfer) -> tuple[StateMachine, SnapshotPoint]:
         """Write and load frames until the snapshot is complete."""
         loader = codec.StateMachineLoader(self._bodies.memory)
         live = LiveList()
-        place: SnapshotPoint | None = None
+        point: SnapshotPoint | None = None
         await self._loop.run_in_executor(self._thread, transfer.open_draft, self._storage)
         draft = transfer.draft
         assert draft is not None, "open_draft() was called"
         await self._write(draft.add, file.MAGIC)
         while (content := await transfer.frames.get()) is not None:
-            if place is None:
-                place = file.parse_place(content, source=f"from {transfer.peer}")
+            if point is None:
+                point = file.parse_place(content, source=f"from {transfer.peer}")
             else:
                 loader.feed(content)
             live.feed(content)
@@ -187,9 +187,9 @@ class SnapshotReceiver:
             transfer.written += 1
             transfer.frame_bytes += len(content)
             transfer.waiting_bytes -= len(content)
-            answer = ["got", transfer.number, transfer.written]
-            self._driver.tell(transfer.peer, answer, channel=Channel.SNAPSHOT)
-        if place is None:
+            reply = ["got", transfer.number, transfer.written]
+            self._driver.tell(transfer.peer, reply, channel=Channel.SNAPSHOT)
+        if point is None:
             raise WireError("the snapshot transfer ended before its first frame")
         machine = loader.finish()
         await self._prepare(transfer.peer, machine)
@@ -197,8 +197,8 @@ class SnapshotReceiver:
             await self._fetch_bodies(live, transfer)
             reach("snapshot.before_received_committed")
             await self._write(draft.add, file.END)
-            await self._write(draft.commit, file.name_of(place.log_index, place.term))
-        return machine, place
+            await self._write(draft.commit, file.name_of(point.log_index, point.term))
+        return machine, point
 
     async def _fetch_bodies(self, live: LiveList, transfer: _Transfer) -> None:
         """Store the snapshot's bodies. What was fetched stays, even if the transfer fails.
@@ -211,14 +211,14 @@ class SnapshotReceiver:
         while True:
             await transfer.connected.wait()
             broken_at = transfer.broken_at
-            short = await self._bodies.receive(live, transfer.peer)
-            if transfer.peer not in short.silent:
+            shortfall = await self._bodies.receive(live, transfer.peer)
+            if transfer.peer not in shortfall.silent:
                 break
             if transfer.broken_at == broken_at:
                 raise StorageError("it does not answer requests for bodies")
-        missed, self._missed = self._missed, short.bodies
-        if not short.bodies <= missed:
-            raise StorageError(f"it lacks {len(short.bodies)} bodies")
+        missed, self._missed = self._missed, shortfall.bodies
+        if not shortfall.bodies <= missed:
+            raise StorageError(f"it lacks {len(shortfall.bodies)} bodies")
 
     async def _write(self, write: Callable[[Any], None], content: bytes | str) -> None:
         await self._loop.run_in_executor(self._thread, write, content)
@@ -270,5 +270,5 @@ class _Transfer:
     def expects(self, peer: str, number: int, count: int, *, is_end: bool) -> bool:
         """Whether this frame is next in sequence and within the flow-control window."""
         is_next = (self.peer, self.number, self.queued) == (peer, number, count)
-        has_room = self.waiting_bytes < FLIGHT_BYTES or self.queued - self.written < FLIGHT_FRAMES
-        return is_next and (is_end or has_room)
+        has_space = self.waiting_bytes < FLIGHT_BYTES or self.queued - self.written < FLIGHT_FRAMES
+        return is_next and (is_end or has_space)

@@ -90,8 +90,8 @@ class Scrubber:
         storage, memory = self._storage, self._engine.memory
         if not await self._on_thread(lambda: self._has_checksum(identity.FILE)):
             self.found(f"{storage.path(identity.FILE)} is damaged")
-            own = identity.Identity(memory.node_id, memory.incarnation)
-            await self._on_thread(lambda: identity.write(storage, own))
+            correct = identity.Identity(memory.node_id, memory.incarnation)
+            await self._on_thread(lambda: identity.write(storage, correct))
         if not await self._on_thread(lambda: self._has_checksum(disk_records.FILE)):
             self.found(f"{storage.path(disk_records.FILE)} is damaged")
             memory.is_changed = True
@@ -104,28 +104,28 @@ class Scrubber:
             return False
 
     async def _check_log(self) -> None:
-        for name, written in list(self._log.checksums.items()):
+        for name, expected in list(self._log.checksums.items()):
             # A segment that is no longer listed was deleted while it was read.
-            if not await self._is_whole(name, written) and name in self._log.checksums:
+            if not await self._is_intact(name, expected) and name in self._log.checksums:
                 self.found(f"{self._storage.path(name)} is damaged")
                 await self._replace_log()
                 return
 
-    async def _is_whole(self, name: str, written: Checksum) -> bool:
-        read = Checksum()
+    async def _is_intact(self, name: str, expected: Checksum) -> bool:
+        actual = Checksum()
 
-        def read_on() -> Checksum:
-            size = min(file.READ_BYTES, written.size - read.size)
-            return read.extended(self._storage.read_at(name, read.size, size))
+        def read_next() -> Checksum:
+            size = min(file.READ_BYTES, expected.size - actual.size)
+            return actual.extended(self._storage.read_at(name, actual.size, size))
 
         try:
             await self._on_thread(lambda: self._storage.drop_cached(name))
-            while (further := await self._on_thread(read_on)) != read:
-                await asyncio.sleep((further.size - read.size) / BYTES_PER_SECOND)
-                read = further
+            while (extended := await self._on_thread(read_next)) != actual:
+                await asyncio.sleep((extended.size - actual.size) / BYTES_PER_SECOND)
+                actual = extended
         except OSError:
             return False
-        return read == written
+        return actual == expected
 
     async def _replace_log(self) -> None:
         """Replace all segments by a new one and a snapshot."""
@@ -137,23 +137,23 @@ class Scrubber:
         index = self._engine.applied_index
         segment = self._log.restate(index)
         self._driver.wake()
-        moved = asyncio.Event()
+        ticked = asyncio.Event()
         while not any(name >= segment for name in list(self._log.checksums)):
-            moved.clear()
-            self._driver.after_tick(moved.set)
-            await moved.wait()
+            ticked.clear()
+            self._driver.after_tick(ticked.set)
+            await ticked.wait()
         self._log.supersede(segment, index)
         return index
 
     async def _check_packs(self) -> None:
         packs = self._owner.bodies.packs
-        known = packs.all
-        if known and not self._last_pack:
+        all_packs = packs.all
+        if all_packs and not self._last_pack:
             # Begin anywhere, so that a node which often restarts reaches all packs.
-            self._last_pack = known[self._engine.applied_index % len(known)].name
+            self._last_pack = all_packs[self._engine.applied_index % len(all_packs)].name
         size = 0
         # The packs after `_last_pack` come first.
-        for pack in sorted(known, key=lambda pack: pack.name <= self._last_pack):
+        for pack in sorted(all_packs, key=lambda pack: pack.name <= self._last_pack):
             if size >= PACK_BYTES_MAX:
                 break
             await self._on_thread(partial(packs.check, pack))

@@ -54,9 +54,9 @@ class SnapshotSender:
     def send(self, peer: str, index: int) -> None:
         """Start sending *peer* a snapshot with the entry *index*, unless one is being sent."""
         connection = self._driver.mesh.connections.get(peer)
-        if peer in self._transfers or connection is None or connection.greeting is None:
+        if peer in self._transfers or connection is None or connection.handshake is None:
             return
-        is_recent = connection.greeting.machine_version >= _FLIGHT_BYTES_FROM
+        is_recent = connection.handshake.machine_version >= _FLIGHT_BYTES_FROM
         self._count += 1
         transfer = _Transfer(peer, self._count, FLIGHT_BYTES if is_recent else 0)
         self._transfers[peer] = transfer
@@ -67,19 +67,19 @@ class SnapshotSender:
         transfer = self._transfers.get(peer)
         if transfer is not None and transfer.term is not None:
             transfer.paused_at = self._engine.clock()
-            transfer.has_asked = False
+            transfer.is_resuming = False
 
     def poll(self) -> None:
         """Resume or stop the transfers whose connections have broken. Called often."""
         for transfer in self._transfers.values():
-            if transfer.paused_at is None or transfer.has_asked:
+            if transfer.paused_at is None or transfer.is_resuming:
                 continue
             connection = self._driver.mesh.connections.get(transfer.peer)
             is_current = self._engine.is_leader and self._engine.term == transfer.term
             if not is_current or self._engine.clock() > transfer.paused_at + RESUME_SECONDS:
                 transfer.stop()
             elif connection is not None and connection.can_resume:
-                transfer.has_asked = self._tell(transfer, "resume", transfer.term)
+                transfer.is_resuming = self._tell(transfer, "resume", transfer.term)
             elif connection is not None:
                 transfer.stop()
 
@@ -93,7 +93,7 @@ class SnapshotSender:
         match content:
             case ["got", int(number), int(count)]:
                 if transfer is not None and transfer.number == number:
-                    transfer.answered(count)
+                    transfer.acknowledge(count)
             case ["have", int(number), int(count)]:
                 if transfer is not None and transfer.number == number:
                     self._resume(transfer, count)
@@ -162,9 +162,9 @@ class _Transfer:
         self.term: int | None = None  # The leader's term; None until the transfer has begun.
         self.is_whole = False  # Whether there are no further frames.
         self.paused_at: float | None = None  # When the connection broke; None unless paused.
-        self.has_asked = False  # Whether "resume" was sent on the present connection.
+        self.is_resuming = False  # Whether "resume" was sent on the present connection.
         self._is_stopped = False
-        self._moved = asyncio.Event()
+        self._changed = asyncio.Event()
 
     @property
     def acknowledged(self) -> int:
@@ -177,28 +177,28 @@ class _Transfer:
         self.in_flight.append(content)
         self._credit_bytes -= len(content)
 
-    def answered(self, count: int) -> None:
+    def acknowledge(self, count: int) -> None:
         """Record how many frames the follower has written."""
         while self.in_flight and self.acknowledged < count:
             self._credit_bytes += len(self.in_flight.popleft())
-        self._moved.set()
+        self._changed.set()
 
     def stop(self) -> None:
         """Stop sending: the follower has the whole snapshot or does not need it."""
         self._is_stopped = True
-        self._moved.set()
+        self._changed.set()
 
     async def wait_until_over(self) -> None:
         """Wait until the transfer is stopped."""
         while not self._is_stopped:
-            self._moved.clear()
-            await self._moved.wait()
+            self._changed.clear()
+            await self._changed.wait()
 
     async def wait_for_credit(self) -> bool:
         """Wait until one more frame may be sent; False if the transfer was stopped."""
         while not (
             self._is_stopped or self._credit_bytes > 0 or len(self.in_flight) < FLIGHT_FRAMES
         ):
-            self._moved.clear()
-            await self._moved.wait()
+            self._changed.clear()
+            await self._changed.wait()
         return not self._is_stopped

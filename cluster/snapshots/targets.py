@@ -125,13 +125,13 @@ async def opened(target: Path | BinaryIO | Target) -> AsyncIterator[Target]:
         yield Pipe(target, str(getattr(target, "name", "the stream")))
         return
     with write_errors(str(target)):
-        while (found := await asyncio.to_thread(_open, target)) is None:  # noqa: ASYNC110
+        while (destination := await asyncio.to_thread(_open, target)) is None:  # noqa: ASYNC110
             await asyncio.sleep(_READER_SECONDS)
-    if isinstance(found, Path):
-        yield File(found)
+    if isinstance(destination, Path):
+        yield File(destination)
         return
-    with found:
-        yield Pipe(found, str(target))
+    with destination:
+        yield Pipe(destination, str(target))
 
 
 @contextmanager

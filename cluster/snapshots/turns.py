@@ -69,7 +69,7 @@ class SnapshotTurns:
         leader = self._driver.leader_connection
         if self._engine.is_leader:
             self._note(self._engine.node_id, stage)
-        elif leader and leader.greeting and leader.greeting.machine_version >= TURNS_FROM:
+        elif leader and leader.handshake and leader.handshake.machine_version >= TURNS_FROM:
             self._driver.tell(leader.peer, ["stage", stage], channel=Channel.SNAPSHOT)
         elif leader:  # An older leader grants no turns, so this node does not wait for one.
             self.has_turn = stage == WAITING

@@ -53,7 +53,7 @@ class Topics:
         self.buffer.add(message)
         frame = pack_frame(Channel.TOPICS, message)
         for peer, connection in self._driver.mesh.connections.items():
-            if connection.greeting and connection.greeting.machine_version >= TOPICS_FROM:
+            if connection.handshake and connection.handshake.machine_version >= TOPICS_FROM:
                 self._append(self._outgoing[peer], frame)
                 self._send(peer)
 

@@ -59,13 +59,13 @@ class Security:
             client_tls=_context(ssl.PROTOCOL_TLS_CLIENT, tls),
         )
 
-    def flaw(self) -> str | None:
+    def certificate_error(self) -> str | None:
         """Try a TLS handshake in memory. Return why this node's certificate fails it, or None."""
         if self.server_tls is None or self.client_tls is None:
             return None
-        there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
-        client = self.client_tls.wrap_bio(back, there)
-        server = self.server_tls.wrap_bio(there, back, server_side=True)
+        to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+        client = self.client_tls.wrap_bio(to_client, to_server)
+        server = self.server_tls.wrap_bio(to_server, to_client, server_side=True)
         for side in (client, server, client, server):
             try:
                 ssl.SSLObject.do_handshake(side)

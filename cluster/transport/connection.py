@@ -23,8 +23,8 @@ from quorate.cluster.transport.wire import (
     FrameReader,
     Handshake,
     pack_frame,
-    pack_greeting,
-    parse_greeting,
+    pack_handshake,
+    parse_handshake,
 )
 
 # While more data than this waits to be sent to a peer, the peer gets only heartbeats.
@@ -61,7 +61,7 @@ class Owner(Protocol):
     measured: Callable[[], Measured | None]  # This node's measurement of the cluster's wall time.
     uptime_ms: Callable[[], int]
 
-    def greeting(self) -> Handshake:
+    def handshake(self) -> Handshake:
         """The handshake that this node sends on a new connection."""
 
     def warn(self, text: str) -> None:
@@ -70,17 +70,17 @@ class Owner(Protocol):
     def opened(self, connection: PeerConnection) -> None:
         """The connection is open, but neither side has sent a handshake."""
 
-    def check_stranger(self, greeting: Handshake) -> None:
-        """Check whether this node may talk to the sender of *greeting*.
+    def check_peer(self, handshake: Handshake) -> None:
+        """Check whether this node may talk to the sender of *handshake*.
 
         Raises:
             WireError: the sender is unknown, or belongs to another cluster.
         """
 
-    def is_relative(self, greeting: Handshake) -> bool:
+    def is_relative(self, handshake: Handshake) -> bool:
         """Whether the sender's cluster replaces this node's, or is replaced by it."""
 
-    def relative_met(self, greeting: Handshake) -> None:
+    def relative_met(self, handshake: Handshake) -> None:
         """A node for which `is_relative` holds is authenticated. Its connection is never used."""
 
     def is_needed(self, connection: PeerConnection) -> bool:
@@ -92,7 +92,7 @@ class Owner(Protocol):
             WireError: there is a connection to this peer already.
         """
 
-    def greeted(self, connection: PeerConnection) -> None:
+    def authenticated(self, connection: PeerConnection) -> None:
         """Both sides have sent a handshake and are authenticated."""
 
     def pinged(self, connection: PeerConnection) -> None:
@@ -112,7 +112,7 @@ class PeerConnection(asyncio.Protocol):
 
     def __init__(self, owner: Owner, *, expects: str | None) -> None:
         self.peer = ""
-        self.greeting: Handshake | None = None  # The peer's handshake, once it has arrived.
+        self.handshake: Handshake | None = None  # The peer's handshake, once it has arrived.
         self.opened_at = self.heard_at = 0.0
         self.clock = PeerClock()
         self.copied_bytes = 0  # How much of snapshots and bodies this node has sent to the peer.
@@ -120,12 +120,12 @@ class PeerConnection(asyncio.Protocol):
         # Whether this node has refused the connection. If so, it ignores further frames, and the
         # peer must close the connection.
         self._is_refused = False
-        self._has_ended_it = False  # Whether this node has closed or refused it.
-        self._asker = ""  # The process that caused the last call of `ask`.
-        self._asked_at = -math.inf
+        self._is_closed_locally = False  # Whether this node has closed or refused it.
+        self._claimant = ""  # The process that caused the last call of `probe`.
+        self._probed_at = -math.inf
         self._owner = owner
-        self._expects = expects  # The peer that this node dialled; None if the peer dialled.
-        self._mine = owner.greeting()
+        self._dialled_peer = expects  # The peer that this node dialled; None if the peer dialled.
+        self._own_handshake = owner.handshake()
         self._reader = FrameReader()
         self._parts = FrameReader()  # For the frames that come in parts.
         self._parts.bytes_max = OVERSIZED_BYTES_MAX
@@ -153,7 +153,7 @@ class PeerConnection(asyncio.Protocol):
     def ping(self, *, wall_ms: int, is_question: bool = False) -> None:
         """Send a ping with this node's wall clock. With *is_question*, ask for the peer's too."""
         now_ms = round(self._loop.time() * 1000)
-        is_understood = self.greeting and self.greeting.machine_version >= MEASURED_VERSION
+        is_understood = self.handshake and self.handshake.machine_version >= MEASURED_VERSION
         ping = self.clock.ping(
             wall_ms=wall_ms,
             now_ms=now_ms,
@@ -167,8 +167,8 @@ class PeerConnection(asyncio.Protocol):
     @property
     def can_resume(self) -> bool:
         """Whether both sides can resume frames and transfers after a broken connection."""
-        assert self.greeting is not None
-        version = min(self.greeting.machine_version, self._mine.machine_version)
+        assert self.handshake is not None
+        version = min(self.handshake.machine_version, self._own_handshake.machine_version)
         return version >= remains.RESUMED_VERSION
 
     def take_remains(self) -> bytes:
@@ -186,7 +186,7 @@ class PeerConnection(asyncio.Protocol):
     @property
     def is_dialled(self) -> bool:
         """Whether this node opened the connection."""
-        return self._expects is not None
+        return self._dialled_peer is not None
 
     @property
     def is_open(self) -> bool:
@@ -215,13 +215,13 @@ class PeerConnection(asyncio.Protocol):
         """Close the connection after sending what was written."""
         if self._pacer is not None:
             self._pacer.flush()
-        self._has_ended_it = True
+        self._is_closed_locally = True
         if self._transport is not None:
             self._transport.close()
 
     def abort(self) -> None:
         """Close the connection at once."""
-        self._has_ended_it = True
+        self._is_closed_locally = True
         if self._transport is not None:
             self._transport.abort()
 
@@ -229,23 +229,23 @@ class PeerConnection(asyncio.Protocol):
         """Wait until the connection is closed."""
         await asyncio.shield(self._closed)
 
-    def ask(self, *, asker: str, wall_ms: int) -> None:
-        """Probe whether the peer is alive, because another process (*asker*) claims its node id."""
-        self._asker, self._asked_at = asker, self._loop.time()
+    def probe(self, *, claimant: str, wall_ms: int) -> None:
+        """Probe whether the peer is alive, because another process (*claimant*) claims its node id."""
+        self._claimant, self._probed_at = claimant, self._loop.time()
         self.ping(wall_ms=wall_ms, is_question=True)
 
-    def is_asked(self, *, asker: str, within_seconds: float) -> bool:
-        """Whether `ask` was called for *asker* in the last *within_seconds*."""
-        return asker == self._asker and self._loop.time() - self._asked_at < within_seconds
+    def was_probed(self, *, claimant: str, within_seconds: float) -> bool:
+        """Whether `probe` was called for *claimant* in the last *within_seconds*."""
+        return claimant == self._claimant and self._loop.time() - self._probed_at < within_seconds
 
     @property
-    def has_answered(self) -> bool:
-        """Whether the peer has answered the last `ask`."""
-        return self.clock.answered_ms >= round(self._asked_at * 1000)
+    def has_replied(self) -> bool:
+        """Whether the peer has answered the last `probe`."""
+        return self.clock.answered_ms >= round(self._probed_at * 1000)
 
-    def drop_if_unanswered(self) -> None:
-        """Close the connection at once, unless the peer has answered the last `ask`."""
-        if not self.has_answered:
+    def abort_unless_replied(self) -> None:
+        """Close the connection at once, unless the peer has answered the last `probe`."""
+        if not self.has_replied:
             self.abort()
 
     def receive(self, channel: Channel, content: Any) -> None:
@@ -264,9 +264,9 @@ class PeerConnection(asyncio.Protocol):
         if raw is not None:
             raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._owner.opened(self)
-        if self._expects is not None:
+        if self._dialled_peer is not None:
             reach("transport.before_greeting")
-            self.write(pack_greeting(self._mine))
+            self.write(pack_handshake(self._own_handshake))
 
     def data_received(self, data: bytes) -> None:
         self.heard_at = self._loop.time()
@@ -277,12 +277,12 @@ class PeerConnection(asyncio.Protocol):
             self._drop(error)
 
     def _drop(self, error: QuorateError) -> None:
-        name = self.peer or self._expects or (self.greeting and self.greeting.node_id)
+        name = self.peer or self._dialled_peer or (self.handshake and self.handshake.node_id)
         self._owner.warn(f"closing the connection to {name or 'an unknown peer'}: {error}")
         self.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
-        if self._transport is not None and not (self.peer or self._has_ended_it):
+        if self._transport is not None and not (self.peer or self._is_closed_locally):
             self._explain_refusal()
         self._transport = None
         if not self._closed.done():
@@ -292,10 +292,10 @@ class PeerConnection(asyncio.Protocol):
     def _explain_refusal(self) -> None:
         """Log a likely reason why the peer has closed the connection during the handshake."""
         security = self._owner.security
-        if self.greeting is not None and security.secret is not None:
-            name, hint = self.greeting.node_id, "does it have another secret?"
-        elif self._expects is not None and security.client_tls is not None:
-            name, hint = self._expects, "does it trust this node's certificate?"
+        if self.handshake is not None and security.secret is not None:
+            name, hint = self.handshake.node_id, "does it have another secret?"
+        elif self._dialled_peer is not None and security.client_tls is not None:
+            name, hint = self._dialled_peer, "does it trust this node's certificate?"
         else:
             return
         self._owner.warn(f"{name} has broken off the handshake: {hint} Its log has the reason")
@@ -316,8 +316,8 @@ class PeerConnection(asyncio.Protocol):
                 self._resume_frame(content)
             else:
                 self._owner.receiver.frame_received(self, channel, content)
-        elif self.greeting is None:
-            self._take_greeting(channel, content)
+        elif self.handshake is None:
+            self._take_handshake(channel, content)
         else:
             self._take_proof(channel, content)
 
@@ -345,57 +345,60 @@ class PeerConnection(asyncio.Protocol):
             case _:
                 raise WireError("invalid message about an incomplete frame")
 
-    def _take_greeting(self, channel: Channel, content: Any) -> None:
+    def _take_handshake(self, channel: Channel, content: Any) -> None:
         if channel is not Channel.GREETING:
             raise WireError(f"a frame on channel {channel.name} came before the greeting")
-        greeting = parse_greeting(content)
+        handshake = parse_handshake(content)
         # Do not reject a related cluster yet: the replaced node retires only after a valid proof.
-        if not self._owner.is_relative(greeting):
-            self._check_peer(greeting)
+        if not self._owner.is_relative(handshake):
+            self._check_peer(handshake)
         assert self._transport is not None
         certificate = self._transport.get_extra_info("peercert")
-        self._owner.security.check_name(certificate, greeting.node_id)
-        self.greeting = greeting
-        if self._expects is None:
-            self.write(pack_greeting(self._mine))
+        self._owner.security.check_name(certificate, handshake.node_id)
+        self.handshake = handshake
+        if self._dialled_peer is None:
+            self.write(pack_handshake(self._own_handshake))
             self._prove(b"acceptor")
 
-    def _check_peer(self, greeting: Handshake) -> None:
-        self._owner.check_stranger(greeting)
-        if self._expects not in (None, greeting.node_id):
-            raise WireError(f"connected to {self._expects}, but {greeting.node_id} answered")
+    def _check_peer(self, handshake: Handshake) -> None:
+        self._owner.check_peer(handshake)
+        if self._dialled_peer not in (None, handshake.node_id):
+            raise WireError(f"connected to {self._dialled_peer}, but {handshake.node_id} answered")
 
     def _take_proof(self, channel: Channel, content: Any) -> None:
         if channel is not Channel.PROOF or not isinstance(content, bytes):
             raise WireError(f"a frame on channel {channel.name} came before the proof")
-        is_dialler = self._expects is not None
+        is_dialler = self._dialled_peer is not None
         side = b"acceptor" if is_dialler else b"dialler"
-        self._owner.security.check(content, side, *self._greetings())
+        self._owner.security.check(content, side, *self._handshakes())
         if is_dialler:
             self._prove(b"dialler")
-        assert self.greeting is not None
-        if self._owner.is_relative(self.greeting):
+        assert self.handshake is not None
+        if self._owner.is_relative(self.handshake):
             self._is_refused = True
             self.close()
-            self._owner.relative_met(self.greeting)
+            self._owner.relative_met(self.handshake)
             return
-        self._check_peer(self.greeting)  # This node may have joined a cluster meanwhile.
+        self._check_peer(self.handshake)  # This node may have joined a cluster meanwhile.
         if not self._owner.is_needed(self):
-            self._is_refused = self._has_ended_it = True
+            self._is_refused = self._is_closed_locally = True
             return
         self._reader.bytes_max = OVERSIZED_BYTES_MAX
-        self.peer = self.greeting.node_id
-        if min(self.greeting.machine_version, self._mine.machine_version) >= PACED_VERSION:
+        self.peer = self.handshake.node_id
+        if (
+            min(self.handshake.machine_version, self._own_handshake.machine_version)
+            >= PACED_VERSION
+        ):
             self._pacer = Pacer(self.write_urgent, self._loop.time)
-        self._owner.greeted(self)
+        self._owner.authenticated(self)
 
     def _prove(self, side: bytes) -> None:
         reach("transport.before_proof")
-        proof = self._owner.security.proof(side, *self._greetings())
+        proof = self._owner.security.proof(side, *self._handshakes())
         self.write(pack_frame(Channel.PROOF, proof))
 
-    def _greetings(self) -> tuple[bytes, bytes]:
+    def _handshakes(self) -> tuple[bytes, bytes]:
         """The handshakes of the dialler and the acceptor, as they were sent."""
-        assert self.greeting is not None
-        mine, theirs = pack_greeting(self._mine), pack_greeting(self.greeting)
-        return (mine, theirs) if self._expects is not None else (theirs, mine)
+        assert self.handshake is not None
+        mine, theirs = pack_handshake(self._own_handshake), pack_handshake(self.handshake)
+        return (mine, theirs) if self._dialled_peer is not None else (theirs, mine)

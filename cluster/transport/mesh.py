@@ -29,20 +29,22 @@ from quorate.cluster.transport.wire import Channel, Handshake, pack_frame
 
 logger = logging.getLogger(__name__)
 
-_OLD_NODE_SHOWN_MS = 86_400_000  # How long `old_nodes` lists a node after its last connection.
+_OLD_NODE_LISTED_MS = 86_400_000  # How long `old_nodes` lists a node after its last connection.
 PING_SECONDS = 0.5
 DIAL_TIMEOUT_SECONDS = 1.0
 REDIAL_SECONDS = 0.1
 # How long the node with the higher id waits for the node with the lower id to dial.
 PATIENCE_SECONDS = 1.0
 # How long a new peer has to identify itself. The TLS handshake does not count towards this time.
-GREETING_SECONDS = 5.0
+HANDSHAKE_SECONDS = 5.0
 # If a second process connects with a peer's id, the first process must answer a liveness probe
 # within this time.
-ANSWER_SECONDS = 0.5
-ASKED_SECONDS = 5.0  # After a liveness probe, the process is not probed again for this long.
+PROBE_TIMEOUT_SECONDS = 0.5
+PROBE_PAUSE_SECONDS = 5.0  # After a liveness probe, the process is not probed again for this long.
 WARNING_SECONDS = 30.0  # The same warning is logged at most once in this time.
-STRANGERS_MAX = 256  # The limit for unauthenticated connections. Above it, the oldest is closed.
+UNAUTHENTICATED_MAX = (
+    256  # The limit for unauthenticated connections. Above it, the oldest is closed.
+)
 
 
 def split_address(address: str) -> tuple[str, int]:
@@ -57,7 +59,7 @@ class Mesh:
     def __init__(
         self,
         *,
-        greeting: Handshake,
+        handshake: Handshake,
         bind: str,
         receiver: Receiver,
         security: Security,
@@ -66,7 +68,7 @@ class Mesh:
         silence_seconds: float,
     ) -> None:
         self._silence_seconds = silence_seconds
-        self._greeting = greeting
+        self._handshake = handshake
         self.security = security
         self._nonce = nonce
         self._wall_ms = wall_ms  # This host's wall clock, which every ping contains.
@@ -97,8 +99,8 @@ class Mesh:
         """
         loop = asyncio.get_running_loop()
         host, port = split_address(self._bind)
-        if flaw := self.security.flaw():
-            logger.error("other nodes will not trust the certificate in --tls-cert: %s", flaw)
+        if problem := self.security.certificate_error():
+            logger.error("other nodes will not trust the certificate in --tls-cert: %s", problem)
         self.security.report_refusals(
             lambda reason: self.warn(f"a peer's certificate is not trusted by --tls-ca: {reason}")
         )
@@ -107,7 +109,7 @@ class Mesh:
             host,
             port,
             ssl=self.security.server_tls,
-            ssl_handshake_timeout=GREETING_SECONDS if self.security.server_tls else None,
+            ssl_handshake_timeout=HANDSHAKE_SECONDS if self.security.server_tls else None,
         )
         self._pinger = loop.create_task(self._keep_alive())
         self.set_peers(self._peers)
@@ -130,7 +132,7 @@ class Mesh:
 
     def set_peers(self, peers: Mapping[str, str]) -> None:
         """Keep connections to exactly these node ids, at these addresses."""
-        me = self._greeting.node_id
+        me = self._handshake.node_id
         changed = {peer for peer in self._peers if peers.get(peer) != self._peers[peer]}
         self._peers = {peer: address for peer, address in peers.items() if peer != me}
         for peer in sorted(changed):
@@ -150,59 +152,59 @@ class Mesh:
         """Set the cluster's id, and close any earlier connections to other clusters."""
         self.cluster_id = cluster_id
         for connection in list(self.connections.values()):
-            assert connection.greeting is not None
-            if cluster_id and connection.greeting.cluster_id not in ("", cluster_id):
+            assert connection.handshake is not None
+            if cluster_id and connection.handshake.cluster_id not in ("", cluster_id):
                 connection.abort()
 
-    def greeting(self) -> Handshake:
+    def handshake(self) -> Handshake:
         """The handshake that this node sends on a new connection."""
-        return self._greeting._replace(cluster_id=self.cluster_id, nonce=self._nonce())
+        return self._handshake._replace(cluster_id=self.cluster_id, nonce=self._nonce())
 
     def warn(self, text: str) -> None:
         """Log why a connection has failed. Nodes dial ten times a second, so repeat it rarely."""
         now = asyncio.get_running_loop().time()
-        recent = list(self._warned.items())[-STRANGERS_MAX:]
-        self._warned = {each: at for each, at in recent if now - at < WARNING_SECONDS}
+        recent = list(self._warned.items())[-UNAUTHENTICATED_MAX:]
+        self._warned = {warning: at for warning, at in recent if now - at < WARNING_SECONDS}
         if text not in self._warned:
             self._warned[text] = now
             logger.warning("%s", text)
 
-    def check_stranger(self, greeting: Handshake) -> None:
+    def check_peer(self, handshake: Handshake) -> None:
         """Accept known peers, and unknown nodes that belong to the same cluster.
 
         Raises:
             WireError: the node belongs to another cluster, or it is unknown and does not name this
                 cluster.
         """
-        peer, theirs, ours = greeting.node_id, greeting.cluster_id, self.cluster_id
+        peer, theirs, ours = handshake.node_id, handshake.cluster_id, self.cluster_id
         if theirs and ours and theirs != ours:
             self._note_other_cluster(peer, theirs)
             raise WireError(f"{peer} belongs to cluster {theirs}, not {ours}")
-        is_ours = bool(ours) and theirs == ours and peer != self._greeting.node_id
+        is_ours = bool(ours) and theirs == ours and peer != self._handshake.node_id
         if peer not in self._peers and not is_ours:
             raise WireError(f"{peer!r} is not a member of this cluster")
 
-    def is_relative(self, greeting: Handshake) -> bool:
+    def is_relative(self, handshake: Handshake) -> bool:
         """Whether the sender's cluster replaces this node's, or is replaced by it."""
-        theirs, ours = greeting.cluster_id, self.cluster_id
+        theirs, ours = handshake.cluster_id, self.cluster_id
         return theirs != ours and (replaces(theirs, ours) or replaces(ours, theirs))
 
-    def relative_met(self, greeting: Handshake) -> None:
+    def relative_met(self, handshake: Handshake) -> None:
         """Note an authenticated node of a replaced cluster, or report one of a successor."""
-        peer, theirs = greeting.node_id, greeting.cluster_id
+        peer, theirs = handshake.node_id, handshake.cluster_id
         self._note_other_cluster(peer, theirs)
         if replaces(theirs, self.cluster_id):
             self.warn(f"{peer} belongs to cluster {theirs}, which was restored to replace this one")
             self.receiver.successor_met(theirs)
             return
-        self.warn(f"{peer} at {greeting.http} has the data of the replaced cluster {theirs}")
-        self._old_nodes = dict(list(self._old_nodes.items())[-STRANGERS_MAX:])
-        self._old_nodes[_name_of(greeting)] = self._wall_ms()
+        self.warn(f"{peer} at {handshake.http} has the data of the replaced cluster {theirs}")
+        self._old_nodes = dict(list(self._old_nodes.items())[-UNAUTHENTICATED_MAX:])
+        self._old_nodes[_name_of(handshake)] = self._wall_ms()
 
     def old_nodes(self) -> tuple[str, ...]:
         """The nodes of replaced clusters that were met lately, and have not joined since."""
         met = sorted(self._old_nodes.items())
-        return tuple([name for name, at in met if self._wall_ms() - at < _OLD_NODE_SHOWN_MS])
+        return tuple([name for name, at in met if self._wall_ms() - at < _OLD_NODE_LISTED_MS])
 
     def _note_other_cluster(self, peer: str, cluster_id: str) -> None:
         if peer in self._peers and peer not in self.connections and VALID_ID.fullmatch(cluster_id):
@@ -214,17 +216,17 @@ class Mesh:
         Of two connections to the same process, keep the one that the node with the lower id opened.
         A second process with the same id is rejected while the first one is alive.
         """
-        assert connection.greeting is not None
-        peer = connection.greeting.node_id
+        assert connection.handshake is not None
+        peer = connection.handshake.node_id
         older = self.connections.get(peer)
         if older is None:
             return True
-        assert older.greeting is not None
-        processes = {older.greeting.process, connection.greeting.process}
+        assert older.handshake is not None
+        processes = {older.handshake.process, connection.handshake.process}
         if len(processes) == 2 and "" not in processes:
             self._resolve_conflict(older, connection)
             return False
-        should_dial = self._greeting.node_id < peer
+        should_dial = self._handshake.node_id < peer
         if connection.is_dialled != should_dial:
             # This is usual when two nodes start together, because both may dial.
             logger.debug("closing a second connection to %s", peer)
@@ -240,20 +242,20 @@ class Mesh:
         the older process answers, the new process is told to stop, because it may be running on a
         copy of the data directory.
         """
-        assert older.greeting is not None
-        assert connection.greeting is not None
-        peer = connection.greeting.node_id
-        process = connection.greeting.process
-        if not older.is_asked(asker=process, within_seconds=ASKED_SECONDS):
+        assert older.handshake is not None
+        assert connection.handshake is not None
+        peer = connection.handshake.node_id
+        process = connection.handshake.process
+        if not older.was_probed(claimant=process, within_seconds=PROBE_PAUSE_SECONDS):
             logger.info("a second process connects as %s; checking if the first one is alive", peer)
-            older.ask(asker=process, wall_ms=self._wall_ms())
-            asyncio.get_running_loop().call_later(ANSWER_SECONDS, older.drop_if_unanswered)
-        if not older.has_answered:
+            older.probe(claimant=process, wall_ms=self._wall_ms())
+            asyncio.get_running_loop().call_later(PROBE_TIMEOUT_SECONDS, older.abort_unless_replied)
+        if not older.has_replied:
             connection.abort()
             return
         reason = (
-            f"{peer} is already running, with its gateway at {older.greeting.http}. A second "
-            f"process with this id, with its gateway at {connection.greeting.http}, is refused. If "
+            f"{peer} is already running, with its gateway at {older.handshake.http}. A second "
+            f"process with this id, with its gateway at {connection.handshake.http}, is refused. If "
             "the second process runs on a copy of the data directory, stop it, or give it its own "
             "id and an empty data directory. If it is meant to replace the first process, stop the "
             "first process before you start the second"
@@ -261,12 +263,12 @@ class Mesh:
         logger.error("%s", reason)
         connection.write(pack_frame(Channel.DISKS, ["refused", reason]))
 
-    def greeted(self, connection: PeerConnection) -> None:
+    def authenticated(self, connection: PeerConnection) -> None:
         """Use *connection* for its peer, and close an older connection to this peer."""
         self._unauthenticated.pop(connection, None)
         self.other_clusters.pop(connection.peer, None)
-        if connection.greeting is not None:
-            self._old_nodes.pop(_name_of(connection.greeting), None)
+        if connection.handshake is not None:
+            self._old_nodes.pop(_name_of(connection.handshake), None)
         self._warned.clear()  # After a success, a repeated failure is logged again.
         older = self.connections.get(connection.peer)
         if older is not None:
@@ -284,8 +286,8 @@ class Mesh:
             connection.abort()
             return
         self._unauthenticated[connection] = None
-        if len(self._unauthenticated) > STRANGERS_MAX:
-            accepted = (each for each in self._unauthenticated if not each.is_dialled)
+        if len(self._unauthenticated) > UNAUTHENTICATED_MAX:
+            accepted = (other for other in self._unauthenticated if not other.is_dialled)
             oldest = next(accepted, connection)
             self._unauthenticated.pop(oldest)
             oldest.abort()
@@ -313,7 +315,7 @@ class Mesh:
             self.receiver.peer_disconnected(connection)
 
     async def _keep_dialling(self, peer: str) -> None:
-        is_lower = self._greeting.node_id < peer
+        is_lower = self._handshake.node_id < peer
         pause = REDIAL_SECONDS if is_lower else PATIENCE_SECONDS
         # Usually the node with the lower id dials. But a restart may change a node's address,
         # so the node with the higher id also dials soon after it has started.
@@ -372,7 +374,7 @@ class Mesh:
             await asyncio.sleep(PING_SECONDS)
             now = loop.time()
             for connection in list(self._unauthenticated):
-                if now - connection.opened_at > GREETING_SECONDS:
+                if now - connection.opened_at > HANDSHAKE_SECONDS:
                     logger.info("closing a connection: no greeting within the time limit")
                     connection.abort()
             for connection in [*self.connections.values(), *self._unauthenticated]:
@@ -385,5 +387,5 @@ class Mesh:
                     connection.ping(wall_ms=self._wall_ms())
 
 
-def _name_of(greeting: Handshake) -> str:
-    return f"{greeting.node_id} at {greeting.http}"
+def _name_of(handshake: Handshake) -> str:
+    return f"{handshake.node_id} at {handshake.http}"

@@ -20,9 +20,9 @@ PACED_VERSION = 6  # Nodes that support this state machine version understand pa
 QUEUED_SECONDS = 0.1  # How long bytes may wait in the network, beyond the shortest round trip.
 WINDOW_BYTES_MIN = 32 * 1024
 WINDOW_BYTES_MAX = 8 * 1024 * 1024
-_PARTS_A_WINDOW = 4
+_PARTS_PER_WINDOW = 4
 _PART_BYTES_MAX = 256 * 1024
-_TOGETHER_SECONDS = 0.005  # Parts that arrive within this time count as one burst.
+_BURST_SECONDS = 0.005  # Parts that arrive within this time count as one burst.
 
 
 class Pacer:
@@ -35,7 +35,7 @@ class Pacer:
         self._write = write
         self._clock = clock
         self._waiting: deque[memoryview] = deque()
-        self._is_copy = False  # Whether the first waiting frame has snapshot or body data.
+        self._is_snapshot = False  # Whether the first waiting frame has snapshot or body data.
         self._window = WINDOW_BYTES_MIN
         # Running totals of bytes: sent, sent up to the last request for a receipt, and confirmed.
         self._sent = self._asked = self._confirmed = 0
@@ -54,7 +54,7 @@ class Pacer:
             return
         self._write(frame)
         self._sent += len(frame)
-        if self._sent > self._asked + self._window // _PARTS_A_WINDOW:
+        if self._sent > self._asked + self._window // _PARTS_PER_WINDOW:
             self._send_part(b"")
 
     def confirmed(self, receipt: object) -> None:
@@ -75,7 +75,7 @@ class Pacer:
     def poll(self, round_trip_seconds: float) -> None:
         """Refresh the window. Called regularly, so that an idle link's measurement expires."""
         self._round_trip_seconds = min(self._round_trip_seconds, round_trip_seconds)
-        if self._sent > self._asked + WINDOW_BYTES_MIN // _PARTS_A_WINDOW:
+        if self._sent > self._asked + WINDOW_BYTES_MIN // _PARTS_PER_WINDOW:
             self._send_part(b"")
         else:
             self._fit_window()
@@ -94,23 +94,23 @@ class Pacer:
             arrivals.popleft()
         carried = sum(size for _, size in arrivals)
         # Parts that arrive in a burst were delayed by latency or a busy process, not by bandwidth.
-        together = sum(size for at, size in arrivals if at > now - _TOGETHER_SECONDS)
-        self._window = min(max(WINDOW_BYTES_MIN, carried, 2 * together), WINDOW_BYTES_MAX)
+        burst = sum(size for at, size in arrivals if at > now - _BURST_SECONDS)
+        self._window = min(max(WINDOW_BYTES_MIN, carried, 2 * burst), WINDOW_BYTES_MAX)
 
     def _send_parts(self, window: int) -> None:
-        size = min(window // _PARTS_A_WINDOW + 1, _PART_BYTES_MAX)
+        size = min(window // _PARTS_PER_WINDOW + 1, _PART_BYTES_MAX)
         while self._waiting and self._sent - self._confirmed < window:
             if self.remains is not None:
                 self._skip(self.remains)
             first = self._waiting[0]
             is_frame_start = len(first) == len(first.obj)  # type: ignore[arg-type]
             if is_frame_start:
-                self._is_copy = channel_of(first) == Channel.SNAPSHOT
+                self._is_snapshot = channel_of(first) == Channel.SNAPSHOT
             if len(first) > size:
                 self._waiting[0] = first[size:]
             else:
                 self._waiting.popleft()
-            if not self._is_copy:
+            if not self._is_snapshot:
                 self.moved_at = self._clock()
             self.waiting_bytes -= len(first[:size])
             self._send_part(first[:size])

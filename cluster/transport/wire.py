@@ -22,7 +22,7 @@ FRAME_BYTES_MAX = 64 * 1024 * 1024  # Every release accepts this, and current ru
 # Version 4 of the rules can make larger blocks of the archive, and Quorate 0.3.0 could put four of
 # them into one log entry. These must still reach the other members.
 OVERSIZED_BYTES_MAX = 1024 * 1024 * 1024
-GREETING_BYTES_MAX = 4 * 1024  # Limits the memory that an unauthenticated peer can consume.
+HANDSHAKE_BYTES_MAX = 4 * 1024  # Limits the memory that an unauthenticated peer can consume.
 _LENGTH = struct.Struct(">I")
 
 
@@ -81,12 +81,12 @@ def channel_of(start: bytearray | memoryview) -> int | None:
     return start[at] if len(start) > at else None
 
 
-def pack_greeting(greeting: Handshake) -> bytes:
+def pack_handshake(handshake: Handshake) -> bytes:
     """Pack the first frame of a connection."""
-    return pack_frame(Channel.GREETING, list(greeting))
+    return pack_frame(Channel.GREETING, list(handshake))
 
 
-def parse_greeting(content: Any) -> Handshake:
+def parse_handshake(content: Any) -> Handshake:
     """Parse a peer's handshake.
 
     Raises:
@@ -119,7 +119,7 @@ class FrameReader:
 
     def __init__(self) -> None:
         self._buffer = bytearray()
-        self.bytes_max = GREETING_BYTES_MAX
+        self.bytes_max = HANDSHAKE_BYTES_MAX
 
     @property
     def arriving(self) -> int | None:

@@ -8,8 +8,8 @@ from quorate.chaos.simulation.hosts.clock import World
 from quorate.chaos.simulation.hosts.event_loop import SimulatedLoop
 from quorate.cluster.replication.lingering import (
     LINGER_SECONDS,
-    MISS_COST,
     PAUSE_SECONDS,
+    TIMEOUT_COST,
     Lingering,
 )
 
@@ -56,6 +56,6 @@ def test_a_wait_in_vain_stops_the_waiting_for_a_while():
 
 
 def test_shared_entries_make_up_for_a_wait_in_vain():
-    steps = (GAP, GAP, *(None, GAP) * MISS_COST, None, 0.02, GAP, None, GAP)
+    steps = (GAP, GAP, *(None, GAP) * TIMEOUT_COST, None, 0.02, GAP, None, GAP)
 
-    assert waits(*steps) == [*[GAP] * MISS_COST, LINGER_SECONDS, GAP]
+    assert waits(*steps) == [*[GAP] * TIMEOUT_COST, LINGER_SECONDS, GAP]

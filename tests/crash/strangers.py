@@ -14,8 +14,8 @@ from quorate.cluster.transport.wire import (
     FrameReader,
     Handshake,
     pack_frame,
-    pack_greeting,
-    parse_greeting,
+    pack_handshake,
+    parse_handshake,
 )
 from tests.crash.nodes import Nodes
 
@@ -99,10 +99,10 @@ class Impostor(Stranger):
 
     async def greet(self) -> None:
         """Exchange greetings and proofs, as the connecting side."""
-        mine = pack_greeting(self.greeting)
+        mine = pack_handshake(self.greeting)
         await self.send(mine)
         _, content = await self.frame()
-        theirs = pack_greeting(parse_greeting(content))
+        theirs = pack_handshake(parse_handshake(content))
         await self.frame()
         self.proof = pack_frame(Channel.PROOF, self._security.proof(b"dialler", mine, theirs))
         await self.send(self.proof)

@@ -18,8 +18,8 @@ import msgpack
 import pytest
 import pytest_asyncio
 
-from quorate.cluster.transport.mesh import STRANGERS_MAX
-from quorate.cluster.transport.wire import FRAME_BYTES_MAX, Channel, pack_frame, pack_greeting
+from quorate.cluster.transport.mesh import UNAUTHENTICATED_MAX
+from quorate.cluster.transport.wire import FRAME_BYTES_MAX, Channel, pack_frame, pack_handshake
 from tests.crash.conftest import Report
 from tests.crash.ledger import Ledger
 from tests.crash.nodes import Nodes
@@ -160,7 +160,7 @@ async def test_a_crowd_of_strangers_keeps_nobody_out(ledger: Ledger) -> None:
     """If there are too many connections, the node closes the oldest and answers the newest."""
     async with AsyncExitStack() as stack:
         oldest = await stack.enter_async_context(Stranger(ledger.nodes, victim=VICTIM))
-        for _ in range(STRANGERS_MAX):
+        for _ in range(UNAUTHENTICATED_MAX):
             newest = await stack.enter_async_context(Stranger(ledger.nodes, victim=VICTIM))
         await newest.send(greeting())
 
@@ -229,7 +229,7 @@ async def test_what_a_member_once_said_to_be_let_in_lets_nobody_in_again(ledger:
         await member.say(None, channel=Channel.PING)
 
     async with Stranger(ledger.nodes, victim=VICTIM) as replayed:
-        await replayed.send(pack_greeting(member.greeting) + member.proof)
+        await replayed.send(pack_handshake(member.greeting) + member.proof)
         await replayed.until_dropped()
 
     assert "does not know this cluster's secret" in await ledger.nodes[VICTIM].line("closing")

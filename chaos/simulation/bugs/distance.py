@@ -38,7 +38,7 @@ def _preference_ignored(stack: ExitStack) -> None:
 )
 def _equals_take_turns(stack: ExitStack) -> None:
     def is_preferred(self: Any, peer: str) -> bool:
-        return bool(self._offers[peer].priority >= self._own)
+        return bool(self._offers[peer].priority >= self._priority)
 
     replace(stack, Priorities, "_is_preferred", lambda _original: is_preferred)
 

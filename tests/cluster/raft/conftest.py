@@ -46,7 +46,7 @@ class Member:
         self.thread = ThreadPoolExecutor(1)
         log = Log.recover(self.storage)
         self.driver = Driver(
-            greeting=Handshake(WIRE_VERSION, "", *identity, data.name, "", NEWEST_VERSION),
+            handshake=Handshake(WIRE_VERSION, "", *identity, data.name, "", NEWEST_VERSION),
             memory=load(self.storage, identity, start=secrets.token_hex(8)),
             save_memory=partial(save, self.storage),
             addresses=addresses,

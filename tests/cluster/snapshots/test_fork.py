@@ -33,21 +33,21 @@ async def test_a_child_pauses_only_after_it_has_used_more_than_its_share() -> No
     pace = Pace()
 
     def check() -> None:
-        assert not pace.is_ahead(UNPACED_SECONDS)
-        assert pace.is_ahead(3_600)
+        assert not pace.is_over_budget(UNPACED_SECONDS)
+        assert pace.is_over_budget(3_600)
 
     await fork.run(check, what="the file")
 
 
 def test_the_parent_never_pauses() -> None:
-    assert not Pace().is_ahead(3_600)
+    assert not Pace().is_over_budget(3_600)
 
 
 async def test_the_parent_can_hurry_a_child_that_already_runs() -> None:
     pace = Pace()
 
     def wait() -> None:
-        while pace.is_ahead(3_600):
+        while pace.is_over_budget(3_600):
             os.sched_yield()
 
     asyncio.get_running_loop().call_soon(pace.hurry)  # This runs after the fork.

@@ -74,7 +74,7 @@ class Links:
 
 def mesh_of(name):
     return Mesh(
-        greeting=Handshake(WIRE_VERSION, "", name, "disk", "", "", NEWEST_VERSION),
+        handshake=Handshake(WIRE_VERSION, "", name, "disk", "", "", NEWEST_VERSION),
         bind="127.0.0.1:0",
         receiver=Links(),
         security=Security(),

@@ -25,7 +25,7 @@ def _late_heartbeats_wait(stack: ExitStack) -> None:
 
 @planted("news-wait", removes="only heartbeats without news wait", profile=PROFILE)
 def _changed_heartbeats_wait(stack: ExitStack) -> None:
-    replace(stack, IdleHeartbeats, "_has_news", constant(False))
+    replace(stack, IdleHeartbeats, "_has_changes", constant(False))
 
 
 @planted("rounds-too-long", removes="short leases have short rounds", profile=PROFILE)
