@@ -23,12 +23,7 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SettingsChanged,
 )
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import (
-    NO_EXTRAS,
-    TaskSpec,
-    Unique,
-    UniqueAmong,
-)
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, TaskSpec, Unique, UniqueAmong
 from quorate.cluster.state_machine.records.settings import (
     NO_SETTINGS,
     LimitSettings,
