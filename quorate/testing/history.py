@@ -171,4 +171,5 @@ class History:
         if view.result_bytes and task.run is not None:
             view = view._replace(result=query(read_whole, task.run.result, {}), result_bytes=None)
         response = serialize_task(view)
-        return msgpack.unpackb(await serialize(response, Format.MSGPACK))
+        fields: Mapping[str, Any] = msgpack.unpackb(await serialize(response, Format.MSGPACK))
+        return fields
