@@ -7,7 +7,7 @@ from typing import Any
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroups
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling import isolation, workers
 from quorate.cluster.state_machine.state import State
@@ -92,7 +92,7 @@ def _child_processes_ignored(stack: ExitStack) -> None:
     "suspects-not-halved", removes="each loss halves the suspects on a worker", profile=PROFILE
 )
 def _suspects_not_halved(stack: ExitStack) -> None:
-    def narrow(original: Any, runs: list[Run]) -> None:
+    def narrow(original: Any, runs: list[TaskRun]) -> None:
         original(runs)
         for run in runs:
             run.suspects_max = len(runs) if len(runs) > 1 else 0
@@ -111,7 +111,7 @@ def _alone_for_ever(stack: ExitStack) -> None:
     profile=LONG_PROFILE,
 )
 def _late_crashes_forgiven(stack: ExitStack) -> None:
-    def call_witnesses(original: Any, accused: Task, runs: list[Run]) -> None:
+    def call_witnesses(original: Any, accused: Task, runs: list[TaskRun]) -> None:
         original(accused, runs)
         assert accused.run is not None, "a running task must have `run` set"
         accused.run.killed_in_company = 0
@@ -125,7 +125,7 @@ def _late_crashes_forgiven(stack: ExitStack) -> None:
     profile=LONG_PROFILE,
 )
 def _witnesses_unheard(stack: ExitStack) -> None:
-    def count(original: Any, state: State, run: Run) -> None:
+    def count(original: Any, state: State, run: TaskRun) -> None:
         run.witness_of = None
         original(state, run)
 

@@ -17,7 +17,7 @@ from quorate.chaos.simulation.workloads.batches.invariants import slot_of
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import SLOTS_MAX
-from quorate.cluster.state_machine.records.tasks import Run
+from quorate.cluster.state_machine.records.tasks import TaskRun
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.tasks.commands import Accepted
 from quorate.cluster.state_machine.workflows.commands import AddSteps
@@ -111,7 +111,7 @@ class Suspicions:
         returned, self._returned = self._returned, []
         for task_id in returned:
             task = self._machine.state.task(task_id)
-            run = (task and task.run) or Run()
+            run = (task and task.run) or TaskRun()
             losses = self._losses[task_id]
             if run.is_suspect and run.suspects_max < SLOTS_MAX and not losses.is_suspected:
                 yield (
@@ -131,7 +131,7 @@ class Suspicions:
         space = self._machine.state.tables
         for session in self._machine.state.sessions.values():
             for task in session.leases.values():
-                run = space.tasks[task].run or Run()
+                run = space.tasks[task].run or TaskRun()
                 if run.is_suspect and not run.suspects_max:
                     yield session.id, task, run.leased_at_ms or 0
 

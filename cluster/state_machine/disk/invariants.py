@@ -9,7 +9,7 @@ from quorate.cluster.state_machine.model import by_sort_key
 from quorate.cluster.state_machine.records import disk_use
 from quorate.cluster.state_machine.records.disk_use import HistoryKey
 from quorate.cluster.state_machine.records.streams import bodies_size
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.store.records import Store
 from quorate.cluster.state_machine.uploads.records import Uploads
@@ -61,7 +61,7 @@ def check(state: State) -> Iterator[str]:
         yield "the histories of the queues do not match the ended tasks with stored bodies"
 
 
-def _is_counted(run: Run) -> bool:
+def _is_counted(run: TaskRun) -> bool:
     steps = run.steps
     if steps is not None and steps.stored != sum(map(disk_use.step_bytes, steps.by_name.values())):
         return False

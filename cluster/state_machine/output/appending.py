@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.output.commands import (
 from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.sources import Source, Sources
 from quorate.cluster.state_machine.records.streams import Stream
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import OUTPUT_FROM
 from quorate.cluster.state_machine.scope import of_task
@@ -105,7 +105,7 @@ def keep_logs(state: State, command: KeepLogs) -> Appended | Refused:
     return _append(state, run.logs, batch, LOGS_BYTES_MAX, quota.left_for_details(state))
 
 
-def _open_run(state: State, command: Emit | KeepLogs) -> tuple[Task, Run] | Refused:
+def _open_run(state: State, command: Emit | KeepLogs) -> tuple[Task, TaskRun] | Refused:
     """The task and its run, if an outcome with the command's token would be accepted."""
     if state.machine_version < OUTPUT_FROM:
         return too_early(state.machine_version, "storing output or logs", OUTPUT_FROM)
@@ -118,7 +118,7 @@ def _open_run(state: State, command: Emit | KeepLogs) -> tuple[Task, Run] | Refu
     return task, run
 
 
-def _output_of(state: State, run: Run) -> Stream:
+def _output_of(state: State, run: TaskRun) -> Stream:
     """The output of the newest lease, which replaces that of an earlier one."""
     output = step_output.current(run)
     if output is None:
@@ -128,7 +128,7 @@ def _output_of(state: State, run: Run) -> Stream:
     return output
 
 
-def _new_values(stream: Stream, command: Emit | KeepLogs, run: Run) -> _NewValues:
+def _new_values(stream: Stream, command: Emit | KeepLogs, run: TaskRun) -> _NewValues:
     # Positive if values are missing before the batch, and negative if it repeats stored values.
     gap = stream.start + command.offset - stream.end
     repeated = max(0, -gap)

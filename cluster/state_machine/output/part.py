@@ -1,4 +1,4 @@
-"""The invariants of output and logs. Both are fields of a `Run`, and are stored with its task."""
+"""The invariants of output and logs. Both are fields of a `TaskRun`, and are stored with its task."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ from collections.abc import Iterator
 
 from quorate.cluster.state_machine.output.commands import LOGS_BYTES_MAX, OUTPUT_BYTES_MAX
 from quorate.cluster.state_machine.parts import Part
-from quorate.cluster.state_machine.records.tasks import Run
+from quorate.cluster.state_machine.records.tasks import TaskRun
 from quorate.cluster.state_machine.state import State
 
 
 def _check(state: State) -> Iterator[str]:
     for task in state.all_tasks():
-        run = task.run or Run()
+        run = task.run or TaskRun()
         for name, stream, size_max in (
             ("output", run.output, OUTPUT_BYTES_MAX),
             ("logs", run.logs, LOGS_BYTES_MAX),

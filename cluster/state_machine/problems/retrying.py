@@ -28,7 +28,7 @@ from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.error_groups import CAUSE_FACTOR, Cause, cause_of
 from quorate.cluster.state_machine.records.error_patterns import PATTERN_WORK, first_line, shortened
 from quorate.cluster.state_machine.records.steps import Attempts, Step, StepOutcome
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.rule_versions import OTHER_WORKER_FROM
 from quorate.cluster.state_machine.searches.causes import CAUSES_MAX
 from quorate.cluster.state_machine.statistics.figures import Figures
@@ -153,7 +153,7 @@ class _Counter:
             self._causes[error] = self._shared.setdefault(cause, cause)
         return self._causes[error]
 
-    def add_task(self, task: Task, run: Run) -> None:
+    def add_task(self, task: Task, run: TaskRun) -> None:
         view, timeline = self._view, run.timeline
         if not view.sees(task.spec.queue):
             return
@@ -168,7 +168,7 @@ class _Counter:
                 group.since_ms = _failing_since_ms(view, task, run)
         self.check_key(task, run, is_polling=is_polling)
 
-    def check_key(self, task: Task, run: Run, *, is_polling: bool) -> None:
+    def check_key(self, task: Task, run: TaskRun, *, is_polling: bool) -> None:
         if task.has_key and keys.is_awaited(task):
             since_ms = _failing_since_ms(self._view, task, run)
             self._judge.check_retrying_key(task, since_ms, is_deliberate=is_polling)
@@ -190,7 +190,7 @@ class _Counter:
             self.work += CHUNK
 
 
-def _task_polls(view: Viewpoint, task: Task, run: Run) -> bool:
+def _task_polls(view: Viewpoint, task: Task, run: TaskRun) -> bool:
     """Whether the handler has asked for the retry, and most attempts are left.
 
     Workers in other languages ask for a retry only by giving a delay. That shows in `failed_on`,
@@ -201,7 +201,7 @@ def _task_polls(view: Viewpoint, task: Task, run: Run) -> bool:
     return is_deliberate and 2 * run.attempts < task.spec.policy.max_attempts
 
 
-def _failing_since_ms(view: Viewpoint, task: Task, run: Run) -> int:
+def _failing_since_ms(view: Viewpoint, task: Task, run: TaskRun) -> int:
     """When the first of the failures, refused starts or snoozes in a row happened."""
     times, has_beginning = list[int](), False
     for entry in event_history.entries(run.timeline):

@@ -32,7 +32,7 @@ from quorate.cluster.state_machine.records.steps import (
     Steps,
 )
 from quorate.cluster.state_machine.records.streams import Stream
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import STORED_FROM
 from quorate.cluster.state_machine.step_values import OPEN
@@ -175,7 +175,7 @@ def pairs_bytes(pairs: tuple[tuple[str, str], ...]) -> int:
     return size
 
 
-def run_bytes(run: Run) -> int:
+def run_bytes(run: TaskRun) -> int:
     """Size of the data about a task's runs."""
     size = RUN_BYTES + timeline_bytes(run.timeline)
     if run.result is not None:

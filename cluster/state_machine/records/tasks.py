@@ -196,7 +196,7 @@ class SharedSpecs:
 # and the collector's time for each task. `memory/freeing.py` frees these objects.
 @mypyc_attr(acyclic=True)
 @dataclass(slots=True, eq=False)
-class Run:
+class TaskRun:
     """Data about a task's runs. Details are kept only for the newest run.
 
     The record is created when the task's status first changes. `deliveries` counts all leases of
@@ -281,7 +281,7 @@ class Task:
     # key must wait (see `keys.py`).
     has_key: bool = False
     is_past_date: bool = False  # Whether `run_at_ms` was a date that had passed at submission.
-    run: Run | None = None
+    run: TaskRun | None = None
     # The time of the task's next start, retry, expiry or removal, encoded by `due_key`. It is wall
     # time, except that a task waiting for a `run_at` date uses calendar time.
     timer: int | None = None
@@ -302,9 +302,9 @@ def blank_task(
     return task
 
 
-def blank_run() -> Run:
+def blank_run() -> TaskRun:
     """Return the same as `Run()`. Unlike `Run.__init__`, this function can be compiled by mypyc."""
-    run = Run.__new__(Run)
+    run = TaskRun.__new__(TaskRun)
     run.worker_id = run.lease_token = run.accepted_token = run.late_token = run.timeout = None
     run.started_at_ms = run.finished_at_ms = run.retry_at_ms = run.leased_at_ms = None
     run.progress = run.progress_content_type = run.result = run.result_content_type = None
@@ -360,6 +360,6 @@ def removal_ms(task: Task) -> int | None:
     return max(run.finished_at_ms + task.spec.policy.retention_ms, run.kept_until_ms)
 
 
-def ends_cancelled(task: Task, run: Run) -> bool:
+def ends_cancelled(task: Task, run: TaskRun) -> bool:
     """Whether a run without a result ends the task. One with steps must first undo its work."""
     return run.cancel_requested and not task.spec.has_steps

@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.records.steps import (
     Steps,
     children_of,
 )
-from quorate.cluster.state_machine.records.tasks import Run, Task, steps_of
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun, steps_of
 from quorate.cluster.state_machine.resubmitting.commands import (
     OF_STEP,
     OF_STEPS,
@@ -92,7 +92,7 @@ def _error(state: State, root: Task, time: str) -> str:
     """The root's error, which tells the user what to check and how to go on."""
     keys = " --keep-keys" if BULK_KEYS_FROM <= state.machine_version < RESUME_FROM else ""
     verb = "resume" if state.machine_version >= RESUME_FROM else "retry"
-    earlier = (root.run or Run()).error if root.status is FAILED else f"it was {root.status}"
+    earlier = (root.run or TaskRun()).error if root.status is FAILED else f"it was {root.status}"
     steps = steps_of(root) or Steps(0)
     start = " --from STEP" if compensations.has_compensated(root) else ""
     sentences = (
@@ -142,7 +142,7 @@ def _new_task(state: State, task: Task) -> NewTask:
 
 
 def _run(state: State, task: Task, steps: Steps, *, goes_on: bool) -> SavedRun:
-    run = task.run or Run()
+    run = task.run or TaskRun()
     status, error = task.status, run.error and run.error[:_ERROR_CHARACTERS_MAX]
     if not task.spec.is_child:
         status, error = FAILED, _INCOMPLETE

@@ -27,7 +27,13 @@ from quorate.cluster.state_machine.records.steps import (
     StepOutcome,
     Steps,
 )
-from quorate.cluster.state_machine.records.tasks import Run, Task, blank_run, blank_task, steps_of
+from quorate.cluster.state_machine.records.tasks import (
+    Task,
+    TaskRun,
+    blank_run,
+    blank_task,
+    steps_of,
+)
 from quorate.cluster.state_machine.registry import SUBMISSION, handles
 from quorate.cluster.state_machine.resubmitting.commands import (
     OF_STEP,
@@ -212,7 +218,7 @@ def _result(state: State, changes: Resubmit, saved: SavedRun | SavedStep) -> Pay
     return saved.result and _stored(state, changes, saved.result, is_large=saved.is_large)
 
 
-def _run(state: State, changes: Resubmit, saved: SavedRun) -> Run:
+def _run(state: State, changes: Resubmit, saved: SavedRun) -> TaskRun:
     run = blank_run()
     run.finished_at_ms, run.error = state.now.wall_ms, saved.error
     run.result, run.result_content_type = _result(state, changes, saved), saved.content_type
@@ -230,7 +236,9 @@ def _run(state: State, changes: Resubmit, saved: SavedRun) -> Run:
     return run
 
 
-def _add_task(state: State, changes: Resubmit, new: NewTask, run: Run, status: TaskStatus) -> None:
+def _add_task(
+    state: State, changes: Resubmit, new: NewTask, run: TaskRun, status: TaskStatus
+) -> None:
     spec = state.specs.find(new.spec) or state.open_spec(new.spec)
     payload = _stored(state, changes, new.payload, is_large=new.spec.is_large)
     state.newest_number += 1

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
-from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun, ends_cancelled
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import DROPPED_LEASES_FROM
 from quorate.cluster.state_machine.state import State
@@ -61,7 +61,7 @@ def _revoke(state: State, task: Task, *, counts: bool) -> None:
     leases.give_back(state, task, why="not delivered")
 
 
-def _drops_before(run: Run) -> int:
+def _drops_before(run: TaskRun) -> int:
     """How many leases in a row were dropped directly before the current one."""
     if run.drops is None:
         return 0

@@ -19,7 +19,7 @@ from heapq import heapify, heappop, heappush
 from quorate.cluster.state_machine.model import DELIVERIES_KILLED_MAX, PENDING, TaskStatus
 from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling.isolation import (
     by_last_lease,
@@ -49,7 +49,7 @@ def charge(state: State, worker: Worker) -> None:
     run.is_suspect = True
 
 
-def lose_delivery(state: State, task: Task, run: Run) -> None:
+def lose_delivery(state: State, task: Task, run: TaskRun) -> None:
     """End a lost worker's lease. The task is retried in isolation or becomes a dead letter.
 
     The token stays valid until the task is leased again.

@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
 from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup, by_load
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
@@ -243,7 +243,7 @@ def _release_others(state: State) -> bool:
     return bool(unneeded)
 
 
-def _first(sub_queue: SubQueue) -> tuple[Task, Run]:
+def _first(sub_queue: SubQueue) -> tuple[Task, TaskRun]:
     task = sub_queue.tasks.first
     assert task is not None, "a sub-queue must have a task"
     assert task.run is not None, "a suspect must have a Run record"

@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.records.error_patterns import (
 )
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
 from quorate.cluster.state_machine.records.task_index import SearchStep, with_error
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue
@@ -170,7 +170,7 @@ def _group(state: State, pattern: str, tasks: list[Task], until_ms: int) -> Fail
     )
 
 
-def _run_of(task: Task) -> Run:
+def _run_of(task: Task) -> TaskRun:
     run = task.run
     assert run is not None, "a dead letter must have a Run record"
     return run

@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.queries import EXAMINED_MAX, READ_BYTES_MAX, 
 from quorate.cluster.state_machine.records.steps import StepCounts
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS, SearchStep, with_error
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue, no_queue, of_queue
@@ -38,7 +38,7 @@ from quorate.cluster.state_machine.state import State
 _NUMBERS = 1 << 64  # Above the number of any task.
 Order = Literal["newest", "oldest", "last_failed"]  # The last lists only dead letters.
 
-_NO_RUN = Run()  # The default values for a task that has no `Run` record.
+_NO_RUN = TaskRun()  # The default values for a task that has no `TaskRun` record.
 
 
 class TaskView(NamedTuple):
@@ -385,7 +385,7 @@ def _view_for_list(state: State, task: Task) -> TaskView:
     )
 
 
-def _exceptions(state: State, run: Run) -> tuple[RaisedException, ...]:
+def _exceptions(state: State, run: TaskRun) -> tuple[RaisedException, ...]:
     return tuple(
         (attempt, token, state.read(description), code_version)
         for attempt, token, description, code_version in run.exceptions

@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.ready.gathering import is_gathering
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.records.steps import NO_ATTEMPTS, Steps
-from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, key_of, steps_of
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, TaskRun, key_of, steps_of
 from quorate.cluster.state_machine.rule_versions import HALVING_FROM
 from quorate.cluster.state_machine.scheduling import batches, isolation
 from quorate.cluster.state_machine.state import State
@@ -292,7 +292,7 @@ def _for_slot(state: State, task: Task, groups: list[WorkerGroup]) -> Waiting:
     return Waiting(reason, detail)
 
 
-def _why_suspect_waits(run: Run) -> str:
+def _why_suspect_waits(run: TaskRun) -> str:
     if not run.suspects_max:
         return "the task must run alone, and all workers have other tasks"
     return (

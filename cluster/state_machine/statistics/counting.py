@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
-from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, is_dead_letter
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, TaskRun, is_dead_letter
 from quorate.cluster.state_machine.rule_versions import REFUSED_STARTS_FROM, SYMPTOMS_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics.lapses import Group, Lapses
@@ -17,7 +17,7 @@ def submitted(state: State, spec: SharedSpec, count: int) -> None:
         state.of(Statistics).queues.row((spec.queue, "", "")).submitted += count
 
 
-def attempt_ended(state: State, task: Task, run: Run, *, has_failed: bool) -> None:
+def attempt_ended(state: State, task: Task, run: TaskRun, *, has_failed: bool) -> None:
     """Count an attempt, with the wait before it. Call this before the task's status changes."""
     spec, statistics, now = task.spec, state.of(Statistics), state.now
     if not _is_counted(state):
@@ -35,7 +35,7 @@ def attempt_ended(state: State, task: Task, run: Run, *, has_failed: bool) -> No
         row.time_attempt(now.wall_ms, waited_ms, now.cluster_ms - leased_ms)
 
 
-def start_refused(state: State, task: Task, run: Run) -> None:
+def start_refused(state: State, task: Task, run: TaskRun) -> None:
     """Count a run whose data or saved steps did not fit the worker's code. It is no attempt."""
     spec, statistics, now_ms = task.spec, state.of(Statistics), state.now.wall_ms
     if state.machine_version < REFUSED_STARTS_FROM or not _is_counted(state):
@@ -47,7 +47,7 @@ def start_refused(state: State, task: Task, run: Run) -> None:
         statistics.tenants.row((spec.queue, spec.tenant, "")).count_refusal(now_ms)
 
 
-def failed(state: State, task: Task, run: Run) -> None:
+def failed(state: State, task: Task, run: TaskRun) -> None:
     """Count a new dead letter, which may have had no failed attempt.
 
     A child's failure is left to its parent, which either handles it or fails too.

@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.records.steps import (
     Steps,
     children_of,
 )
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
     CHILD_RETRIES_FROM,
@@ -128,7 +128,7 @@ def request(state: State, task: Task) -> None:
         add_cancel_step(state, task, run)
 
 
-def add_cancel_step(state: State, task: Task, run: Run) -> None:
+def add_cancel_step(state: State, task: Task, run: TaskRun) -> None:
     """Store the request as a step, whose position makes each replay stop at the same wait."""
     task_steps = steps.of(state, task)
     task_steps.cancel_token = (run.lease_token or 0) if task.status is PROCESSING else 0

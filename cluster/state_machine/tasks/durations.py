@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.rule_versions import DURATIONS_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import counting
 
 
-def add_wait(state: State, task: Task, run: Run) -> None:
+def add_wait(state: State, task: Task, run: TaskRun) -> None:
     """Count how long a task has waited before a worker got it.
 
     If a worker has returned the task, the task kept its original arrival time. Its wait is then not
@@ -24,7 +24,7 @@ def add_wait(state: State, task: Task, run: Run) -> None:
         found.waited.add(max(0, state.now.cluster_ms - since_ms))
 
 
-def add_run(state: State, task: Task, run: Run, *, has_failed: bool) -> None:
+def add_run(state: State, task: Task, run: TaskRun, *, has_failed: bool) -> None:
     """Count an attempt that has ended."""
     if state.machine_version < DURATIONS_FROM:
         return

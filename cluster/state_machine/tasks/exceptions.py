@@ -9,13 +9,13 @@ from __future__ import annotations
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.records import disk_use, sizes
-from quorate.cluster.state_machine.records.tasks import Run
+from quorate.cluster.state_machine.records.tasks import TaskRun
 from quorate.cluster.state_machine.state import State
 
 ATTEMPTS_MAX = 10
 
 
-def keep(state: State, run: Run, lease_token: int, description: bytes) -> None:
+def keep(state: State, run: TaskRun, lease_token: int, description: bytes) -> None:
     """Keep the exception of the current attempt.
 
     One attempt can have several runs, because a failed start does not count as an attempt. Only the
@@ -35,7 +35,7 @@ def keep(state: State, run: Run, lease_token: int, description: bytes) -> None:
         state.disk.bytes_used += disk_use.exceptions_bytes(run.exceptions) - before
 
 
-def forget(state: State, run: Run) -> None:
+def forget(state: State, run: TaskRun) -> None:
     """Remove all exceptions."""
     state.bytes_used -= sizes.exceptions_bytes(run.exceptions)
     state.disk.bytes_used -= disk_use.exceptions_bytes(run.exceptions)

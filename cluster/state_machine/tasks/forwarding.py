@@ -12,7 +12,7 @@ from quorate.cluster.state_machine.model import FINAL, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.sources import Source, Sources
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import OPEN
 
@@ -23,7 +23,7 @@ class Receiver(NamedTuple):
     """A parent that gets the output of a child."""
 
     task: Task
-    run: Run
+    run: TaskRun
     step: str
     child: int  # The child's `Task.number`.
 

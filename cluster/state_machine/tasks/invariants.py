@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.model import (
 )
 from quorate.cluster.state_machine.records.tables import by_number
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS, Page
-from quorate.cluster.state_machine.records.tasks import Run, is_dead_letter
+from quorate.cluster.state_machine.records.tasks import TaskRun, is_dead_letter
 from quorate.cluster.state_machine.state import State, by_timeout
 from quorate.cluster.state_machine.tasks import outcomes, transitions
 
@@ -85,7 +85,7 @@ def _memory(state: State) -> Iterator[str]:
 def _tasks(state: State) -> Iterator[str]:
     """The fields of each task match its status."""
     for task in state.all_tasks():
-        run = task.run or Run()
+        run = task.run or TaskRun()
         if task.status.is_final != (run.finished_at_ms is not None):
             yield f"task {task.id} is {task.status}, but its end time is {run.finished_at_ms}"
         if (task.status is TaskStatus.RETRYING) != (run.retry_at_ms is not None):

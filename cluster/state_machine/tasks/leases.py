@@ -33,7 +33,13 @@ from quorate.cluster.state_machine.queries import READ_BYTES_MAX
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.items import RIDERS_MAX
 from quorate.cluster.state_machine.records.ready.gathering import type_of
-from quorate.cluster.state_machine.records.tasks import Run, Task, batch_of, ends_cancelled, item_of
+from quorate.cluster.state_machine.records.tasks import (
+    Task,
+    TaskRun,
+    batch_of,
+    ends_cancelled,
+    item_of,
+)
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import (
     ORIGIN_TENANTS_FROM,
@@ -129,7 +135,7 @@ def count_item(state: State, task: Task, worker: Worker, change: int) -> None:
         state.ready.gathering.ending.pop(item.first_token, None)
 
 
-def begin_reports(state: State, task: Task, run: Run) -> None:
+def begin_reports(state: State, task: Task, run: TaskRun) -> None:
     """Mark the batch of *task* as ending: more reports will follow. Call before `take_back`."""
     item = batch_of(task)
     if item is None or item.is_ending:
@@ -167,7 +173,7 @@ def set_timeout(state: State, task: Task, timeout_ms: int) -> None:
     state.timeouts.add(task)
 
 
-def confirm_start(state: State, task: Task, run: Run) -> None:
+def confirm_start(state: State, task: Task, run: TaskRun) -> None:
     """Set the timeout of a prefetched task, which a heartbeat has named for the first time."""
     timeout_ms = task.spec.policy.timeout_ms
     assert timeout_ms is not None, "only a task with a timeout awaits its start"
@@ -176,7 +182,7 @@ def confirm_start(state: State, task: Task, run: Run) -> None:
     set_timeout(state, task, timeout_ms)
 
 
-def restart_timeout(state: State, task: Task, run: Run, after_ms: int) -> None:
+def restart_timeout(state: State, task: Task, run: TaskRun, after_ms: int) -> None:
     """Count the timeout of a running task anew, because it has added a step."""
     timeout_ms = task.spec.policy.timeout_ms
     if timeout_ms is not None:
@@ -242,7 +248,7 @@ def renew(state: State, worker: Worker) -> None:
         state.groups.make_available(worker)
 
 
-def mark_if_silent(state: State, worker: Worker, run: Run) -> None:
+def mark_if_silent(state: State, worker: Worker, run: TaskRun) -> None:
     """Mark a worker as silent if it has sent nothing since *run* was leased.
 
     A silent worker gets no tasks until it sends something.
@@ -381,7 +387,7 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
 
 
 def _first_attempt(
-    state: State, task: Task, run: Run, worker: Worker
+    state: State, task: Task, run: TaskRun, worker: Worker
 ) -> tuple[str, int, int | None, int] | None:
     """For a first attempt: the worker's id, and the dates of creation, `run_at` and the start."""
     if run.attempts or run.error is not None or (run.steps is not None and run.deliveries > 1):
@@ -392,7 +398,7 @@ def _first_attempt(
     return worker.id, task.created.wall_ms + offset_ms, run_at_ms, run.started_at_ms + offset_ms
 
 
-def _place_in_batch(task: Task, run: Run, token: int) -> tuple[int, bool] | None:
+def _place_in_batch(task: Task, run: TaskRun, token: int) -> tuple[int, bool] | None:
     """The first token of the task's batch, and whether later leases of the batch follow."""
     item = batch_of(task)
     if item is None:
@@ -404,7 +410,7 @@ def _place_in_batch(task: Task, run: Run, token: int) -> tuple[int, bool] | None
     return item.first_token, False
 
 
-def _waited_ms(task: Task, run: Run) -> int:
+def _waited_ms(task: Task, run: TaskRun) -> int:
     """How long a task was pending before its lease."""
     assert run.leased_at_ms is not None, "a leased task must have a lease start time"
     since_ms = arrival_of(task.sort_key, task.spec.priority) // ARRIVALS_PER_MS

@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.payloads import Payload
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.limit_registry import Limits
 from quorate.cluster.state_machine.records.steps import Step
-from quorate.cluster.state_machine.records.tasks import Run, Task, batch_of, ends_cancelled
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun, batch_of, ends_cancelled
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
     CHOSEN_RETRIES_FROM,
@@ -123,7 +123,7 @@ def fail_with_batch(
     return True
 
 
-def _count_failure(state: State, task: Task, run: Run, worker_id: str | None) -> None:
+def _count_failure(state: State, task: Task, run: TaskRun, worker_id: str | None) -> None:
     forget_unstarted(state, run)
     run.attempts += 1
     durations.add_run(state, task, run, has_failed=True)
@@ -131,7 +131,7 @@ def _count_failure(state: State, task: Task, run: Run, worker_id: str | None) ->
         task.spec.tables.workers[worker_id].attempts_failed += 1
 
 
-def avoid_worker(state: State, run: Run, worker_id: str | None) -> None:
+def avoid_worker(state: State, run: TaskRun, worker_id: str | None) -> None:
     """Let the task's next attempts prefer other workers, because this one may be broken."""
     if worker_id is not None and state.machine_version >= OTHER_WORKER_FROM:
         number = state.tables.workers[worker_id].number
@@ -221,7 +221,7 @@ def fail_unstarted(
     state.emit_event("retrying", task, worker_id, attempt, error)
 
 
-def forget_unstarted(state: State, run: Run) -> None:
+def forget_unstarted(state: State, run: TaskRun) -> None:
     """Reset the list of workers that could not start the task."""
     state.bytes_used -= sizes.UNSTARTED_BYTES * len(run.unstarted_by)
     run.unstarted_by = ()
@@ -303,7 +303,7 @@ def complete_batch(state: State, command: CompleteBatch) -> BatchCompleted:
     return BatchCompleted(tuple(refused))
 
 
-def _accept(state: State, task: Task, run: Run, result: Payload, content_type: str) -> None:
+def _accept(state: State, task: Task, run: TaskRun, result: Payload, content_type: str) -> None:
     worker_id = end_run(state, task, run)
     durations.add_run(state, task, run, has_failed=False)
     run.result = result
@@ -360,7 +360,7 @@ def fail(state: State, command: Fail) -> Accepted | Refused:
     return Accepted(task.id, task.status)
 
 
-def _accept_step_failure(state: State, task: Task, run: Run, step: Step, command: Fail) -> None:
+def _accept_step_failure(state: State, task: Task, run: TaskRun, step: Step, command: Fail) -> None:
     delay_ms = step_failures.revise(state, task, step, command)
     worker_id = end_run(state, task, run)
     if command.counts:
@@ -373,7 +373,7 @@ def _accept_step_failure(state: State, task: Task, run: Run, step: Step, command
     state.emit_event("snoozed", task, worker_id, run.attempts + 1, command.error)
 
 
-def _accept_failure(state: State, task: Task, run: Run, command: Fail) -> None:
+def _accept_failure(state: State, task: Task, run: TaskRun, command: Fail) -> None:
     worker_id = end_run(state, task, run)
     error, chosen_ms = command.error, command.retry_after_ms
     if command.is_cancelled and run.cancel_requested:
@@ -465,8 +465,8 @@ def too_large(what: str, task_id: str, size: int) -> Refused:
     )
 
 
-def _open_run(task: Task, token: int) -> Run | None:
-    """Return the task's `Run` if a result or failure with *token* can still be accepted."""
+def _open_run(task: Task, token: int) -> TaskRun | None:
+    """Return the task's `TaskRun` if a result or failure with *token* can still be accepted."""
     run = task.run
     if run is None:
         return None
@@ -479,7 +479,7 @@ def was_accepted(task: Task, token: int) -> bool:
     return task.run is not None and task.run.accepted_token == token
 
 
-def end_run(state: State, task: Task, run: Run) -> str | None:
+def end_run(state: State, task: Task, run: TaskRun) -> str | None:
     """Record that an outcome was accepted for the run's lease token, and end the lease.
 
     Returns the worker's id, or None if the worker was lost.
@@ -498,7 +498,7 @@ def end_run(state: State, task: Task, run: Run) -> str | None:
     return worker.id
 
 
-def hear_owner(state: State, task: Task, run: Run) -> None:
+def hear_owner(state: State, task: Task, run: TaskRun) -> None:
     """Extend the session of the worker that runs *task*, because it has sent something."""
     if state.machine_version >= WHOLE_LEASES_FROM:
         assert run.worker_id is not None, "a running task must have a worker"

@@ -18,13 +18,13 @@ from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.model import PENDING
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.overrun_records import Overrun
-from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, key_of
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, TaskRun, key_of
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import holds, transitions
 
 
-def begin(state: State, task: Task, run: Run) -> None:
+def begin(state: State, task: Task, run: TaskRun) -> None:
     """Record an overrun for a run that times out. Call this before its lease ends."""
     assert run.worker_id is not None, "a running task must have a worker"
     assert run.lease_token is not None, "a running task must have a token"

@@ -36,10 +36,10 @@ from quorate.cluster.state_machine.records.streams import stream_of_values, valu
 from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.tasks import (
     EntryStamp,
-    Run,
     SharedSpec,
     SharedSpecs,
     Task,
+    TaskRun,
 )
 from quorate.cluster.state_machine.rule_versions import BOUNDED_BLOCKS_FROM
 from quorate.cluster.state_machine.state import State
@@ -56,7 +56,7 @@ _TASKS = Layout(
     shared=("spec", "extras", "created", "status"),
 )
 _RUNS = Layout(
-    Run,
+    TaskRun,
     last={2: "timeline", 3: "code_version", 4: "stepped_at_ms", 5: "item", 9: "kept_until_ms"},
     derived=("steps", "timeout"),  # Steps have their own sections.
     shared=("worker_id", "progress_content_type", "result_content_type", "code_version"),

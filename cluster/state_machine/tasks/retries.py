@@ -17,7 +17,13 @@ from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records import disk_use, keys, sizes
 from quorate.cluster.state_machine.records.steps import Step
-from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled, key_of, steps_of
+from quorate.cluster.state_machine.records.tasks import (
+    Task,
+    TaskRun,
+    ends_cancelled,
+    key_of,
+    steps_of,
+)
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
     CHILD_RETRIES_FROM,
@@ -269,7 +275,7 @@ def _detach(state: State, relatives: Relatives, child: Task) -> None:
         reopening.detach(state, parent, step)
 
 
-def _open(state: State, task: Task, run: Run) -> None:
+def _open(state: State, task: Task, run: TaskRun) -> None:
     """Count an ended task as unfinished. The caller must give it its new status."""
     has_kept_children = transitions.keeps_children(task)
     if run.steps is not None:
@@ -283,7 +289,7 @@ def _open(state: State, task: Task, run: Run) -> None:
         transitions.keep_children_until(state, task, NEVER, is_retryable=True)
 
 
-def _revive(state: State, task: Task, run: Run) -> None:
+def _revive(state: State, task: Task, run: TaskRun) -> None:
     was_cancelled = ends_cancelled(task, run)
     _count_as_unfinished(state, task)
     _forget_attempts(state, run)
@@ -298,7 +304,7 @@ def _count_as_unfinished(state: State, task: Task) -> None:
     state.bytes_used -= sizes.ENDED_BYTES
 
 
-def _forget_attempts(state: State, run: Run) -> None:
+def _forget_attempts(state: State, run: TaskRun) -> None:
     run.attempts = 0
     suspects.forget_losses(run)
     outcomes.forget_unstarted(state, run)
@@ -310,7 +316,7 @@ def _forget_attempts(state: State, run: Run) -> None:
     run.finished_at_ms = None
 
 
-def _forget_work(state: State, task: Task, run: Run) -> None:
+def _forget_work(state: State, task: Task, run: TaskRun) -> None:
     state.bytes_used -= sizes.blob_bytes(run.progress)
     state.disk.bytes_used -= payloads.stored_size(run.progress)
     run.progress = run.progress_content_type = None

@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.records.steps import (
     StepOutcome,
     Steps,
 )
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY, THIRD_REPLAY, StepStatus
 from quorate.cluster.state_machine.tasks import step_limits, steps
@@ -59,7 +59,7 @@ def end_backoff(state: State, task: Task, step: Step) -> None:
         steps.wake(state, task)
 
 
-def cut_off(state: State, task: Task, run: Run, error: str, *, is_final: bool) -> list[Step]:
+def cut_off(state: State, task: Task, run: TaskRun, error: str, *, is_final: bool) -> list[Step]:
     """Count a failed attempt for each function that the lease has begun and not ended.
 
     Returns their steps. If there is none, the next run says which functions it begins.
@@ -83,7 +83,7 @@ def cut_off(state: State, task: Task, run: Run, error: str, *, is_final: bool) -
     return begun
 
 
-def has_news(run: Run) -> bool:
+def has_news(run: TaskRun) -> bool:
     """Whether the run may have missed a cancellation or another step while its functions hung."""
     task_steps = run.steps
     if task_steps is None:
@@ -92,7 +92,7 @@ def has_news(run: Run) -> bool:
     return task_steps.cancel_token == run.lease_token or not is_newest
 
 
-def _begun(task_steps: Steps, run: Run) -> list[Step]:
+def _begun(task_steps: Steps, run: TaskRun) -> list[Step]:
     token = run.lease_token
     return [
         step for step in task_steps.open_steps() if (step.attempts or NO_ATTEMPTS).token == token

@@ -11,14 +11,14 @@ from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import RETRYING, due_ms
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import NO_ATTEMPTS, Step, StepOutcome, Steps
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import OPEN, STEPS_BYTES_MAX, StepStatus
 from quorate.cluster.state_machine.tasks import step_attempts, step_space, steps, transitions
 from quorate.cluster.state_machine.tasks.commands import Fail
 
 
-def failing_step(run: Run, name: str) -> Step | None:
+def failing_step(run: TaskRun, name: str) -> Step | None:
     """The step of this name, if it is a function of which an attempt has been reported."""
     step = None if run.steps is None else run.steps.by_name.get(name)
     return step if step is not None and (step.attempts or NO_ATTEMPTS).ended_ms else None
@@ -54,7 +54,7 @@ def soonest_ms(state: State, failed: list[Step]) -> int:
     return max(0, min(ends) - state.now.wall_ms)
 
 
-def wait(state: State, task: Task, run: Run, delay_ms: int) -> None:
+def wait(state: State, task: Task, run: TaskRun, delay_ms: int) -> None:
     """Retry the task after *delay_ms*, or when one of its steps changes."""
     steps.of(state, task).failed_token = run.lease_token or 0
     steps.compact(state, task)

@@ -15,20 +15,20 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.sources import CUTS_MAX, Source, Sources
 from quorate.cluster.state_machine.records.steps import Step, Steps
 from quorate.cluster.state_machine.records.streams import Stream
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.rule_versions import FORWARDING_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import forwarding, transitions
 from quorate.cluster.state_machine.workflows.records import Workflows
 
 
-def current(run: Run) -> Stream | None:
+def current(run: TaskRun) -> Stream | None:
     """The current lease's output. An older lease's stays in memory until the next `Emit`."""
     output = run.output
     return output if output is not None and output.lease_token == run.lease_token else None
 
 
-def sources_of(state: State, run: Run, output: Stream) -> Sources:
+def sources_of(state: State, run: TaskRun, output: Stream) -> Sources:
     """The sources of the values. Values from before the first step are the handler's own."""
     if output.sources is None:
         sources = output.sources = Sources(output.lease_token)
@@ -38,13 +38,13 @@ def sources_of(state: State, run: Run, output: Stream) -> Sources:
     return output.sources
 
 
-def emitted(run: Run) -> int:
+def emitted(run: TaskRun) -> int:
     """How many values from outside its steps a replay must skip."""
     output = current(run)
     return 0 if output is None or output.sources is None else output.sources.emitted
 
 
-def pass_on(state: State, task: Task, run: Run, token: int) -> None:
+def pass_on(state: State, task: Task, run: TaskRun, token: int) -> None:
     """Give the output of the last run to the new lease *token*, if the task has steps."""
     output = current(run)
     if output is None:
@@ -111,14 +111,14 @@ def replace_children(state: State, task: Task, names: list[str]) -> None:
         state.of(Workflows).replaced.setdefault(task.id, []).extend(outdated)
 
 
-def restarted(state: State, run: Run) -> None:
+def restarted(state: State, run: TaskRun) -> None:
     """Keep all values so far for good, because the handler goes on from a checkpoint."""
     if (output := current(run)) is not None:
         sources = sources_of(state, run, output)
         sources.emitted, sources.settled = 0, sources.count
 
 
-def retried(run: Run, discarded: list[Step]) -> None:
+def retried(run: TaskRun, discarded: list[Step]) -> None:
     """Have the handler's own values replaced from the first discarded step on."""
     sources = None if run.output is None else run.output.sources
     if sources is not None:

@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.records.steps import (
     Steps,
     outcome_size,
 )
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
@@ -32,7 +32,7 @@ LEASE_STEPS_MAX: Final = 100  # Few, because one command can grant a thousand le
 LEASES_STEPS_MAX: Final = 5_000  # For all leases of one reply. Further ones get empty first pages.
 
 _NO_OUTCOME: Final = StepOutcome()
-_NO_RUN: Final = Run()
+_NO_RUN: Final = TaskRun()
 _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 
 

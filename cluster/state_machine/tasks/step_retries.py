@@ -29,7 +29,7 @@ from quorate.cluster.state_machine.records.steps import (
     Step,
     Steps,
 )
-from quorate.cluster.state_machine.records.tasks import Run, Task, steps_of
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun, steps_of
 from quorate.cluster.state_machine.rule_versions import (
     CHILD_IDS_FROM,
     CHILD_RETRIES_FROM,
@@ -154,7 +154,7 @@ def discard_cancelled(state: State, task: Task, task_steps: Steps, cancelled: li
     _discard(state, task, task_steps, cancelled, None)
 
 
-def discard_timers(state: State, task: Task, run: Run, counts: bool) -> None:
+def discard_timers(state: State, task: Task, run: TaskRun, counts: bool) -> None:
     """Start anew the timeouts to which a handler has not reacted before it raised.
 
     If the run *counts*, each time that a timeout has fired uses an attempt, whatever steps were

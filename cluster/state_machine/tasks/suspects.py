@@ -28,7 +28,7 @@ from quorate.cluster.state_machine.model import (
     TaskStatus,
     by_sort_key,
 )
-from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun, ends_cancelled
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, step_attempts, transitions
@@ -39,7 +39,7 @@ LOSSES_SUSPECTED = 2  # A task becomes a suspect when it has lost this many work
 LOSSES_SUSPECTED_IN_PROCESSES = 5
 
 
-def is_on_trial(run: Run) -> bool:
+def is_on_trial(run: TaskRun) -> bool:
     """Whether the task's runs must begin alone."""
     return run.is_suspect and not run.suspects_max
 
@@ -63,7 +63,7 @@ def charge(state: State, worker: Worker) -> None:
         _call_witnesses(tasks[runs.index(tried[0])], runs)
 
 
-def lose_delivery(state: State, task: Task, run: Run) -> None:
+def lose_delivery(state: State, task: Task, run: TaskRun) -> None:
     """End a lost worker's lease. The task returns to its queue or becomes a dead letter.
 
     The token stays valid until the task is leased again.
@@ -88,13 +88,13 @@ def lose_delivery(state: State, task: Task, run: Run) -> None:
         transitions.set_error(state, run, _why_it_runs_again(run))
 
 
-def forget_losses(run: Run) -> None:
+def forget_losses(run: TaskRun) -> None:
     """End the series of lost workers of a task."""
     run.killed = run.losses = run.killed_in_company = 0
     run.witness_of = None
 
 
-def acquit(state: State, task: Task, run: Run) -> None:
+def acquit(state: State, task: Task, run: TaskRun) -> None:
     """Stop treating a running task as a crash suspect, because its worker has survived it."""
     if run.is_suspect or run.losses:
         transitions.set_error(state, run, None)
@@ -127,7 +127,7 @@ def adopt(state: State) -> None:
             transitions.set_error(state, run, _why_it_runs_again(run))
 
 
-def _count(state: State, run: Run) -> None:
+def _count(state: State, run: TaskRun) -> None:
     """Add a loss to a task that was running. If it was a witness, the loss clears the accused."""
     if not run.losses and not run.is_suspect:
         run.killed = 0  # Before version 3, `killed` also counted workers that had other tasks.
@@ -138,7 +138,7 @@ def _count(state: State, run: Run) -> None:
     run.witness_of = None
 
 
-def _narrow(suspects: list[Run]) -> None:
+def _narrow(suspects: list[TaskRun]) -> None:
     """Halve the number of suspects that may run together with each of these."""
     for run in suspects:
         together = min(len(suspects), run.suspects_max if run.is_suspect else SLOTS_MAX)
@@ -146,7 +146,7 @@ def _narrow(suspects: list[Run]) -> None:
         run.is_suspect = True
 
 
-def _call_witnesses(accused: Task, runs: list[Run]) -> None:
+def _call_witnesses(accused: Task, runs: list[TaskRun]) -> None:
     """Count a loss against the task on trial, unless one of the worker's other tasks refutes it."""
     for run in runs:
         if run is accused.run:
@@ -158,7 +158,7 @@ def _call_witnesses(accused: Task, runs: list[Run]) -> None:
             run.suspects_max = SLOTS_MAX
 
 
-def _verdict(run: Run) -> str | None:
+def _verdict(run: TaskRun) -> str | None:
     """The error with which the task becomes a dead letter; None if it is tried again."""
     if run.killed >= DELIVERIES_KILLED_MAX:
         return f"the worker was lost {run.killed} times while it ran only this task"
@@ -170,7 +170,7 @@ def _verdict(run: Run) -> str | None:
     return None
 
 
-def _why_it_runs_again(run: Run) -> str:
+def _why_it_runs_again(run: TaskRun) -> str:
     times = "once" if run.losses <= 1 else f"{run.losses} times in a row"
     lost = f"the worker was lost {times} while it ran this task"
     if is_on_trial(run):

@@ -31,8 +31,8 @@ from quorate.cluster.state_machine.records import keys, sizes
 from quorate.cluster.state_machine.records.ready.gathering import is_gathering
 from quorate.cluster.state_machine.records.steps import Step, children_of
 from quorate.cluster.state_machine.records.tasks import (
-    Run,
     Task,
+    TaskRun,
     blank_run,
     is_dead_letter,
     key_of,
@@ -46,8 +46,8 @@ from quorate.cluster.state_machine.step_values import StepStatus
 from quorate.cluster.state_machine.workflows.records import KeptChildren, Release
 
 
-def run_of(state: State, task: Task) -> Run:
-    """Return the `Run` record of *task*, creating it if necessary."""
+def run_of(state: State, task: Task) -> TaskRun:
+    """Return the `TaskRun` record of *task*, creating it if necessary."""
     run = task.run
     if run is None:
         run = task.run = blank_run()
@@ -217,7 +217,7 @@ def next_sort_key(state: State, priority: int = 0) -> int:
 
 def make_ready(state: State, task: Task) -> None:
     """Make *task* pending, behind all tasks of its priority that are pending already."""
-    # `move` needs a `Run` record, and `run_of` creates one if the task has none.
+    # `move` needs a `TaskRun` record, and `run_of` creates one if the task has none.
     run_of(state, task).retry_at_ms = None
     move(state, task, PENDING, sort_key=next_sort_key(state, task.spec.priority))
     state.emit_event("ready", task)
@@ -255,7 +255,7 @@ def finish(
         release_key(state, task)
 
 
-def set_error(state: State, run: Run, error: str | None) -> None:
+def set_error(state: State, run: TaskRun, error: str | None) -> None:
     """Set the error of the newest run. If the memory limit is reached, the error is shortened."""
     if error is not None and not quota.is_left(state, sizes.text_bytes(error)):
         error = error[:EVENT_ERROR_MAX]

@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.new_task import (
     TaskSpec,
 )
 from quorate.cluster.state_machine.payloads import Payload
-from quorate.cluster.state_machine.records.tasks import Run, Task, tenant_of
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun, tenant_of
 from quorate.cluster.state_machine.rule_versions import ERASING_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.submitting import adding, origins
@@ -69,7 +69,7 @@ def submit(state: State, task: Task, notify: Notify) -> None:
     steps.spend(state, 3 * steps.STEPS_A_UNIT)  # Three units of the entry's work budget.
 
 
-def _payload(state: State, members: dict[str, Any], run: Run) -> tuple[Payload, str]:
+def _payload(state: State, members: dict[str, Any], run: TaskRun) -> tuple[Payload, str]:
     """The data of a notification, and its content type. It shares a stored result."""
     size = payloads.size_of(run.result)
     if size > RESULT_BYTES_MAX or payloads.is_large(run.result):

@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.model import BLOCKED, PENDING, TaskStatus
 from quorate.cluster.state_machine.new_task import with_steps
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import Steps, children_of
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import STEPS_FROM
 from quorate.cluster.state_machine.scope import of_task
@@ -46,7 +46,7 @@ def find(state: State, task_id: str) -> Task | Refused:
     return lookups.named_task(state, task_id) or leases.unknown(task_id)
 
 
-def begin(state: State, task: Task, run: Run, replay: int) -> Steps:
+def begin(state: State, task: Task, run: TaskRun, replay: int) -> Steps:
     """Make a running task a workflow, unless it is one already. Return its steps."""
     if not task.spec.has_steps:
         size = sizes.task_bytes(task)
@@ -58,7 +58,7 @@ def begin(state: State, task: Task, run: Run, replay: int) -> Steps:
     return steps.of(state, task)
 
 
-def advance(state: State, task: Task, run: Run) -> None:
+def advance(state: State, task: Task, run: TaskRun) -> None:
     """Record progress of the handler: it is no longer suspected of crashes or failed starts."""
     suspects.acquit(state, task, run)
     run.other_code_was_cut_off = False
@@ -67,7 +67,7 @@ def advance(state: State, task: Task, run: Run) -> None:
         transitions.set_error(state, run, None)
 
 
-def reset_attempts(state: State, run: Run) -> None:
+def reset_attempts(state: State, run: TaskRun) -> None:
     """Give the next step all the task's attempts."""
     run.attempts = 0
     if run.error is not None:

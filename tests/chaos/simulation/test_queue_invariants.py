@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.records.tasks import Run
+from quorate.cluster.state_machine.records.tasks import TaskRun
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,
@@ -237,7 +237,7 @@ def test_a_suspect_may_start_out_of_order_but_uses_its_tenants_turn(
     log.entry(RaiseVersion(3))
     log.entry(Submit(tuple(NewTask.of(id_, "echo", b"", "json", tenant=id_[0]) for id_ in ids)))
     suspect = log.machine.state.task("b-suspect")
-    suspect.run = Run(is_suspect=True)
+    suspect.run = TaskRun(is_suspect=True)
 
     broken = [
         rule

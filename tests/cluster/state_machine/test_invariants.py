@@ -11,7 +11,7 @@ from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus, by_sor
 from quorate.cluster.state_machine.records.ready.partitions import partition_key
 from quorate.cluster.state_machine.records.ready.sub_queues import QueuePartition, SubQueue
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup, WorkerNode
-from quorate.cluster.state_machine.records.tasks import Run, SharedSpec
+from quorate.cluster.state_machine.records.tasks import SharedSpec, TaskRun
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.scheduling.commands import Offer
@@ -48,7 +48,7 @@ def worker(state, worker_id="w"):
 
 
 def give_run(state, **fields):
-    task(state, "waits").run = Run(**fields)
+    task(state, "waits").run = TaskRun(**fields)
 
 
 def available(number):

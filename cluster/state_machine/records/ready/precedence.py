@@ -32,7 +32,7 @@ def next_of(candidates: list[SubQueue]) -> SubQueue:
     chosen = _first_by_weight(firsts) if is_weighted else min(firsts, key=by_sort_key)
     if not chosen.queue.is_round_robin:
         return chosen
-    return min([each for each in firsts if each.queue.is_round_robin], key=_round_robin_order)
+    return min([first for first in firsts if first.queue.is_round_robin], key=_round_robin_order)
 
 
 def started_first(chosen: SubQueue, candidates: list[SubQueue]) -> SubQueue:
@@ -42,11 +42,13 @@ def started_first(chosen: SubQueue, candidates: list[SubQueue]) -> SubQueue:
     workflows take the turn of other started work too.
     """
     stage = _stage(chosen)
-    others = [each for each in candidates if _stage(each) > stage and _may_replace(each, chosen)]
+    others = [
+        other for other in candidates if _stage(other) > stage and _may_replace(other, chosen)
+    ]
     if not others:
         return chosen
     return min(
-        [each for each in others if _has_turn(each, candidates)], key=_by_stage, default=chosen
+        [other for other in others if _has_turn(other, candidates)], key=_by_stage, default=chosen
     )
 
 
@@ -61,7 +63,7 @@ def _by_stage(sub_queue: SubQueue) -> tuple[int, int]:
 
 
 def _first_of_each_queue(candidates: list[SubQueue]) -> list[SubQueue]:
-    if all(each.partition.is_main for each in candidates):
+    if all(candidate.partition.is_main for candidate in candidates):
         return candidates
     by_queue: dict[Queue, SubQueue] = {}
     for sub_queue in candidates:

@@ -24,7 +24,7 @@ from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.packing import Packer
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.searches import queries
 from quorate.cluster.state_machine.searches.failures import ListFailures
@@ -86,7 +86,9 @@ def test_a_row_has_every_field_that_an_ended_task_can_have(driver):
     never_set = {"has_key", "timer", "late_token", "retry_at_ms", "timeout", "item", "failed_on"}
     never_set |= {"drops", "awaits_start"}
     records = {"spec", "extras", "created", "status", "run", "output", "logs", "steps"}
-    plain = [(of, f) for of in (Task, Run) for f in fields(of) if f.name not in never_set | records]
+    plain = [
+        (of, f) for of in (Task, TaskRun) for f in fields(of) if f.name not in never_set | records
+    ]
     for of, field in plain:
         setattr(task if of is Task else task.run, field.name, field.name)
 

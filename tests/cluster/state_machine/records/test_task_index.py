@@ -9,7 +9,7 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS, Listing
-from quorate.cluster.state_machine.records.tasks import EntryStamp, Run, Task
+from quorate.cluster.state_machine.records.tasks import EntryStamp, Task, TaskRun
 
 NUMBERS = 1 << PAGE_BITS
 STATUSES = (TaskStatus.PENDING, TaskStatus.PROCESSING, TaskStatus.COMPLETED)
@@ -18,7 +18,7 @@ STATUSES = (TaskStatus.PENDING, TaskStatus.PROCESSING, TaskStatus.COMPLETED)
 def a_task(number, status=TaskStatus.PENDING, queue="q", type_="t", worker_id=None):
     spec = StateMachine().state.open_spec(TaskSpec(type_, "json", queue))
     task = Task(f"t{number}", b"", spec, None, status, EntryStamp(1, 1, 0, 0), number)
-    task.run = None if worker_id is None else Run(worker_id=worker_id)
+    task.run = None if worker_id is None else TaskRun(worker_id=worker_id)
     return task
 
 

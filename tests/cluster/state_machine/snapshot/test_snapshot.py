@@ -43,7 +43,7 @@ from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.records.tables import Tables, Tally
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.records.tasks import EntryStamp, Run, Task
+from quorate.cluster.state_machine.records.tasks import EntryStamp, Task, TaskRun
 from quorate.cluster.state_machine.records.turns import QueueTurns, Tenant, Tenants
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
@@ -151,7 +151,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
 
 @sources_only
 def test_every_field_of_a_task_is_kept():
-    run = Run(**{field.name: field.name for field in fields(Run)})
+    run = TaskRun(**{field.name: field.name for field in fields(TaskRun)})
     run.finished_at_ms = 8
     run.exceptions = ((1, 7, b"exception", "v1"),)
     run.output, run.logs = Stream(7), Stream(6)
@@ -347,7 +347,7 @@ LARGE = {
 def test_a_section_is_cut_where_its_tasks_would_be_too_large(driver, field):
     driver.submit(*"abcde")
     for task in driver.machine.state.tables.listing:
-        task.run = Run()
+        task.run = TaskRun()
         LARGE[field](task)
 
     assert kinds_of(driver.machine).count("tasks") == 3  # Batches of 2, 2 and 1.

@@ -2,7 +2,7 @@
 
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.new_task import NewTask, Policy, TaskSpec
-from quorate.cluster.state_machine.records.tasks import Run, Task, blank_run, blank_task
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun, blank_run, blank_task
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
 from tests.cluster.state_machine.conftest import Driver
@@ -37,7 +37,7 @@ def test_the_fast_constructors_set_every_field_to_its_default(driver):
     expected = Task("b", b"", known.spec, None, known.status, known.created, 7)
 
     assert repr(blank_task("b", b"", known.spec, known.created, 7)) == repr(expected)
-    assert repr(blank_run()) == repr(Run())
+    assert repr(blank_run()) == repr(TaskRun())
 
 
 def test_a_task_reads_as_it_was_submitted(driver):

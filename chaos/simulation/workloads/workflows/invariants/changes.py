@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound
 from quorate.cluster.state_machine.operations.records import Operation, Operations
 from quorate.cluster.state_machine.output.queries import GetOutput, OutputPage
 from quorate.cluster.state_machine.records.steps import DETACHED, ERASED, WITHDRAWN, Steps
-from quorate.cluster.state_machine.records.tasks import Run
+from quorate.cluster.state_machine.records.tasks import TaskRun
 from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.step_values import (
@@ -37,7 +37,7 @@ from quorate.cluster.state_machine.tasks.commands import Accepted, Retry
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 
-_NO_RUN = Run()
+_NO_RUN = TaskRun()
 _READERS_MAX = 10
 
 
