@@ -19,9 +19,9 @@ from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.cluster.state_machine.step_values import ANEW_MAX
 from quorate.cluster.state_machine.tasks.commands import Retry, RunNow
 from quorate.cluster.state_machine.workflows.queries import (
+    GetInvalidAnewIds,
     GetLaterSignals,
     GetNewKeys,
-    GetStrangers,
 )
 from quorate.gateway.access.permits import acting_as, renewed_caller
 from quorate.gateway.access.roles import OPERATE, READ
@@ -162,7 +162,7 @@ async def _new_keys(call: Call, task_id: str) -> list[str]:
 
 
 async def _check_descendants(call: Call, task_id: str, ids: tuple[str, ...]) -> None:
-    found = (await call.service.read(GetStrangers(task_id, ids), queries.FRESH)).value
+    found = (await call.service.read(GetInvalidAnewIds(task_id, ids), queries.FRESH)).value
     if found is not None and found.names:
         message = f"{found.names[0]} is no uncompleted child or descendant of task {task_id}"
         raise invalid([FieldError(ANEW.name, message)])

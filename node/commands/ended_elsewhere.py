@@ -135,7 +135,7 @@ async def list_stale(client: Client, state: State, tasks: Iterator[Task], source
         own = steps_of(task)
         if own is None or task.spec.is_child or task.status in SETTLED:
             continue
-        if not (compensations.ends_with_one(own) or RETRIES_FROM in (own.discarded or ())):
+        if not (compensations.ends_with_compensation(own) or RETRIES_FROM in (own.discarded or ())):
             continue
         with suppress(TaskUnknown):
             page = await client.steps_page(task.id)
@@ -173,7 +173,7 @@ def _is_before_compensations(here: list[types.Step], own: Steps) -> bool:
     if not done.issuperset(e["name"] for e in work if e["status"] == "completed"):
         return False
     names = {each["name"] for each in here}
-    return any(name not in names for name, _ in compensations.listed(own))
+    return any(name not in names for name, _ in compensations.list_begun(own))
 
 
 def _lead(task: Task, here: types.StepPage) -> int:
@@ -198,7 +198,9 @@ async def list_ahead(client: Client, state: State, twins: Twins, tasks: list[Tas
         ahead = [each for each in made if (each.name, each.task_id) not in here]
         line = describe(state, task, twins.ids.get(task.id))
         goes_on = page["status"] not in FINAL and _lead(task, page) >= 0
-        if compensations.ends_with_one(own) and any(map(compensations.is_compensation, ahead)):
+        if compensations.ends_with_compensation(own) and any(
+            map(compensations.is_compensation, ahead)
+        ):
             undone += [(twins.ids.get(task.id) or task.id, line)] * goes_on
         elif names := [each.name for each in ahead]:
             named = as_json(names[:_NAMED_MAX]) + " and more" * (len(names) > _NAMED_MAX)
@@ -286,7 +288,7 @@ def _difference(task: Task, here: types.Task | None, *, has_twin: bool) -> str |
 def _still_open(task: Task) -> str | None:
     """The kind of a task that has ended in the source, and has not in the cluster."""
     own = steps_of(task) or Steps(0)
-    if task.status is not COMPLETED and compensations.ends_with_one(own):
+    if task.status is not COMPLETED and compensations.ends_with_compensation(own):
         return _UNDONE if compensations.has_compensated(task) else _HALF_UNDONE
     if task.status not in SETTLED:
         return _FAILED if task.status is FAILED else None

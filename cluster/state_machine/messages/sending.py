@@ -99,8 +99,8 @@ def _refusal(state: State, new: NewTask, visible: Patterns, content: bytes) -> R
     assert unique is not None, "the gateway makes the task of a message unique"
     task = state.task(duplicates.find_equal(state, new.spec, unique, visible) or "")
     if task is None:
-        return signals.lack_of_room(state, new.id, Steps(0), content)
+        return signals.lack_of_space(state, new.id, Steps(0), content)
     if task.spec.tenant != new.spec.tenant:
         detail = "a task of another tenant has this unique_key: put the tenant into the key"
         return Refused(Refusal.ID_CONFLICT, detail)
-    return signals.lack_of_room(state, task.id, steps_of(task) or Steps(0), content)
+    return signals.lack_of_space(state, task.id, steps_of(task) or Steps(0), content)

@@ -25,7 +25,7 @@ from quorate.cluster.state_machine.step_values import CANCEL, OPEN
 from quorate.cluster.state_machine.tasks import family
 from quorate.cluster.state_machine.workflows.records import Deletions
 
-LOOKS_AN_ANCESTOR: Final = 30  # Examining an ancestor costs as much as this many plain tasks.
+ANCESTOR_COST: Final = 30  # Examining an ancestor costs as much as this many plain tasks.
 
 
 class Target(NamedTuple):
@@ -45,60 +45,60 @@ def lineage(state: State, operation: Operation, task: Task) -> list[Task]:
     if operation.kind is OperationKind.DELETE:
         # A damaged compensation could not run.
         is_damaged = operation.filter is not None and operation.filter.is_damaged
-        matter = operation.descendants_in is not None and not is_damaged
+        do_matter = operation.descendants_in is not None and not is_damaged
     else:
-        matter = operation.kind in (OperationKind.CANCEL, OperationKind.PURGE)
-    return family.lineage(state, task)[::-1] if matter else [task]
+        do_matter = operation.kind in (OperationKind.CANCEL, OperationKind.PURGE)
+    return family.lineage(state, task)[::-1] if do_matter else [task]
 
 
-def selected(wanted: TaskFilter, tasks: list[Task]) -> list[Task]:
+def selected(filter_: TaskFilter, tasks: list[Task]) -> list[Task]:
     """Those of *tasks* that match all filters but those for content."""
-    return [look.task for look in with_error(wanted.select(tasks), wanted) if look.task]
+    return [result.task for result in with_error(filter_.select(tasks), filter_) if result.task]
 
 
 def target(
     state: State,
     operation: Operation,
-    line: list[Task],
+    chain: list[Task],
     matching: Container[Task],
-    is_meant: Callable[[Task], bool],
+    applies: Callable[[Task], bool],
 ) -> Target:
     """Decide about the last task of a `lineage`, for a cancellation or a deletion.
 
-    *matching* are the ancestors that match too. *is_meant* says whether the action applies to one.
+    *matching* are the ancestors that match too. *applies* says whether the action applies to one.
     """
     if operation.kind is OperationKind.CANCEL:
-        return _of_cancel(line, matching, is_meant)
+        return _of_cancel(chain, matching, applies)
     queues = operation.descendants_in
-    hidden = [at for at, task in enumerate(line) if not matches(queues, task.spec.queue)]
-    for at, task in enumerate(line):
+    hidden = [at for at, task in enumerate(chain) if not matches(queues, task.spec.queue)]
+    for at, task in enumerate(chain):
         # A deletion stops at a descendant in a hidden queue, so it may not reach the last task.
         leads_down = not hidden or at > hidden[-1]
-        if leads_down and (deletion := state.of(Deletions).doomed.get(task.number)):
+        if leads_down and (deletion := state.of(Deletions).deferred.get(task.number)):
             return Target(None, is_skipped=deletion.operation_id != operation.id)
-        if at > 0 and compensates(line[at - 1], task):
+        if at > 0 and compensates(chain[at - 1], task):
             return _SKIPPED
         if leads_down and task in matching:
-            return Target(task) if is_meant(task) else _SKIPPED
-    return Target(line[-1]) if is_meant(line[-1]) else _SKIPPED
+            return Target(task) if applies(task) else _SKIPPED
+    return Target(chain[-1]) if applies(chain[-1]) else _SKIPPED
 
 
 def _of_cancel(
-    line: list[Task], matching: Container[Task], is_meant: Callable[[Task], bool]
+    chain: list[Task], matching: Container[Task], applies: Callable[[Task], bool]
 ) -> Target:
-    if is_in_compensation(line):
+    if is_in_compensation(chain):
         return _SKIPPED
-    for task in line[:-1]:
-        if task in matching and is_meant(task):
+    for task in chain[:-1]:
+        if task in matching and applies(task):
             return Target(task)
         if task.run is not None and task.run.cancel_requested and not task.status.is_final:
             return Target(None)  # The ancestor's cancellation will reach the task.
-    return Target(line[-1])
+    return Target(chain[-1])
 
 
-def is_in_compensation(line: list[Task]) -> bool:
+def is_in_compensation(chain: list[Task]) -> bool:
     """Whether the last task of a `lineage` compensates, or descends from a task that does."""
-    return any(compensates(parent, child) for parent, child in pairwise(line))
+    return any(compensates(parent, child) for parent, child in pairwise(chain))
 
 
 def compensates(parent: Task, child: Task) -> bool:

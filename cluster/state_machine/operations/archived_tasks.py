@@ -54,7 +54,7 @@ from quorate.cluster.state_machine.tasks.commands import Retry
 BYTES_MAX: Final = 400_000  # Of the tasks that one command changes: about 400 small ones.
 ROWS_BYTES_MAX: Final = 4 << 20  # Of their rows, which repeat what tasks share in memory.
 _WITH_ANCESTORS: Final = (OperationKind.ERASE, OperationKind.RETRY_CHILDREN, OperationKind.RESUME)
-_STEPS_A_LOOK: Final = 10  # Examining this many steps costs as much as examining one task.
+_STEPS_PER_TASK_COST: Final = 10  # Examining this many steps costs as much as examining one task.
 _REMOVING: Final = (OperationKind.DELETE, OperationKind.ERASE)
 
 
@@ -65,7 +65,7 @@ def may_match(state: State, operation: Operation) -> bool:
         return True
     if not state.of(Archive).tasks or operation.kind is OperationKind.PURGE:
         return False
-    classes = classes_of(state, _wanted(state, operation))
+    classes = classes_of(state, _filter_of(state, operation))
     return any(map(action_of(operation).applies_to_archived, classes))
 
 
@@ -164,7 +164,7 @@ def _resume(state: State, operation: Operation, relatives: Relatives, task: Task
     if path == "compensated":
         operation.compensated += 1
         return True
-    if excluded := resumes.excluded_of(operation, relatives, task):
+    if excluded := resumes.nearest_excluded(operation, relatives, task):
         if excluded is task:  # The descendants of an excluded task are not counted.
             operation.skipped += 1
         return True
@@ -187,7 +187,7 @@ def _resume(state: State, operation: Operation, relatives: Relatives, task: Task
 def _targets(state: State, operation: Operation, command: ActOnFound) -> Iterator[Task]:
     """The tasks to change. A deletion chooses them all first, while their ancestors exist."""
     # The leader has checked `is_damaged`, and the text.
-    wanted = _wanted(state, operation)._replace(is_damaged=False)
+    filter_ = _filter_of(state, operation)._replace(is_damaged=False)
     numbers = {number: None for _, number in command.tasks}
     chooses_first = operation.kind is OperationKind.DELETE and state.machine_version >= TREES_FROM
     chosen: dict[Task, None] = {}
@@ -195,11 +195,15 @@ def _targets(state: State, operation: Operation, command: ActOnFound) -> Iterato
         if chooses_first and number < (command.end or 0):  # An ancestor, whose turn comes later.
             continue
         task = lookups.known_task(state, task_id)
-        if task is None or task.number != number or not ancestors.selected(wanted, [task]):
+        if task is None or task.number != number or not ancestors.selected(filter_, [task]):
             continue
-        line = ancestors.lineage(state, operation, task)
-        above = [each for each in ancestors.selected(wanted, line[:-1]) if each.number in numbers]
-        task = decide(state, operation, line, above)
+        chain = ancestors.lineage(state, operation, task)
+        above = [
+            ancestor
+            for ancestor in ancestors.selected(filter_, chain[:-1])
+            if ancestor.number in numbers
+        ]
+        task = decide(state, operation, chain, above)
         if task is not None and chooses_first:
             chosen[task] = None
         elif task is not None:
@@ -239,11 +243,11 @@ class Selection:
 
     def add_lineage(self, task: Task) -> None:
         """Add the rows of the archived ancestors of *task*, and count the work for all of them."""
-        for each in list(self._relatives.lineage(task))[1:]:
-            self.examined += ancestors.LOOKS_AN_ANCESTOR
-            if each not in self._ancestors and (steps := steps_of(each)):
-                self._ancestors[each] = None
-                self.examined += len(steps.by_name) // _STEPS_A_LOOK
+        for ancestor in list(self._relatives.lineage(task))[1:]:
+            self.examined += ancestors.ANCESTOR_COST
+            if ancestor not in self._ancestors and (steps := steps_of(ancestor)):
+                self._ancestors[ancestor] = None
+                self.examined += len(steps.by_name) // _STEPS_PER_TASK_COST
 
     def _read_ancestor(self, state: State, task_id: str) -> Task | None:
         found = lookups.read(state, task_id)
@@ -276,26 +280,26 @@ def plan_action(state: State, query: PlanAction) -> Command[Noted] | None:
     operation = waiting(state)
     if operation is None:
         return None
-    wanted = _wanted(state, operation)
+    filter_ = _filter_of(state, operation)
     search = search_of(state, operation, query.lost())
     selection, end, cursor = Selection(state), None, operation.cursor
-    for look in with_content(_looks(search, operation), wanted, state.read):
-        if look.task is not None and concerns(state, operation, look.task):
+    for step in with_content(_scan(search, operation), filter_, state.read):
+        if step.task is not None and concerns(state, operation, step.task):
             # A turn ends only at a further task, so that no rest follows the last one.
             if operation.over_ms and len(selection.tasks) >= pacing.tasks_a_turn(operation):
                 end = cursor
                 break
-            selection.add(look.task, search)
-            _add_ancestors(state, operation, look.task, search, selection)
+            selection.add(step.task, search)
+            _add_ancestors(state, operation, step.task, search, selection)
             if _needs_ancestors(state, operation):
-                selection.add_lineage(look.task)
-        selection.examined += look.examined + look.surcharge
-        cursor = look.cursor
+                selection.add_lineage(step.task)
+        selection.examined += step.examined + step.surcharge
+        cursor = step.cursor
         if selection.is_full:
             end = cursor
             break
     tasks = list(selection.tasks)
-    if end is None and tasks and wanted.is_damaged:
+    if end is None and tasks and filter_.is_damaged:
         end = tasks[-1].number  # Their blocks must still be rewritten.
     if operation.kind is OperationKind.ERASE and (tasks or end is not None):
         # Until they have gone, its tasks may get children, which the next search must find.
@@ -309,40 +313,40 @@ def _add_ancestors(
     state: State, operation: Operation, task: Task, search: Search, selection: Selection
 ) -> None:
     """Add the ancestors of *task* that match the filter too."""
-    wanted = _wanted(state, operation)
+    filter_ = _filter_of(state, operation)
     above = ancestors.lineage(state, operation, task)[:-1]
-    selection.examined += len(above) * ancestors.LOOKS_AN_ANCESTOR
-    new = [each for each in above if each not in selection.tasks]
-    looks = iter([SearchStep(0, 0, each) for each in ancestors.selected(wanted, new)])
-    for look in with_content(looks, wanted, state.read):
-        selection.examined += look.examined + look.surcharge
-        if look.task is not None:
-            selection.add(look.task, search)
+    selection.examined += len(above) * ancestors.ANCESTOR_COST
+    new = [ancestor for ancestor in above if ancestor not in selection.tasks]
+    candidates = iter([SearchStep(0, 0, ancestor) for ancestor in ancestors.selected(filter_, new)])
+    for step in with_content(candidates, filter_, state.read):
+        selection.examined += step.examined + step.surcharge
+        if step.task is not None:
+            selection.add(step.task, search)
 
 
 def search_of(state: State, operation: Operation, lost: Collection[Stored]) -> Search:
     """The search for the tasks of *operation*."""
     among = action_of(operation).applies_to_archived
-    return Search(state, _wanted(state, operation), among=among, lost=lost)
+    return Search(state, _filter_of(state, operation), among=among, lost=lost)
 
 
 def _carried_bytes(found: Found) -> int:
     return sum([len(row) for _, _, row in found.rows])
 
 
-def _looks(search: Search, operation: Operation) -> Iterator[SearchStep]:
+def _scan(search: Search, operation: Operation) -> Iterator[SearchStep]:
     if operation.kind is OperationKind.RETRY_DEAD:
-        for look in search.dead(operation.cursor, 1):
-            if look.cursor > operation.end:
+        for step in search.dead(operation.cursor, 1):
+            if step.cursor > operation.end:
                 return
-            yield look
+            yield step
     elif action_of(operation).is_oldest_first:
         yield from search.oldest_first(operation.cursor)
     else:
         yield from search.newest_first(operation.cursor)
 
 
-def _wanted(state: State, operation: Operation) -> TaskFilter:
+def _filter_of(state: State, operation: Operation) -> TaskFilter:
     if operation.filter is None:
         return TaskFilter(FAILED, operation.queue, operation.type)
     return operation.filter.in_wall_time(state.calendar_offset_ms)

@@ -59,7 +59,7 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import retries, transitions
 
 # One step of an operation may skip this many tasks. Skipping a task is cheaper than changing it.
-LOOKS_A_UNIT_MAX = 20
+SKIPPED_A_STEP_MAX = 20
 # What a refusal calls these actions, and the version of the rules that they need.
 LATER_ACTIONS: Mapping[OperationKind, tuple[str, int]] = MappingProxyType(
     {
@@ -150,7 +150,7 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
         what, since = "this option or filter", FORWARD_RESUME_FROM
     if state.machine_version < since:
         return too_early(state.machine_version, what, since)
-    wanted = command.filter
+    filter_ = command.filter
     is_deletion = command.action is OperationKind.DELETE
     reaches_children = is_deletion and state.machine_version >= TREES_FROM
     action = filtered_actions.ACTIONS[command.action]
@@ -159,13 +159,13 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
         Operation(
             id=command.operation_id,
             kind=command.action,
-            queue=wanted.queue,
-            type=wanted.type,
+            queue=filter_.queue,
+            type=filter_.type,
             cursor=0 if action.is_oldest_first else state.newest_number + 1,
             end=_end_of(state, command),
             # Only a pace needs a count in advance, which takes as long as an action without one.
             total=command.total,
-            filter=wanted,
+            filter=filter_,
             descendants_in=command.descendants_in if reaches_children else None,
             may_be_alone=command.may_be_alone,
             visible=command.visible,
@@ -221,14 +221,14 @@ def start(state: State, operation: Operation) -> Started | Refused:
         return too_early(state.machine_version, "keeping the keys of many tasks", BULK_KEYS_FROM)
     if operation.over_ms and state.machine_version < RESUME_FROM:
         return too_early(state.machine_version, "a pace", RESUME_FROM)
-    known = state.of(Operations).find(operation.id)
-    if known is not None:
-        if _meaning(known) == _meaning(operation):
-            return Started(known.id, is_duplicate=True)
+    existing = state.of(Operations).find(operation.id)
+    if existing is not None:
+        if _request_of(existing) == _request_of(operation):
+            return Started(existing.id, is_duplicate=True)
         return Refused(
             Refusal.OPERATION_CONFLICT,
-            f"operation {known.id} is known as another {known.kind}: use another id",
-            ("operation_conflict", known.id, known.kind),
+            f"operation {existing.id} is known as another {existing.kind}: use another id",
+            ("operation_conflict", existing.id, existing.kind),
         )
     if len(state.of(Operations).open) >= OPEN_MAX:
         return Refused(
@@ -244,15 +244,15 @@ def start(state: State, operation: Operation) -> Started | Refused:
     return Started(operation.id, is_duplicate=False)
 
 
-def _meaning(operation: Operation) -> tuple[object, ...]:
+def _request_of(operation: Operation) -> tuple[object, ...]:
     """What must be equal if a request repeats the one that has started *operation*."""
     options = operation.keeps_keys, operation.keeps_signals, operation.over_ms, operation.from_step
     return operation.kind, operation.queue, operation.type, _digest(operation), options
 
 
 def _digest(operation: Operation) -> bytes | None:
-    wanted = operation.filter
-    return operation.digest if wanted is None else digest_of(Packer().pack(wanted.plain))
+    filter_ = operation.filter
+    return operation.digest if filter_ is None else digest_of(Packer().pack(filter_.plain))
 
 
 def next_step_ms(state: State) -> int | None:
@@ -304,7 +304,7 @@ def remove_due(state: State) -> bool:
 def _advance(state: State, operation: Operation) -> None:
     """Advance an operation that has no filter: change one task, or skip some that do not match."""
     scan = _SCANS[operation.kind]
-    for looks, (cursor, task) in enumerate(scan.looks(state, operation), start=1):
+    for examined, (cursor, task) in enumerate(scan.find(state, operation), start=1):
         operation.cursor = cursor
         if task is not None:
             # `total` may grow: a task that was running at the start may be waiting by now.
@@ -312,7 +312,7 @@ def _advance(state: State, operation: Operation) -> None:
             # `scan.act` modifies the collection that this loop iterates over, so return afterwards.
             scan.act(state, operation, task)
             return
-        if looks == LOOKS_A_UNIT_MAX:
+        if examined == SKIPPED_A_STEP_MAX:
             return
     state.of(Operations).finish(operation, state.now.cluster_ms)
 
@@ -321,7 +321,7 @@ class _Scan(NamedTuple):
     """The functions with which one type of operation finds its tasks and changes them."""
 
     # For each record that it examines, this yields the new cursor, and the task if it matches.
-    looks: Callable[[State, Operation], Iterator[tuple[int, Task | None]]]
+    find: Callable[[State, Operation], Iterator[tuple[int, Task | None]]]
     act: Callable[[State, Operation, Task], None]
 
 
@@ -342,12 +342,12 @@ def _waiting(state: State, operation: Operation) -> Iterator[tuple[int, Task | N
 
 
 def _dead(state: State, operation: Operation) -> Iterator[tuple[int, Task | None]]:
-    wanted = TaskFilter(queue=operation.queue, type=operation.type)
+    filter_ = TaskFilter(queue=operation.queue, type=operation.type)
     for task in state.tables.dead.after(operation.cursor):
         if task.sort_key > operation.end:
             return
-        is_meant = wanted.select((task,)) and retries.is_retryable(state, task)
-        yield task.sort_key, task if is_meant else None
+        is_match = filter_.select((task,)) and retries.is_retryable(state, task)
+        yield task.sort_key, task if is_match else None
 
 
 def _purge(state: State, _operation: Operation, task: Task) -> None:

@@ -97,13 +97,13 @@ class ActOnTasks(Command[Started | Refused]):
 
     def described(self) -> dict[str, Any]:
         """The fields for `/cluster/log`, without the text that is searched for."""
-        wanted = summarized(self.filter._asdict())
+        filter_ = summarized(self.filter._asdict())
         for name in ("text", "error_variant", "error_step"):
             if (text := getattr(self.filter, name)) is not None:
-                wanted[name] = f"{len(text)} characters"
-        wanted["arguments"] = [name for name, _ in self.filter.arguments]
-        shown = {"action": self.action.value, "filter": wanted, "excluded": len(self.excluded)}
-        return all_fields(self) | shown
+                filter_[name] = f"{len(text)} characters"
+        filter_["arguments"] = [name for name, _ in self.filter.arguments]
+        summary = {"action": self.action.value, "filter": filter_, "excluded": len(self.excluded)}
+        return all_fields(self) | summary
 
 
 @dataclass(frozen=True, slots=True)

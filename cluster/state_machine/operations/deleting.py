@@ -90,16 +90,16 @@ def delete(state: State, task: Task, deletion: Deletion | None) -> None:
         state.of(Deletions).orphans.append(orphans)
 
 
-def doom(state: State, task: Task, deletion: Deletion) -> None:
+def defer(state: State, task: Task, deletion: Deletion) -> None:
     """Delete an unfinished child later, when it has ended."""
-    state.of(Deletions).doomed[task.number] = deletion
+    state.of(Deletions).deferred[task.number] = deletion
     if operation := _operation_of(state, deletion):
         operation.unfinished += 1
 
 
 def child_ended(state: State, child: Task) -> None:
     """Queue the deferred deletion of *child*, unless the child was removed before its end."""
-    deletion = state.of(Deletions).doomed.pop(child.number, None)
+    deletion = state.of(Deletions).deferred.pop(child.number, None)
     if deletion is not None and child.status.is_final:
         parent = (child.extras or NO_EXTRAS).parent or ""
         later = Deletion(deletion.queues, deletion.by, None)
@@ -151,7 +151,7 @@ def delete_child(state: State, child: Task, deletion: Deletion) -> None:
         if operation is not None:
             operation.hidden += 1
     elif not child.status.is_final:
-        doom(state, child, deletion)
+        defer(state, child, deletion)
     else:
         state.last_task = child.id
         actor, state.actor = state.actor, deletion.by

@@ -52,7 +52,7 @@ class Action(NamedTuple):
     is_oldest_first: bool = False
 
 
-def advance(state: State, operation: Operation, wanted: TaskFilter) -> None:
+def advance(state: State, operation: Operation, filter_: TaskFilter) -> None:
     """Take one step: examine some tasks and change those that match.
 
     This function subtracts the cost of the step from the work budget `units_left`, except for one
@@ -62,21 +62,21 @@ def advance(state: State, operation: Operation, wanted: TaskFilter) -> None:
     found: dict[Task, None] = {}
     examined, is_over = 0, False
     is_slow = state.machine_version >= SHORT_SEARCHES_FROM and (
-        wanted.reads_content or wanted.reads_error or bool(wanted.meta)
+        filter_.reads_content or filter_.reads_error or bool(filter_.meta)
     )
     factor = _SEARCH_FACTOR if is_slow else 1
-    for candidate in candidates(state, operation, wanted):
-        look = _searched(state, operation, candidate, wanted)
-        task = None if look is None else look.task
-        line = [] if task is None else ancestors.lineage(state, operation, task)
-        above = _matching(state, operation, wanted, line[:-1]) if len(line) > 1 else []
-        if look is None or above is None:
+    for candidate in candidates(state, operation, filter_):
+        result = _searched(state, operation, candidate, filter_)
+        task = None if result is None else result.task
+        chain = [] if task is None else ancestors.lineage(state, operation, task)
+        above = _matching(state, operation, filter_, chain[:-1]) if len(chain) > 1 else []
+        if result is None or above is None:
             operation.awaits_matches = True
             break
-        operation.cursor = look.cursor
-        examined += (look.examined + look.surcharge) * factor if is_slow else look.examined
-        examined += len(line[1:]) * ancestors.LOOKS_AN_ANCESTOR * factor
-        task = decide(state, operation, line, above) if line else None
+        operation.cursor = result.cursor
+        examined += (result.examined + result.surcharge) * factor if is_slow else result.examined
+        examined += len(chain[1:]) * ancestors.ANCESTOR_COST * factor
+        task = decide(state, operation, chain, above) if chain else None
         if task is not None and task not in found:
             found[task] = None
             if task_steps := steps_of(task):
@@ -99,17 +99,17 @@ def awaits_children(state: State) -> bool:
     return operation is not None and operation.descendants_in is not None
 
 
-def decide(state: State, operation: Operation, line: list[Task], above: list[Task]) -> Task | None:
-    """The task to change for the match that ends *line*. *above* are its matching ancestors."""
-    if not concerns(state, operation, line[-1]):
+def decide(state: State, operation: Operation, chain: list[Task], above: list[Task]) -> Task | None:
+    """The task to change for the match that ends *chain*. *above* are its matching ancestors."""
+    if not concerns(state, operation, chain[-1]):
         return None
-    target = target_of(state, operation, line, above)
+    target = target_of(state, operation, chain, above)
     operation.skipped += target.is_skipped
     return target.task
 
 
 def target_of(
-    state: State, operation: Operation, line: list[Task], above: list[Task]
+    state: State, operation: Operation, chain: list[Task], above: list[Task]
 ) -> ancestors.Target:
     """Like `decide`, for a task that `concerns` the operation. This changes nothing."""
     action = action_of(operation)
@@ -119,8 +119,8 @@ def target_of(
         return must_end_first or is_meant(state, action, task, operation.end)
 
     if operation.kind in (OperationKind.CANCEL, OperationKind.DELETE):
-        return ancestors.target(state, operation, line, above, is_changed)
-    return ancestors.Target(line[-1])
+        return ancestors.target(state, operation, chain, above, is_changed)
+    return ancestors.Target(chain[-1])
 
 
 def change(state: State, operation: Operation, task: Task) -> None:
@@ -135,7 +135,7 @@ def change(state: State, operation: Operation, task: Task) -> None:
                 state, task, keeps_keys=operation.keeps_keys, visible=operation.visible
             )
     elif _must_end_first(state, operation, task):
-        deleting.doom(state, task, deletion)
+        deleting.defer(state, task, deletion)
         return
     else:
         deleting.delete(state, task, deletion)
@@ -151,41 +151,43 @@ def _must_end_first(state: State, operation: Operation, task: Task) -> bool:
 
 
 def _matching(
-    state: State, operation: Operation, wanted: TaskFilter, tasks: list[Task]
+    state: State, operation: Operation, filter_: TaskFilter, tasks: list[Task]
 ) -> list[Task] | None:
     """Those of *tasks* that match. None if the leader must first search their stored bodies."""
-    selected = ancestors.selected(wanted.in_wall_time(state.calendar_offset_ms), tasks)
-    looks = [_searched(state, operation, SearchStep(0, 0, task), wanted) for task in selected]
-    return None if None in looks else [look.task for look in looks if look and look.task]
+    selected = ancestors.selected(filter_.in_wall_time(state.calendar_offset_ms), tasks)
+    results = [_searched(state, operation, SearchStep(0, 0, task), filter_) for task in selected]
+    return (
+        None if None in results else [result.task for result in results if result and result.task]
+    )
 
 
-def candidates(state: State, operation: Operation, wanted: TaskFilter) -> Iterator[SearchStep]:
+def candidates(state: State, operation: Operation, filter_: TaskFilter) -> Iterator[SearchStep]:
     """The operation's search from its cursor on, with all filters but those for content."""
     listing = state.tables.listing
     is_oldest_first = ACTIONS[operation.kind].is_oldest_first
     search = listing.search_oldest_first if is_oldest_first else listing.search
-    return search(operation.cursor, wanted.in_wall_time(state.calendar_offset_ms))
+    return search(operation.cursor, filter_.in_wall_time(state.calendar_offset_ms))
 
 
 def _searched(
-    state: State, operation: Operation, look: SearchStep, wanted: TaskFilter
+    state: State, operation: Operation, step: SearchStep, filter_: TaskFilter
 ) -> SearchStep | None:
     """Apply the filters for content. None if the leader must first search the task."""
-    task = look.task
-    if task is None or not wanted.reads_content:
-        return look
-    text = None if wanted.arguments else wanted.text  # With arguments, the leader decides all.
+    task = step.task
+    if task is None or not filter_.reads_content:
+        return step
+    text = None if filter_.arguments else filter_.text  # With arguments, the leader decides all.
     if text is not None and text_search.is_inline(task):
-        return text_search.with_text(look, text, state.read)
+        return text_search.with_text(step, text, state.read)
     error = None if task.run is None else task.run.error
     work = text_search.WORK_MIN + len(error or "") // text_search.BYTES_PER_CHECK
-    look = look._replace(examined=look.examined + work)
+    step = step._replace(examined=step.examined + work)
     is_in_error = text is not None and text_search.is_in_error(task, text)
     if is_in_error or task.number in operation.with_text:
-        return look
+        return step
     is_known = task.number in operation.without_text
     if is_known or not concerns(state, operation, task):
-        return look._replace(task=None)
+        return step._replace(task=None)
     return None
 
 
@@ -202,8 +204,8 @@ def concerns(state: State, operation: Operation, task: Task) -> bool:
     A deletion skips the tasks that run, or that have ended since it was requested. It reports
     them as skipped, unless it has the filter `status`: then nobody has asked to delete them.
     """
-    wanted, is_deletion = operation.filter, operation.kind is OperationKind.DELETE
-    reports = is_deletion and wanted is not None and wanted.status is None
+    filter_, is_deletion = operation.filter, operation.kind is OperationKind.DELETE
+    reports = is_deletion and filter_ is not None and filter_.status is None
     if reports and state.machine_version >= ERASING_FROM:
         return not state.of(DebounceKeys).is_replaced_after(task, operation.end)
     return is_meant(state, action_of(operation), task, operation.end)
@@ -224,39 +226,41 @@ ACTIONS: Mapping[OperationKind, Action] = MappingProxyType(
         OperationKind.RETRY: Action(
             retries.is_retryable,
             retries.begin_anew,
-            lambda of: of.status in retries.RETRYABLE and not of.is_child,
+            lambda class_: class_.status in retries.RETRYABLE and not class_.is_child,
             is_oldest_first=True,
         ),
         # `archived_tasks.py` carries out the next two, because they need the ancestors too.
         OperationKind.RETRY_CHILDREN: Action(
             lambda _state, task: task.status in retries.RETRYABLE and task.spec.is_child,
             retries.begin_anew,
-            lambda of: of.status in retries.RETRYABLE and of.is_child,
+            lambda class_: class_.status in retries.RETRYABLE and class_.is_child,
             is_oldest_first=True,
         ),
         OperationKind.RESUME: Action(
             lambda _state, task: task.status in retries.RETRYABLE,
             retries.begin_anew,
-            lambda of: of.status in retries.RETRYABLE,
+            lambda class_: class_.status in retries.RETRYABLE,
             is_oldest_first=True,
         ),
         OperationKind.CANCEL: Action(
             lambda _state, task: cancellation.is_cancellable(task),
             cancellation.request,
-            lambda _of: False,
+            lambda _class: False,
         ),
         OperationKind.DELETE: Action(
-            lambda _state, task: task.status is not PROCESSING, transitions.delete, lambda _of: True
+            lambda _state, task: task.status is not PROCESSING,
+            transitions.delete,
+            lambda _class: True,
         ),
         OperationKind.WAKE: Action(
-            lambda _state, task: waking.is_wakeable(task), waking.request, lambda _of: False
+            lambda _state, task: waking.is_wakeable(task), waking.request, lambda _class: False
         ),
         OperationKind.RUN_NOW: Action(
-            running_now.backs_off, running_now.end_backoff, lambda _of: False
+            running_now.backs_off, running_now.end_backoff, lambda _class: False
         ),
         # A parent goes before its children, whose end would let it run again.
         OperationKind.ERASE: Action(
-            lambda _state, _task: True, _erase, lambda _of: True, is_oldest_first=True
+            lambda _state, _task: True, _erase, lambda _class: True, is_oldest_first=True
         ),
     }
 )

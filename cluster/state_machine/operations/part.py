@@ -42,8 +42,8 @@ def _dump(state: State) -> Contents:
     return batches(_OPERATIONS.rows(state, state.of(Operations), filter=_stored, schedules=dict))
 
 
-def _stored(wanted: TaskFilter | None) -> Row | None:
-    return None if wanted is None else wanted.stored
+def _stored(filter_: TaskFilter | None) -> Row | None:
+    return None if filter_ is None else filter_.stored
 
 
 def _load(loading: Loading, *rows: Row) -> None:
@@ -66,8 +66,8 @@ def _load_erasures(loading: Loading, before: int, *erasing: tuple[str, str]) -> 
 
 def _check(state: State) -> Iterator[str]:
     """Unfinished and finished operations are in separate lists. Neither list exceeds its limit."""
-    known = state.of(Operations)
-    for part, is_finished in ((known.open, False), (known.finished, True)):
+    operations = state.of(Operations)
+    for part, is_finished in ((operations.open, False), (operations.finished, True)):
         for key, operation in part.items():
             if operation.id != key:
                 yield f"operation {operation.id} is stored under the key {key}"
@@ -77,15 +77,15 @@ def _check(state: State) -> Iterator[str]:
                 yield (
                     f"operation {operation.id} has done {operation.done} of {operation.total} tasks"
                 )
-    finished = [operation.finished_ms or 0 for operation in known.finished.values()]
+    finished = [operation.finished_ms or 0 for operation in operations.finished.values()]
     if finished != sorted(finished):
         yield "the finished operations are not sorted by end time"
-    if len(known.open) > records.OPEN_MAX or len(finished) > records.REMEMBERED_MAX:
+    if len(operations.open) > records.OPEN_MAX or len(finished) > records.REMEMBERED_MAX:
         yield (
-            f"{len(known.open)} open and {len(finished)} finished operations are kept; "
+            f"{len(operations.open)} open and {len(finished)} finished operations are kept; "
             f"the limits are {records.OPEN_MAX} and {records.REMEMBERED_MAX}"
         )
-    if any(key in known.finished for key in known.open):
+    if any(key in operations.finished for key in operations.open):
         yield "an operation is both open and finished"
 
 

@@ -50,7 +50,7 @@ class GetOperation(Query[OperationView | None]):
 def get_operation(state: State, query: GetOperation) -> OperationView | None:
     """The operation, if it exists."""
     operation = state.of(Operations).find(query.operation_id)
-    return None if operation is None else _operation(operation)
+    return None if operation is None else _view_of(operation)
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,13 +65,13 @@ def list_operations(state: State, query: ListOperations) -> tuple[OperationView,
     """The visible operations. One without a queue is visible only to those who see all queues."""
     sees = query.sees
     return tuple(
-        _operation(each)
-        for each in state.of(Operations).open.values()
-        if sees is None or (each.queue is not None and sees(each.queue))
+        _view_of(operation)
+        for operation in state.of(Operations).open.values()
+        if sees is None or (operation.queue is not None and sees(operation.queue))
     )
 
 
-def _operation(operation: Operation) -> OperationView:
+def _view_of(operation: Operation) -> OperationView:
     return OperationView(
         id=operation.id,
         kind=operation.kind,

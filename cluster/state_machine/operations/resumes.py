@@ -71,7 +71,7 @@ def plan(
     return "reached" if is_reached else "skipped"
 
 
-def excluded_of(resume: Operation, relatives: Relatives, task: Task) -> Task | None:
+def nearest_excluded(resume: Operation, relatives: Relatives, task: Task) -> Task | None:
     """*task* or the nearest of its ancestors, if the *resume* excludes one of them."""
     numbers = resume.excluded  # They are sorted.
     if not numbers:

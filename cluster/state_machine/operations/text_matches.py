@@ -71,19 +71,23 @@ def find_matches(state: State, _query: FindMatches) -> ReportMatches | None:
     operation = waiting(state)
     if operation is None:
         return None
-    wanted = operation.filter
-    assert wanted is not None, "only an operation with a filter can wait"
+    filter_ = operation.filter
+    assert filter_ is not None, "only an operation with a filter can wait"
     with_text: list[int] = []
     without_text: list[int] = []
     searched: dict[Task, None] = {}
     examined = 0
-    for look in candidates(state, operation, wanted):
-        line = [] if look.task is None else ancestors.lineage(state, operation, look.task)
-        examined += look.examined + look.surcharge + len(line[1:]) * ancestors.LOOKS_AN_ANCESTOR
-        for task in line:
-            is_new = task not in searched and (wanted.arguments or not text_search.is_inline(task))
+    for candidate in candidates(state, operation, filter_):
+        chain = (
+            [] if candidate.task is None else ancestors.lineage(state, operation, candidate.task)
+        )
+        examined += (
+            candidate.examined + candidate.surcharge + len(chain[1:]) * ancestors.ANCESTOR_COST
+        )
+        for task in chain:
+            is_new = task not in searched and (filter_.arguments or not text_search.is_inline(task))
             if is_new and concerns(state, operation, task):
-                is_match, work, surcharge = _search(state, task, wanted)
+                is_match, work, surcharge = _search(state, task, filter_)
                 (with_text if is_match else without_text).append(task.number)
                 searched[task] = None
                 examined += work + surcharge
@@ -92,12 +96,12 @@ def find_matches(state: State, _query: FindMatches) -> ReportMatches | None:
     return ReportMatches(operation.id, tuple(with_text), tuple(without_text))
 
 
-def _search(state: State, task: Task, wanted: TaskFilter) -> tuple[bool, int, int]:
+def _search(state: State, task: Task, filter_: TaskFilter) -> tuple[bool, int, int]:
     """Return whether *task* matches, and the cost and the surcharge of finding that out.
 
     Without the filter `arguments`, the error is left to the action itself, because it may change.
     """
-    if not wanted.arguments:
-        return text_search.search_payloads(task, wanted.text or "", state.read)
-    (look,) = text_search.with_content(iter([SearchStep(0, 0, task)]), wanted, state.read)
-    return look.task is not None, look.examined, look.surcharge
+    if not filter_.arguments:
+        return text_search.search_payloads(task, filter_.text or "", state.read)
+    (result,) = text_search.with_content(iter([SearchStep(0, 0, task)]), filter_, state.read)
+    return result.task is not None, result.examined, result.surcharge

@@ -63,27 +63,27 @@ def commands(
     state: State, root: Task, time: str, records_max: int = RECORDS_MAX
 ) -> Iterator[Resubmit]:
     """The commands for *root* and its descendants, in order. *time* is that of the backup."""
-    some: list[_Record] = []
+    batch: list[_Record] = []
     size = 0
     for records in _tree(state, root, is_awaited=True):
-        more = len(msgspec.msgpack.encode(records))
-        if some and (len(some) + len(records) > records_max or size + more > BYTES_MAX):
-            yield _command(state, root, some, "")
-            some, size = [], 0
-        some += records
-        size += more
-    yield _command(state, root, some, _error(state, root, time))
+        added_size = len(msgspec.msgpack.encode(records))
+        if batch and (len(batch) + len(records) > records_max or size + added_size > BYTES_MAX):
+            yield _command(state, root, batch, "")
+            batch, size = [], 0
+        batch += records
+        size += added_size
+    yield _command(state, root, batch, _error(state, root, time))
 
 
 def _command(state: State, root: Task, records: list[_Record], error: str) -> Resubmit:
     return Resubmit(
         root.id,
         state.now.index,
-        tuple([each for each in records if isinstance(each, NewTask)]),
-        tuple([each for each in records if isinstance(each, SavedRun)]),
-        tuple([each for each in records if isinstance(each, SavedStep)]),
-        tuple([each for each in records if isinstance(each, DiscardedStep)]),
-        tuple([each for each in records if isinstance(each, str)]),
+        tuple([record for record in records if isinstance(record, NewTask)]),
+        tuple([record for record in records if isinstance(record, SavedRun)]),
+        tuple([record for record in records if isinstance(record, SavedStep)]),
+        tuple([record for record in records if isinstance(record, DiscardedStep)]),
+        tuple([record for record in records if isinstance(record, str)]),
         error,
     )
 

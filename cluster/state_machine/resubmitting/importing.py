@@ -92,7 +92,7 @@ def resubmit(state: State, command: Resubmit) -> Noted | Refused:
         return leases.unknown(command.task_id)
     if root is not None and not _source_of(root):
         return Noted(is_news=False)
-    changes = _news(state, command)
+    changes = _changes_in(state, command)
     if refused := _conflict(state, command, root) or _refusal(state, changes):
         return refused
 
@@ -123,9 +123,11 @@ def add_discarded(state: State, task: Task, discarded: DiscardedStep) -> None:
 def _forget_cancellations(state: State, changes: Resubmit) -> None:
     """Drop pending cancellations of these ids. They were meant for the tasks that were deleted."""
     ids, workflows = {new.id: None for new in changes.tasks}, state.of(Workflows)
-    for each in workflows.cancellations:
-        each.children[:] = [child for child in each.children if child not in ids]
-    workflows.cancellations = deque([each for each in workflows.cancellations if each.children])
+    for pending in workflows.cancellations:
+        pending.children[:] = [child for child in pending.children if child not in ids]
+    workflows.cancellations = deque(
+        [pending for pending in workflows.cancellations if pending.children]
+    )
 
 
 def _source_of(task: Task | None) -> int:
@@ -133,7 +135,7 @@ def _source_of(task: Task | None) -> int:
     return 0 if task_steps is None else task_steps.source
 
 
-def _news(state: State, command: Resubmit) -> Resubmit:
+def _changes_in(state: State, command: Resubmit) -> Resubmit:
     """*command* without what is stored already, or belongs to a task that is whole or gone."""
     added: dict[str, tuple[NewTask, SavedRun]] = {}
 
@@ -148,13 +150,15 @@ def _news(state: State, command: Resubmit) -> Resubmit:
         parent = (new.extras or NO_EXTRAS).parent
         if lookups.known_task(state, new.id) is None and (parent is None or is_incomplete(parent)):
             added[new.id] = new, run
-    named = {(each.owner, each.name): each for each in command.steps if is_incomplete(each.owner)}
+    named = {
+        (saved.owner, saved.name): saved for saved in command.steps if is_incomplete(saved.owner)
+    }
     return replace(
         command,
         tasks=tuple([new for new, _ in added.values()]),
         runs=tuple([run for _, run in added.values()]),
         steps=tuple(filter(is_lacking, named.values())),
-        discarded=tuple([each for each in command.discarded if is_incomplete(each.owner)]),
+        discarded=tuple([step for step in command.discarded if is_incomplete(step.owner)]),
         whole=tuple(filter(is_incomplete, command.whole)),
     )
 
@@ -179,7 +183,7 @@ def _refusal(state: State, changes: Resubmit) -> Refused | None:
     if state.machine_version < RESUME_FROM:  # Nothing runs, so the mode is no reason to refuse.
         refused = refused or maintenance.refuse_work()
     refused = refused or origins.refusal(state, changes.tasks)
-    return refused or _unknown_upload(state, changes) or _lack_of_room(state, changes)
+    return refused or _unknown_upload(state, changes) or _lack_of_space(state, changes)
 
 
 def _unknown_upload(state: State, changes: Resubmit) -> Refused | None:
@@ -194,15 +198,15 @@ def _unknown_upload(state: State, changes: Resubmit) -> Refused | None:
     return None
 
 
-def _lack_of_room(state: State, changes: Resubmit) -> Refused | None:
+def _lack_of_space(state: State, changes: Resubmit) -> Refused | None:
     """A refusal if the records do not fit into the quotas. This only checks, and claims nothing."""
     records: tuple[tuple[object, ...], ...] = (*changes.runs, *changes.steps, *changes.discarded)
-    bodies = [value for each in records for value in each if isinstance(value, bytes)]
+    bodies = [value for record in records for value in record if isinstance(value, bytes)]
     version = state.machine_version
     need = sum([sizes.new_task_bytes(new, version) for new in changes.tasks])
     need += len(changes.tasks) * (sizes.RUN_BYTES + sizes.ENDED_BYTES + sizes.STEPS_BYTES)
     need += len(changes.steps) * sizes.STEP_BYTES + sizes.values_bytes(records)
-    need += sum([sizes.new_blob_bytes(each, version) for each in bodies])
+    need += sum([sizes.new_blob_bytes(body, version) for body in bodies])
     stored = sum(map(payloads.new_stored_size, bodies + [new.payload for new in changes.tasks]))
     refused = quota.claim_bytes(state, need, what="the workflow needs", cause=(), stored=stored)
     if refused is None:
@@ -306,7 +310,7 @@ def _finish(state: State, task: Task, error: str) -> None:
     steps.spend(state, len(task_steps.by_name))
     # Readers get the steps in the order of their last change, which must be that of their ends.
     last = 0
-    for step in sorted(task_steps.by_name.values(), key=lambda each: each.position):
+    for step in sorted(task_steps.by_name.values(), key=lambda step: step.position):
         if step.changed < last:
             task_steps.list_again(step)
         last = step.changed

@@ -231,7 +231,7 @@ def submit(
     """Submit a task of *schedule* with this id."""
     definition = schedule.definition
     new = NewTask(task_id, definition.payload, definition.spec, 0, occurrence_ms, definition.extras)
-    reply = submissions.submit_own(state, new)
+    reply = submissions.submit_internal(state, new)
     if isinstance(reply, Refused):
         return reply
     submitted = reply.tasks[0]

@@ -187,7 +187,7 @@ def _end_gathering(state: State, group: Iterable[Task]) -> None:
     for member in sorted(group, key=by_sort_key):
         state.ready.gathering.remove(member)
         transitions.run_of(state, member).item = item_of(member)._replace(has_gathered=True)
-        transitions.show(state, member)
+        transitions.offer_to_scheduler(state, member)
 
 
 def _lists(

@@ -217,7 +217,7 @@ class _Count:
             [SearchStep(0, 0, task) for task in ancestors.selected(criteria, line[:-1])]
         )
         checked = list(with_content(selected, criteria, state.read))
-        self.examined += len(line) * ancestors.LOOKS_AN_ANCESTOR
+        self.examined += len(line) * ancestors.ANCESTOR_COST
         self.examined += sum([step.examined + step.surcharge for step in checked])
         above = [step.task for step in checked if step.task]
         target = filtered_actions.target_of(state, operation, line, above)
@@ -225,7 +225,7 @@ class _Count:
         return target.task is child
 
     def _is_retryable(self, task: Task) -> bool:
-        self.examined += ancestors.LOOKS_AN_ANCESTOR
+        self.examined += ancestors.ANCESTOR_COST
         retry = Retry(task.id, may_be_alone=self._query.may_be_alone, visible=self._query.visible)
         path = retries.check(self._state, self._relatives, task, retry)
         return isinstance(path, child_retries.Path)

@@ -125,7 +125,7 @@ def list_resumable(state: State, query: ListResumable) -> Candidates:
             retry = resumes.retry_of(query.resume, task.id)
             found.append(_candidate(state, relatives, task, retry, query.resume.group))
             examined += _TASK_WORK + _STEP_WORK * len((steps_of(task) or Steps(0)).by_name)
-            examined += ancestors.LOOKS_AN_ANCESTOR * len(found[-1].ancestors)
+            examined += ancestors.ANCESTOR_COST * len(found[-1].ancestors)
         if examined + BLOCK_WORK * len(relatives.archived) >= EXAMINED_MAX:
             return Candidates(tuple(found), visit.cursor, state.newest_arrival)
     return Candidates(tuple(found), None, state.newest_arrival)
@@ -209,7 +209,7 @@ def _lists(steps: Steps, start: Step | None, retry: Retry, *, goes_on: bool) -> 
         lost = dict.fromkeys(
             step_retries.lost_steps(steps, start, is_resume=True) if goes_on else ()
         )
-    begun = dict(compensations.listed(steps))
+    begun = dict(compensations.list_begun(steps))
     # A workflow that starts over does not come to its compensations again.
     repeats_them = start is None or start.compensates is not None
     listed = [step for step in _of_handler(steps) if step.name not in begun or step in lost]

@@ -42,7 +42,7 @@ def add_or_join(
     """Like `add_all`, for tasks of any spec. The reply to a duplicate names the earlier task."""
     # For each submitted task: its id, the task if it is visible, and whether it is a duplicate.
     results = [
-        (new.id, _add(state, (new,))[0], False) if is_new else _known(state, new, visible)
+        (new.id, _add(state, (new,))[0], False) if is_new else _duplicate(state, new, visible)
         for new, is_new in zip(new_tasks, are_new, strict=True)
     ]
     # As a dependency, a duplicate stands for the earlier task, but never for a hidden one.
@@ -102,7 +102,7 @@ def _block(state: State, tasks: list[Task], replaced: dict[str, str]) -> None:
             dependencies.begin(state, task, replaced)
 
 
-def _known(state: State, new: NewTask, visible: Patterns) -> tuple[str, Task | None, bool]:
+def _duplicate(state: State, new: NewTask, visible: Patterns) -> tuple[str, Task | None, bool]:
     """Return `(id, task, True)` for a duplicate submission. The task is None if it was removed."""
     key = new.idempotency
     remembered = None if key is None else idempotency_keys.find_key(state, key, visible)
@@ -111,8 +111,8 @@ def _known(state: State, new: NewTask, visible: Patterns) -> tuple[str, Task | N
         idempotency_keys.remember_key(state, new, task_id, key)
     task = lookups.known_task(state, task_id)
     # If the task was removed, a task in a hidden queue may have reused its id.
-    is_shown = task is not None and matches(visible, task.spec.queue)
-    return task_id, task if is_shown else None, True
+    is_visible = task is not None and matches(visible, task.spec.queue)
+    return task_id, task if is_visible else None, True
 
 
 def _join(state: State, new: NewTask, visible: Patterns) -> str:

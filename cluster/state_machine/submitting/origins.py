@@ -54,8 +54,8 @@ def _recorded(
 ) -> tuple[NewTask, ...]:
     known: dict[str, str | None] = {}  # The tenant of each task that was looked up or came earlier.
     changed = []
-    for given in new_tasks:
-        new, extras = given, given.extras
+    for submitted in new_tasks:
+        new, extras = submitted, submitted.extras
         if extras is not None and tenant_of(new) is None:
             tenant = _inherited(state, extras, known, visible)
             if tenant is not None:
@@ -72,7 +72,7 @@ def _inherited(
     tenant = None if source is None else _tenant(state, source, known, visible)
     if tenant is not None or not extras.depends_on:
         return tenant
-    tenants = dict.fromkeys([_tenant(state, each, known, visible) for each in extras.depends_on])
+    tenants = dict.fromkeys([_tenant(state, id_, known, visible) for id_ in extras.depends_on])
     tenants.pop(None, None)
     return next(iter(tenants)) if len(tenants) == 1 else None
 

@@ -69,54 +69,52 @@ def submit_each(state: State, command: SubmitEach) -> tuple[SubmittedTask | Refu
     return tuple([refused or next(replies) for refused in refusals])
 
 
-def _restriction(state: State, submitted: tuple[NewTask, ...]) -> Refused | None:
+def _restriction(state: State, tasks: tuple[NewTask, ...]) -> Refused | None:
     """A refusal by an operator. It is checked first, so that it can keep a task away from a bug."""
-    return state.of(Maintenance).refuse_submission([new.spec.type for new in submitted])
+    return state.of(Maintenance).refuse_submission([new.spec.type for new in tasks])
 
 
 def _submit_each(
-    state: State, submitted: tuple[NewTask, ...], visible: Patterns
+    state: State, tasks: tuple[NewTask, ...], visible: Patterns
 ) -> tuple[SubmittedTask | Refused, ...]:
-    require_looked_up(state, submitted, visible)
-    together = _submit(
-        state, submitted, visible
-    )  # If this is refused, each task is tried by itself.
+    require_looked_up(state, tasks, visible)
+    together = _submit(state, tasks, visible)  # If this is refused, each task is tried by itself.
     if isinstance(together, Submitted):
         return together.tasks
-    replies = [_submit(state, (new,), visible) for new in submitted]
-    return tuple([each.tasks[0] if isinstance(each, Submitted) else each for each in replies])
+    replies = [_submit(state, (new,), visible) for new in tasks]
+    return tuple([reply.tasks[0] if isinstance(reply, Submitted) else reply for reply in replies])
 
 
-def submit_own(state: State, new: NewTask) -> Submitted | Refused:
+def submit_internal(state: State, new: NewTask) -> Submitted | Refused:
     """Like `submit`, for a task of the cluster itself, which cannot wait for a lookup."""
     return _restriction(state, (new,)) or _submit(state, (new,), None)
 
 
-def _submit(state: State, submitted: tuple[NewTask, ...], visible: Patterns) -> Submitted | Refused:
+def _submit(state: State, tasks: tuple[NewTask, ...], visible: Patterns) -> Submitted | Refused:
     """The stages of a submission. Only the last two change the state."""
     if state.of(OptionsByType).bytes_used:
-        submitted = state.of(OptionsByType).apply(submitted)
+        tasks = state.of(OptionsByType).apply(tasks)
     if visible is not None:
-        specs = [new.spec for new in (submitted[:1] if _have_one_spec(submitted) else submitted)]
+        specs = [new.spec for new in (tasks[:1] if _have_one_spec(tasks) else tasks)]
         if refused := _forbidden(state, specs, visible):
             return refused
         # The tasks of one command must find each other, whatever the patterns say.
         visible += tuple(dict.fromkeys([spec.queue for spec in specs]))
 
-    submitted = origins.recorded(state, submitted, visible)
-    if state.of(Maintenance).erasing and (refused := origins.refusal(state, submitted)):
+    tasks = origins.recorded(state, tasks, visible)
+    if state.of(Maintenance).erasing and (refused := origins.refusal(state, tasks)):
         return refused
 
     triage = Triage(state, visible)
-    for new in submitted:
+    for new in tasks:
         if refused := triage.take(new):
             return refused
-    if refused := triage.claim(submitted):
+    if refused := triage.claim(tasks):
         return refused
 
-    if False not in triage.are_new and (len(submitted) == 1 or _have_one_spec(submitted)):
-        return _new(Submitted, (tuple(adding.add_all(state, submitted)),))
-    return _new(Submitted, (tuple(adding.add_or_join(state, submitted, triage.are_new, visible)),))
+    if False not in triage.are_new and (len(tasks) == 1 or _have_one_spec(tasks)):
+        return _new(Submitted, (tuple(adding.add_all(state, tasks)),))
+    return _new(Submitted, (tuple(adding.add_or_join(state, tasks, triage.are_new, visible)),))
 
 
 def _forbidden(state: State, specs: list[TaskSpec], visible: Patterns) -> Refused | None:

@@ -39,7 +39,7 @@ def require_looked_up(state: State, new_tasks: Sequence[NewTask], visible: Patte
         if new.idempotency is not None:
             slot = slot_of(new.idempotency.key)
             names.append(KEY_PREFIX + slot)
-            ids += [each.task_id for each in lookups.known_keys(state, slot)]
+            ids += [key.task_id for key in lookups.known_keys(state, slot)]
         if new.extras is not None:
             ids += new.extras.depends_on
             if new.extras.origin is not None and state.machine_version >= ERASING_FROM:

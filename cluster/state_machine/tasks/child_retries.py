@@ -89,10 +89,10 @@ class Relatives:
 
     def lineage(self, task: Task) -> Iterator[Task]:
         """*task*, its parent, and so on."""
-        each: Task | None = task
-        while each is not None:
-            yield each
-            each = self.parent_of(each)
+        current: Task | None = task
+        while current is not None:
+            yield current
+            current = self.parent_of(current)
 
     def cancelled_by(self, task: Task) -> Cancelled:
         """What *task* had cancelled when this was first asked."""
@@ -115,24 +115,24 @@ def plan(
     state: State, relatives: Relatives, child: Task, visible: Patterns, *, may_be_alone: bool
 ) -> Path | Obstacle:
     """Decide about a child that has ended without completing."""
-    line = [child]
-    while line[-1].spec.is_child and line[-1].status.is_final and not is_alone(line[-1]):
-        parent = relatives.parent_of(line[-1])
+    chain = [child]
+    while chain[-1].spec.is_child and chain[-1].status.is_final and not is_alone(chain[-1]):
+        parent = relatives.parent_of(chain[-1])
         if parent is None:
             return Path([]) if may_be_alone else Obstacle("an ancestor is gone", allows_alone=True)
         if not matches(visible, parent.spec.queue):
             return Obstacle("an ancestor is in a queue that the token may not use")
-        if obstacle := _lack_of_step(parent, line[-1]):
+        if obstacle := _lack_of_step(parent, chain[-1]):
             return Path([]) if may_be_alone and obstacle.allows_alone else obstacle
-        line.append(parent)
+        chain.append(parent)
     # The highest obstacle comes first, because it would also refuse the retries below it.
-    for below, parent in reversed(list(pairwise(line))):
+    for below, parent in reversed(list(pairwise(chain))):
         if obstacle := _reaction(state, relatives, parent, below):
             return Path([]) if may_be_alone else obstacle
-    for ancestor in line[1:]:
+    for ancestor in chain[1:]:
         if _lacks_key(state, ancestor):
             return Obstacle(f"the key of its ancestor {ancestor.id} is in use: try again later")
-    return Path(line[1:])
+    return Path(chain[1:])
 
 
 def _lack_of_step(parent: Task, child: Task) -> Obstacle | None:

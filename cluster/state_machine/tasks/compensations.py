@@ -42,7 +42,7 @@ _OF_TRIGGERS: Final = ("StepFailed", "SignalTimeout")  # The trigger itself says
 def has_begun(task: Task) -> bool:
     """Whether *task* has ended with compensations, finished or not."""
     steps = steps_of(task)
-    return steps is not None and steps.dormant_at is None and ends_with_one(steps)
+    return steps is not None and steps.dormant_at is None and ends_with_compensation(steps)
 
 
 def has_compensated(task: Task) -> bool:
@@ -74,12 +74,12 @@ def overrides_cancel(task: Task, from_step: str | None) -> bool:
     )
 
 
-def against_forward(task: Task, start: Step) -> str | None:
+def forward_obstacle(task: Task, start: Step) -> str | None:
     """Why a resume of *task* cannot go forward from *start*; None if it can."""
     steps = steps_of(task) or Steps(0)
     if task.spec.plain.replay < THIRD_REPLAY:
         return "it was begun by Quorate 0.4 or earlier"
-    for name, is_completed in listed(steps):
+    for name, is_completed in list_begun(steps):
         if is_completed or _has_child_run(steps, name):
             what = "has completed" if is_completed else "is a child that has run"
             return f"its compensation {name!r} {what}. Resume it without keeping the keys"
@@ -98,7 +98,7 @@ def forward_step(task: Task) -> Step | None:
     if steps is None or not has_begun(task) or CANCEL in steps.by_name:
         return None
     failed = [step for step in _triggers(steps) if step.status is StepStatus.FAILED]
-    return failed[0] if failed and against_forward(task, failed[0]) is None else None
+    return failed[0] if failed and forward_obstacle(task, failed[0]) is None else None
 
 
 def causes_of(task: Task) -> list[str]:
@@ -117,7 +117,7 @@ def is_compensation(step: Step) -> bool:
     return step.compensates not in (None, CLEANUP) and step.kind is not StepKind.SLEEP
 
 
-def listed(steps: Steps) -> Iterator[tuple[str, bool]]:
+def list_begun(steps: Steps) -> Iterator[tuple[str, bool]]:
     """The name of each compensation that has begun, and whether it has completed."""
     for step in filter(is_compensation, steps.by_name.values()):
         name = step.name.removeprefix(BEGUN_PREFIX)
@@ -132,14 +132,14 @@ def group_of(task: Task, rules: int) -> str:
 
     The numbers of the steps do not count, because the length of a loop may differ.
     """
-    found = listed(steps_of(task) or Steps(0))
-    names = {f"{name.rpartition('#')[0]} {is_completed}": None for name, is_completed in found}
+    begun = list_begun(steps_of(task) or Steps(0))
+    names = {f"{name.rpartition('#')[0]} {is_completed}": None for name, is_completed in begun}
     causes = sorted(causes_of(task)) if rules >= FORWARD_RESUME_FROM else []
     text = "\n".join([task.spec.type, *sorted(names), *causes])
     return digest_of(text.encode()).hex()[:GROUP_CHARACTERS]
 
 
-def ends_with_one(steps: Steps) -> bool:
+def ends_with_compensation(steps: Steps) -> bool:
     """Whether the last steps compensate. If the workflow has gone on, they were a fallback."""
     is_last = True  # Whether no other work follows the current step.
     for step in reversed(steps.by_name.values()):
@@ -166,7 +166,7 @@ def _has_child_run(steps: Steps, name: str) -> bool:
 def _triggers(steps: Steps) -> list[Step]:
     """The steps whose ends make a wait raise, in the order of those ends."""
     is_cancelled = CANCEL in steps.by_name  # If so, the steps that it has cancelled are left out.
-    found = [
+    triggers = [
         step
         for step in steps.by_name.values()
         if not step.compensates
@@ -175,7 +175,7 @@ def _triggers(steps: Steps) -> list[Step]:
         or (step.status is StepStatus.COMPLETED and step.name.startswith(_TIMEOUTS))
         or (step.status is StepStatus.CANCELLED and step_retries.is_work(step) and not is_cancelled)
     ]
-    return sorted(found, key=lambda step: step.position)
+    return sorted(triggers, key=lambda step: step.position)
 
 
 def _verb(trigger: Step) -> str:

@@ -75,10 +75,10 @@ def begin(state: State, task: Task, replaced: Mapping[str, str]) -> None:
     """
     task_steps = steps.of(state, task)
     added = []
-    for given in (task.extras or NO_EXTRAS).depends_on:
-        step = Step(DEPENDENCY_PREFIX + given, StepKind.TASK, state.now.wall_ms)
+    for declared_id in (task.extras or NO_EXTRAS).depends_on:
+        step = Step(DEPENDENCY_PREFIX + declared_id, StepKind.TASK, state.now.wall_ms)
         if step.name not in task_steps.by_name:
-            step.task_id = replaced.get(given, given)
+            step.task_id = replaced.get(declared_id, declared_id)
             step.order = state.of(Workflows).next_order()
             steps.add_open(state, task, step)
             added.append(step)
@@ -134,7 +134,7 @@ def copy_ending(state: State, task: Task, step: Step, ending: Ending) -> None:
     """End the open *step* of *task* as its child or dependency has ended. This may end *task*."""
     outcome, status = ending.outcome, _step_status(ending.status)
     excess = _excess(state, task, outcome)
-    error = excess or _lack_of_room(state, step, ending)
+    error = excess or _lack_of_space(state, step, ending)
     if error is not None and status is StepStatus.COMPLETED:
         steps.end(state, task, step, StepStatus.FAILED, StepOutcome(None, None, error))
         goes_on = excess is None and step_space.survives_full_cluster(state, task)
@@ -160,7 +160,7 @@ def _excess(state: State, task: Task, outcome: StepOutcome) -> str | None:
     return None
 
 
-def _lack_of_room(state: State, step: Step, ending: Ending) -> str | None:
+def _lack_of_space(state: State, step: Step, ending: Ending) -> str | None:
     """Why the cluster has no space for a copy of the outcome; None if it has."""
     size = outcome_size(ending.outcome)
     if size <= SMALL_BYTES_MAX or (step.is_dependency and ending.key in state.of(Workflows).shared):
@@ -184,8 +184,8 @@ def _earlier_ending(state: State, task: Task, step: Step) -> Ending | None:
     """How a dependency has ended; None if it has not. If its id was reused, it was deleted."""
     dependency = lookups.known_task(state, step.task_id or "")
     if dependency is None or dependency.number >= task.number:
-        given = step.name.removeprefix(DEPENDENCY_PREFIX)
-        return _deletion(state, step.task_id or given)
+        declared_id = step.name.removeprefix(DEPENDENCY_PREFIX)
+        return _deletion(state, step.task_id or declared_id)
     return ending_of(state, dependency) if dependency.status.is_final else None
 
 

@@ -20,8 +20,8 @@ def add_wait(state: State, task: Task, run: TaskRun) -> None:
     spec = task.spec
     since_ms = arrival_of(task.sort_key, spec.priority) // ARRIVALS_PER_MS
     if run.leased_at_ms is None or since_ms > run.leased_at_ms:
-        found = spec.tables.durations.of(spec.type)
-        found.waited.add(max(0, state.now.cluster_ms - since_ms))
+        durations = spec.tables.durations.of(spec.type)
+        durations.waited.add(max(0, state.now.cluster_ms - since_ms))
 
 
 def add_run(state: State, task: Task, run: TaskRun, *, has_failed: bool) -> None:
@@ -29,8 +29,8 @@ def add_run(state: State, task: Task, run: TaskRun, *, has_failed: bool) -> None
     if state.machine_version < DURATIONS_FROM:
         return
     assert run.leased_at_ms is not None, "an attempt must have a lease start time"
-    found = state.tables.durations.of(task.spec.type)
-    found.ran.add(state.now.cluster_ms - run.leased_at_ms)
+    durations = state.tables.durations.of(task.spec.type)
+    durations.ran.add(state.now.cluster_ms - run.leased_at_ms)
     if has_failed:
-        found.failed_ever += 1
+        durations.failed_ever += 1
     counting.attempt_ended(state, task, run, has_failed=has_failed)

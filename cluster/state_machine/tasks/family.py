@@ -17,10 +17,10 @@ def parent_of(state: State, task: Task) -> Task | None:
 
 def lineage(state: State, task: Task) -> list[Task]:
     """*task*, its parent, and so on."""
-    found = [task]
-    while (parent := parent_of(state, found[-1])) is not None:
-        found.append(parent)
-    return found
+    tasks = [task]
+    while (parent := parent_of(state, tasks[-1])) is not None:
+        tasks.append(parent)
+    return tasks
 
 
 def step_of(parent: Task, child: Task) -> Step | None:

@@ -39,7 +39,7 @@ def is_wanted(task: Task) -> bool:
 
 def receivers(state: State, task: Task) -> list[Receiver]:
     """The parent that gets the output of *task*, the one that gets the parent's, and so on."""
-    found = []
+    parents = []
     while is_wanted(task):
         extras = task.extras or NO_EXTRAS
         parent = state.task(extras.parent or "")
@@ -50,9 +50,9 @@ def receivers(state: State, task: Task) -> list[Receiver]:
         step = run.steps.by_name.get(extras.step or "") if run and run.steps else None
         if run is None or step is None or step.task_id != task.id or step.status is not OPEN:
             break
-        found.append(Receiver(parent, run, step.name, task.number))
+        parents.append(Receiver(parent, run, step.name, task.number))
         task = parent
-    return found
+    return parents
 
 
 def before_change(state: State, receiver: Task) -> None:

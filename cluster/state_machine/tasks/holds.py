@@ -111,5 +111,5 @@ def _admit_others(state: State, hold: Hold) -> None:
     del queue.held_keys[hold.key]
     line = queue.keys.get(hold.key)
     if line is not None and line.owner is not None and line.owner.status is PENDING:
-        transitions.show(state, line.owner)
+        transitions.offer_to_scheduler(state, line.owner)
     queues.close_if_idle(queue)

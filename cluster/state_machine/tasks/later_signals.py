@@ -45,7 +45,7 @@ def discard(state: State, task: Task, task_steps: Steps, signals: list[Step]) ->
 
     Their ids stay known, so that a repeated delivery does not bring an old signal back.
     """
-    rejections = [REJECTION_PREFIX + each.name.removeprefix(SIGNAL_PREFIX) for each in signals]
+    rejections = [REJECTION_PREFIX + signal.name.removeprefix(SIGNAL_PREFIX) for signal in signals]
     saved = [task_steps.by_name[name] for name in rejections if name in task_steps.by_name]
     steps.discard(state, task, signals + saved)
     step_output.retried(transitions.run_of(state, task), signals)

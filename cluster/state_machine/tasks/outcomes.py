@@ -135,16 +135,16 @@ def avoid_worker(state: State, run: TaskRun, worker_id: str | None) -> None:
     """Let the task's next attempts prefer other workers, because this one may be broken."""
     if worker_id is not None and state.machine_version >= OTHER_WORKER_FROM:
         number = state.tables.workers[worker_id].number
-        others = [each for each in run.failed_on if each != number]
+        others = [other for other in run.failed_on if other != number]
         run.failed_on = (*others, number)[-AVOIDED_WORKERS_MAX:]
 
 
 def cut_off(state: State, task: Task, error: str, worker_id: str | None) -> None:
     """Count a run that a timeout or a crash has ended: against functions, a batch or the task."""
     run = transitions.run_of(state, task)
-    has_news = step_attempts.has_news(run)
+    is_outdated = step_attempts.may_have_missed_changes(run)
     if begun := step_attempts.cut_off(state, task, run, error, is_final=False):
-        delay_ms = 0 if has_news else step_failures.soonest_ms(state, begun)
+        delay_ms = 0 if is_outdated else step_failures.soonest_ms(state, begun)
         _fail_functions(state, task, error, worker_id, delay_ms)
     elif not fail_with_batch(state, task, error, worker_id, None):
         fail_attempt(state, task, error, may_retry=True, worker_id=worker_id)
@@ -432,7 +432,7 @@ def report(state: State, command: Report) -> Accepted | Refused:
     run = transitions.run_of(state, task)
     is_same_type = run.progress_content_type == command.content_type
     if is_same_type and payloads.is_same(run.progress, command.progress):
-        hear_owner(state, task, run)
+        renew_session(state, task, run)
         return Accepted(task.id, task.status, is_duplicate=True)
     grown = sizes.new_blob_bytes(command.progress, state.machine_version)
     grown -= sizes.blob_bytes(run.progress)
@@ -451,7 +451,7 @@ def report(state: State, command: Report) -> Accepted | Refused:
     run.progress = state.store(command.progress)
     state.disk.bytes_used += payloads.stored_size(run.progress) - before
     run.progress_content_type = command.content_type
-    hear_owner(state, task, run)
+    renew_session(state, task, run)
     state.emit_event("progress", task, worker_id=run.worker_id, attempt=run.attempts + 1)
     return Accepted(task.id, task.status)
 
@@ -498,7 +498,7 @@ def end_run(state: State, task: Task, run: TaskRun) -> str | None:
     return worker.id
 
 
-def hear_owner(state: State, task: Task, run: TaskRun) -> None:
+def renew_session(state: State, task: Task, run: TaskRun) -> None:
     """Extend the session of the worker that runs *task*, because it has sent something."""
     if state.machine_version >= WHOLE_LEASES_FROM:
         assert run.worker_id is not None, "a running task must have a worker"

@@ -123,7 +123,7 @@ def _end(state: State, overrun: Overrun) -> None:
 def _let_start(state: State, task: Task | None) -> None:
     """Pass a task that an overrun has held back to the scheduler, if it is due."""
     if task is not None and task.status is PENDING and (task.has_key or key_of(task) is None):
-        transitions.show(state, task)
+        transitions.offer_to_scheduler(state, task)
 
 
 def _forbids_overlap(state: State, spec: SharedSpec) -> bool:

@@ -116,7 +116,7 @@ def check(state: State, relatives: Relatives, task: Task, command: Retry) -> Pat
     start = start_of(task, command)
     if command.from_step is not None and start is None:
         return unknown_step(task, command.from_step)
-    if start and command.goes_forward and (reason := compensations.against_forward(task, start)):
+    if start and command.goes_forward and (reason := compensations.forward_obstacle(task, start)):
         detail = f"task {task.id} cannot go forward with its old step keys, because {reason}"
         return Refused(Refusal.NOT_RETRYABLE, detail)
     if command.is_resume and command.from_step is None and compensations.has_compensated(task):
@@ -143,16 +143,16 @@ def carry_out(
     state: State, relatives: Relatives, task: Task, path: Path, command: Retry
 ) -> Refused | None:
     """Retry a task that has passed `check`, unless the cluster has no space for it."""
-    line = [*path.ancestors[::-1], task]  # Each parent comes before its child.
-    for each in line:
-        if refused := restoring.refuse_retry(state, each):
+    chain = [*path.ancestors[::-1], task]  # Each parent comes before its child.
+    for relative in chain:
+        if refused := restoring.refuse_retry(state, relative):
             return refused
-    for each in line:
-        restoring.restore(state, each)
+    for relative in chain:
+        restoring.restore(state, relative)
     if task.spec.is_child and not path.ancestors:
         _detach(state, relatives, task)
-    for at in range(1, len(line)):
-        _await_again(state, relatives, line[at - 1], line[at])
+    for at in range(1, len(chain)):
+        _await_again(state, relatives, chain[at - 1], chain[at])
     task_steps = steps_of(task)
     if task_steps is not None:
         task_steps.resumed_at, task_steps.is_withdrawn = None, False
@@ -166,8 +166,8 @@ def carry_out(
         visible=command.visible,
         is_resume=command.is_resume,
     )
-    for at in range(1, len(line)):
-        holds.add_children(state, line[at - 1], [line[at]])
+    for at in range(1, len(chain)):
+        holds.add_children(state, chain[at - 1], [chain[at]])
     return None
 
 
@@ -184,9 +184,7 @@ def _suggestion(task: Task, name: str) -> str:
         return ", and no other steps"
     if first in task_steps.by_name:
         return f"; give the name with the number of its use, such as {first!r}"
-    return (
-        f"; its first steps are {', '.join([repr(each) for each in list(task_steps.by_name)[:5]])}"
-    )
+    return f"; its first steps are {', '.join([repr(known) for known in list(task_steps.by_name)[:5]])}"
 
 
 def is_retryable(state: State, task: Task) -> bool:

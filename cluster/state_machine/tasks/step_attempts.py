@@ -83,7 +83,7 @@ def cut_off(state: State, task: Task, run: TaskRun, error: str, *, is_final: boo
     return begun
 
 
-def has_news(run: TaskRun) -> bool:
+def may_have_missed_changes(run: TaskRun) -> bool:
     """Whether the run may have missed a cancellation or another step while its functions hung."""
     task_steps = run.steps
     if task_steps is None:

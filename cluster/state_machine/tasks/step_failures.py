@@ -30,8 +30,8 @@ def revise(state: State, task: Task, step: Step, command: Fail) -> int:
     Returns the time until the task must run again.
     """
     task_steps, before = steps.of(state, task), step.attempts or NO_ATTEMPTS
-    has_news = command.cursor != (task_steps.epoch, len(task_steps.changes))
-    if not has_news:
+    is_outdated = command.cursor != (task_steps.epoch, len(task_steps.changes))
+    if not is_outdated:
         task_steps.seen = task_steps.ended
     if step.status is not OPEN:
         return 0
@@ -40,7 +40,7 @@ def revise(state: State, task: Task, step: Step, command: Fail) -> int:
     if command.retry and attempts.failed < step_attempts.attempts_max(task, attempts):
         wait_ms = step_attempts.delay_ms(task, attempts, command.retry_after_ms)
         step_attempts.back_off(state, task, step, attempts, command.error, wait_ms)
-        return 0 if has_news else soonest_ms(state, [step])
+        return 0 if is_outdated else soonest_ms(state, [step])
     # `Attempts.failed` does not include the attempt that ends the step.
     step.attempts = before.after(attempt, before.ended_ms, counts=False)
     steps.end(state, task, step, StepStatus.FAILED, _final_outcome(state, task_steps, command))

@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.workflows.records import Workflows
 
-AHEAD_MS: Final = 1_000  # How long before its start a function may take its units.
+ADVANCE_MS: Final = 1_000  # How long before its start a function may take its units.
 REVIEW_MS: Final = 10_000  # A waiting function notices a changed limit after this time at most.
 LATE_MS: Final = 500  # How long after its time a start is still granted.
 _UNKNOWN: Final = (
@@ -33,11 +33,11 @@ _UNKNOWN: Final = (
 
 def objection(state: State, name: str, limits: Limits) -> str | None:
     """Why the function *name* cannot have these limits."""
-    for each, _ in limits:
-        limit = state.flow.by_key.get(each)
+    for limit_name, _ in limits:
+        limit = state.flow.by_key.get(limit_name)
         if limit is not None and limit.settings.concurrency is not None:
             return (
-                f"step {name!r} names the limit {each}, which has a concurrency of "
+                f"step {name!r} names the limit {limit_name}, which has a concurrency of "
                 f"{limit.settings.concurrency:,}, but a function can only have rates: name a limit "
                 "without a concurrency, or make the step a child task"
             )
@@ -62,7 +62,7 @@ def ask(state: State, task: Task, attempts: Attempts, *, has_waited: bool) -> At
         last, units = max(closed, key=lambda pair: _opens_ms(state, pair[0]))
         starts_ms = _opens_ms(state, last)
         is_next = has_waited or last.line_ms() <= starts_ms
-        is_admitted = is_next and starts_ms <= now_ms + _ahead_ms(limiters, last)
+        is_admitted = is_next and starts_ms <= now_ms + _advance_ms(limiters, last)
         if not is_admitted:
             # If the function before it has merely begun late, it keeps its place.
             keeps_place = has_waited and 2 * (starts_ms - now_ms) <= last.duration_ms(units)
@@ -122,7 +122,7 @@ def _left_ms(state: State, task: Task, attempts: Attempts) -> int:
     limiters = _limiters(state, task, attempts)
     # Lines that have ended must count as equal, because snapshots leave them out.
     longest, _ = max(limiters, key=lambda pair: max(pair[0].line_ms(), state.now.cluster_ms))
-    return max(0, attempts.turn_ms - _ahead_ms(limiters, longest) // 2 - state.now.wall_ms)
+    return max(0, attempts.turn_ms - _advance_ms(limiters, longest) // 2 - state.now.wall_ms)
 
 
 def _wall_ms(state: State, cluster_ms: int) -> int:
@@ -142,7 +142,7 @@ def _opens_ms(state: State, limiter: Limiter) -> int:
     return max(limiter.opens_ms(), state.now.cluster_ms + paused_ms)
 
 
-def _ahead_ms(limiters: Limiters, awaited: Limiter) -> int:
+def _advance_ms(limiters: Limiters, awaited: Limiter) -> int:
     """How early a function may take its units, if it waits for the limiter *awaited*.
 
     Taking them closes all its limiters until it starts. So *awaited* must be the quickest one, or
@@ -150,6 +150,10 @@ def _ahead_ms(limiters: Limiters, awaited: Limiter) -> int:
     """
     if any(limiter.paused_until_ms is not None for limiter, _ in limiters):
         return 0
-    rates = [(each.duration_ms(units), each) for each, units in limiters if each.rate is not None]
+    rates = [
+        (limiter.duration_ms(units), limiter)
+        for limiter, units in limiters
+        if limiter.rate is not None
+    ]
     quickest_ms = min([duration_ms for duration_ms, _ in rates], default=0)
-    return AHEAD_MS if (quickest_ms, awaited) in rates else 0
+    return ADVANCE_MS if (quickest_ms, awaited) in rates else 0

@@ -79,7 +79,7 @@ def page_for(state: State, task: Task, steps: Steps, worker_id: str | None, limi
 def _resumable(state: State, steps: Steps) -> tuple[tuple[str, str], ...]:
     if state.machine_version < CHILD_RETRIES_FROM:  # With these, a worker may send `more`.
         return ()
-    return tuple([(name, each.inputs or "") for name, each in (steps.resumable or {}).items()])
+    return tuple([(name, child.inputs or "") for name, child in (steps.resumable or {}).items()])
 
 
 def _collect(state: State, steps: Steps, change: int, limit: int, views: list[StepView]) -> int:

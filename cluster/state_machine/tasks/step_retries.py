@@ -223,9 +223,11 @@ def options_of(state: State, lineage: list[Task]) -> Steps:
     return steps.of(state, lineage[0 if state.machine_version >= CHILD_RETRIES_FROM else -1])
 
 
-def completed_work(found: Iterable[Step]) -> int:
+def completed_work(candidates: Iterable[Step]) -> int:
     """How many of these steps are completed functions or children, which could have an effect."""
-    return len([step for step in found if step.status is StepStatus.COMPLETED and is_work(step)])
+    return len(
+        [step for step in candidates if step.status is StepStatus.COMPLETED and is_work(step)]
+    )
 
 
 def is_work(step: Step) -> bool:
@@ -384,8 +386,8 @@ def _discard(
         begun = task_steps.beginning_of(start.name)
         if begun is not None and begun not in lost:
             lost.append(begun)
-    is_third = task.spec.plain.replay >= THIRD_REPLAY
-    if is_third and start is not None and start.name.startswith(PATCH_PREFIX):
+    is_third_replay = task.spec.plain.replay >= THIRD_REPLAY
+    if is_third_replay and start is not None and start.name.startswith(PATCH_PREFIX):
         task_steps.seen = (
             None  # The patch is asked anew. No step may stand before it to retry from.
         )
@@ -441,14 +443,14 @@ def _on_a_path(state: State, task: Task, task_steps: Steps, lost: list[Step]) ->
     if task.spec.plain.replay < THIRD_REPLAY:
         return {}
     has_patch = any(name.startswith(PATCH_PREFIX) for name in task_steps.by_name)
-    found: dict[str, None] = {}
+    names: dict[str, None] = {}
     for step in lost:
-        is_own = step.kind in _WORK and not step.is_dependency
-        if is_own and (has_patch or _may_have_had_effect(state, task, task_steps, step)):
-            found[step.name] = None
-            if len(found) == _TRACES_MAX and not has_patch:
+        is_candidate = step.kind in _WORK and not step.is_dependency
+        if is_candidate and (has_patch or _may_have_had_effect(state, task, task_steps, step)):
+            names[step.name] = None
+            if len(names) == _TRACES_MAX and not has_patch:
                 break
-    return found
+    return names
 
 
 def _may_have_had_effect(state: State, task: Task, task_steps: Steps, step: Step) -> bool:
@@ -498,11 +500,11 @@ def _seen_after(
     """
     seen = task_steps.seen
     last_added = -1
-    for each in reversed(lost):
-        if each.added > last_added and not (each.kind is StepKind.CANCEL or each.is_dependency):
-            last_added = each.added
+    for step in reversed(lost):
+        if step.added > last_added and not (step.kind is StepKind.CANCEL or step.is_dependency):
+            last_added = step.added
     if last_added >= 0 and state.machine_version >= UNSEEN_ENDS_FROM:
-        seen = max(seen or 0, _last_shown(task_steps, lost, last_added))
+        seen = max(seen or 0, _last_seen(task_steps, lost, last_added))
     elif last_added >= 0:
         seen = max(seen or 0, _last_position(task_steps, before=last_added))
     if seen is None or start is None:
@@ -510,7 +512,7 @@ def _seen_after(
     return min(seen, _last_position(task_steps, before=start.added))
 
 
-def _last_shown(task_steps: Steps, lost: list[Step], last_added: int) -> int:
+def _last_seen(task_steps: Steps, lost: list[Step], last_added: int) -> int:
     """Like `_last_position`, but without the steps that ended too late for the handler to see.
 
     These were still open at the change *last_added*, and at each failure among the *lost* steps.

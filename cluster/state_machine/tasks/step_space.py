@@ -42,8 +42,12 @@ def of_outcome(state: State, outcome: StepOutcome) -> int:
 
 def disk_for_copies(state: State) -> int:
     """How far the results of children and dependencies may fill the disk quota."""
-    room = state.disk.capacity
-    return room - room // RESERVE_PARTS if state.machine_version >= STEP_SPACE_FROM else room
+    capacity = state.disk.capacity
+    return (
+        capacity - capacity // RESERVE_PARTS
+        if state.machine_version >= STEP_SPACE_FROM
+        else capacity
+    )
 
 
 def disk_parts(state: State, task: Task) -> int:

@@ -175,15 +175,15 @@ def discard(state: State, task: Task, discarded: list[Step]) -> None:
     released = [lost for lost in discarded if lost.name not in resumable]
     transitions.release_children(state, task, released)
     # If most steps go, it is quicker to count the rest than to subtract each of them.
-    is_most = 2 * len(discarded) > len(steps.by_name) and not steps.shared
+    recounts = 2 * len(discarded) > len(steps.by_name) and not steps.shared
     for step in discarded:
         if step.owner is not None:
             _stop_watching(state, task, step)
-        if not is_most:
+        if not recounts:
             _count(state, task, steps, step, -1)
         del steps.by_name[step.name]
-    if is_most:
-        _count_anew(state, task, steps)
+    if recounts:
+        _recount(state, task, steps)
     before = sizes.READER_BYTES * len(steps.readers) + sizes.names_bytes(steps.former_children)
     ids = [*steps.former_children, *children_of(discarded)]
     tasks = task.spec.tables.tasks
@@ -223,7 +223,9 @@ def block(state: State, task: Task, until: Sequence[Sequence[str]]) -> None:
             urgency.mark(state, task, is_urgent=any(map(urgency.is_urgent, ended)))
         wake(state, task)
         return
-    packed = {name: _FIRST_LIST if each == [0] else tuple(each) for name, each in lists.items()}
+    packed = {
+        name: _FIRST_LIST if numbers == [0] else tuple(numbers) for name, numbers in lists.items()
+    }
     memory += sizes.SINGLE_WAIT_BYTES if missing == [1] else sizes.WAIT_BYTES
     steps.wait = Wait(packed, missing, memory)
     grow(state, task, steps, memory)
@@ -313,7 +315,7 @@ def _count(state: State, task: Task, steps: Steps, step: Step, sign: int) -> Non
         _share(state, step, sign, 0 if task.status in FINAL else sign)
 
 
-def _count_anew(state: State, task: Task, steps: Steps) -> None:
+def _recount(state: State, task: Task, steps: Steps) -> None:
     state.disk.count_task(task, -1)
     steps.open = steps.failed = steps.cancelled = steps.children = steps.size = steps.weight = (
         steps.stored

@@ -97,14 +97,14 @@ def enter(state: State, task: Task) -> None:
         spec.level.add(task)
         key = key_of(task)
         if key is None or keys.claim(spec.queue_record, task, key):
-            show(state, task)
+            offer_to_scheduler(state, task)
     elif status is FAILED and is_dead_letter(task):
         task.spec.tables.dead.add(task)
     elif status in FINAL:
         task.spec.tables.ended.add(task)
 
 
-def show(state: State, task: Task) -> None:
+def offer_to_scheduler(state: State, task: Task) -> None:
     """Let the scheduler lease a pending task, unless it must wait for a run that has timed out."""
     if keys.is_held_back(task):
         return
@@ -123,7 +123,7 @@ def release_key(state: State, task: Task) -> None:
     assert key is not None, "only a task with a key can release one"
     following = keys.release(task.spec.queue_record, task, key)
     if following is not None:
-        show(state, following)
+        offer_to_scheduler(state, following)
 
 
 def _leave(state: State, task: Task) -> None:

@@ -53,9 +53,9 @@ def find_equal(state: State, spec: TaskSpec, unique: Unique, visible: Patterns) 
     since_ms = state.now.wall_ms - unique.period_ms
     if unique.among is UniqueAmong.RECENT:
         recent = [
-            each
-            for each in _submissions(state, key, tenant)
-            if each.created_ms > since_ms and _counts(state, each, tenant, visible)
+            submission
+            for submission in _submissions(state, key, tenant)
+            if submission.created_ms > since_ms and _counts(state, submission, tenant, visible)
         ]
         if recent:
             return max(recent, key=_by_age).task_id

@@ -32,7 +32,7 @@ from quorate.cluster.state_machine.unique.records import (
 def _dump_submissions(state: State) -> Contents:
     """A row has the record's fields. Its key begins with the namespace, which loading drops."""
     recent = state.of(UniqueTasks)
-    return batches(((DEFAULT_NAMESPACE, *each.key), *each.plain[1:]) for each in recent)
+    return batches(((DEFAULT_NAMESPACE, *record.key), *record.plain[1:]) for record in recent)
 
 
 def _load_submissions(loading: Loading, *rows: Row) -> None:
@@ -51,8 +51,8 @@ def _check_unique(state: State) -> Iterator[str]:
     if state.of(UniqueTasks).unfinished != expected:
         yield "the index of unfinished unique tasks does not match the task table"
     recent: defaultdict[UniqueKey, dict[str | None, RecentSubmission]] = defaultdict(dict)
-    for each in state.of(UniqueTasks):
-        recent[each.key][each.scope] = each
+    for submission in state.of(UniqueTasks):
+        recent[submission.key][submission.scope] = submission
     if recent != state.of(UniqueTasks).recent:
         yield "the list of recent submissions does not match the table"
 

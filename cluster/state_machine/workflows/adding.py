@@ -106,16 +106,16 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
         return leases.lost(task, command.lease_token)
 
     run = transitions.run_of(state, task)
-    new_steps = _news(state, run.steps, command)
+    new_steps = _new_steps(state, run.steps, command)
     plan = resuming.NO_PLAN
     if command.tasks and run.steps is not None and run.steps.resumable:
         planned = _plan_children(state, task, run.steps, command, new_steps)
         if isinstance(planned, Refused):
             return planned
         new_steps, plan = planned
-    objection = _objection(state, new_steps)
-    siblings = resuming.siblings(state, plan, new_steps) if plan.stops and not objection else {}
-    if plan.stops or objection:
+    limit_error = _rate_limit_error(state, new_steps)
+    siblings = resuming.siblings(state, plan, new_steps) if plan.stops and not limit_error else {}
+    if plan.stops or limit_error:
         # Only the siblings may start. Cancellations, results and errors are still saved.
         new_steps = [
             new
@@ -128,12 +128,12 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
     cancelled = _cancel(state, task, names) if names else 0
     if command.warnings:
         warning_texts.keep(state, task, command.warnings)
-    outcomes.hear_owner(state, task, run)
-    if objection:
-        cancellation.abort(state, task, FAILED, objection)
+    outcomes.renew_session(state, task, run)
+    if limit_error:
+        cancellation.abort(state, task, FAILED, limit_error)
     elif plan.stops or plan.replaced:
         resuming.follow_up(state, task, plan, has_siblings=bool(siblings))
-    is_duplicate = not (new_steps or cancelled or plan.stops or objection)
+    is_duplicate = not (new_steps or cancelled or plan.stops or limit_error)
     return _new(Accepted, (task.id, task.status, is_duplicate))
 
 
@@ -142,14 +142,14 @@ def _plan_children(
 ) -> tuple[list[NewStep], resuming.Plan] | Refused:
     """Return the steps to add now, and the plan for the children that they had before a retry."""
     is_too_late = _has_missed_cancellation(task_steps, command)
-    wanted = [new for new in new_steps if new.compensates or not is_too_late]
-    plan = resuming.plan(state, task, task_steps, wanted, command.tasks)
+    allowed = [new for new in new_steps if new.compensates or not is_too_late]
+    plan = resuming.plan(state, task, task_steps, allowed, command.tasks)
     if isinstance(plan, Refused):
         return plan
     if not command.has_more:
         return new_steps, plan
     # The worker sends the children that stop the task again, after all the others.
-    stopped = {each.step.name: None for each in plan.stops}
+    stopped = {stop.step.name: None for stop in plan.stops}
     return [new for new in new_steps if new.name not in stopped], plan._replace(stops=[])
 
 
@@ -157,16 +157,18 @@ def _save(
     state: State, task: Task, command: AddSteps, new_steps: list[NewStep], resumed: dict[str, Task]
 ) -> Accepted | Refused | None:
     """Add *new_steps* and return None. If they are refused or make the task fail, return the reply."""
-    given = [command.tasks[new.task] for new in new_steps if new.task is not None]
-    added = [new for new in given if new.spec.type not in state.of(Maintenance).refused_types]
-    if refused := _refusal(state, task, command, new_steps, added):
+    child_tasks = [command.tasks[new.task] for new in new_steps if new.task is not None]
+    allowed = [
+        new for new in child_tasks if new.spec.type not in state.of(Maintenance).refused_types
+    ]
+    if refused := _refusal(state, task, command, new_steps, allowed):
         return refused
-    if given and command.proposed_ids and state.machine_version >= CHILD_IDS_FROM:
+    if child_tasks and command.proposed_ids and state.machine_version >= CHILD_IDS_FROM:
         named = children.with_proposed_ids(state, command.tasks, command.proposed_ids)
         command = replace(command, tasks=named)
-    ancestors = family.lineage(state, task) if given else []
+    ancestors = family.lineage(state, task) if child_tasks else []
     task_steps = steps_of(task)
-    if error := _excess(state, task_steps, new_steps, len(ancestors)):
+    if error := _step_limit_error(state, task_steps, new_steps, len(ancestors)):
         cancellation.abort(state, task, FAILED, error)
         return Accepted(task.id, task.status)
     _add(state, task, command, new_steps, ancestors, resumed)
@@ -176,7 +178,7 @@ def _save(
     return None
 
 
-def _news(state: State, task_steps: Steps | None, command: AddSteps) -> list[NewStep]:
+def _new_steps(state: State, task_steps: Steps | None, command: AddSteps) -> list[NewStep]:
     """The steps that are new, or say something new about an open function."""
     new_steps: dict[str, NewStep] = {}
     for new in command.steps:
@@ -197,7 +199,7 @@ def _changes(state: State, step: Step, new: NewStep, token: int) -> bool:
     return is_due and (new.error is not None or not has_begun)
 
 
-def _objection(state: State, new_steps: list[NewStep]) -> str | None:
+def _rate_limit_error(state: State, new_steps: list[NewStep]) -> str | None:
     """The error with which the task fails, if a function begins with a limit that it cannot use."""
     for new in new_steps:
         limits = () if new.attempt is None or new.error is not None else new.attempt.limits
@@ -210,7 +212,7 @@ def _upload_of(state: State, new: NewStep) -> Upload | None:
     return uploads.find(state, new.uploaded_by or "", new.result or b"")
 
 
-def _size(state: State, new: NewStep) -> int:
+def _step_size(state: State, new: NewStep) -> int:
     size = step_space.of_body(state, new.result) + step_space.of_body(state, new.exception)
     if new.uploaded_by is not None and (upload := _upload_of(state, new)) is not None:
         size = body_weight(sum([payloads.size_of(chunk) for chunk in upload.chunks]))
@@ -218,7 +220,11 @@ def _size(state: State, new: NewStep) -> int:
 
 
 def _refusal(
-    state: State, task: Task, command: AddSteps, new_steps: list[NewStep], given: list[NewTask]
+    state: State,
+    task: Task,
+    command: AddSteps,
+    new_steps: list[NewStep],
+    child_tasks: list[NewTask],
 ) -> Refused | None:
     """Check the steps' uploads, sizes and children, and the memory and disk quotas."""
     version = state.machine_version
@@ -238,18 +244,18 @@ def _refusal(
         need += sizes.new_blob_bytes(new.exception, version)
         need += 0 if new.attempt is None else sizes.attempts_bytes(new.attempt.limits)
         stored += payloads.new_stored_size(new.result) + payloads.new_stored_size(new.exception)
-    if given:
-        if refused := children.check(state, given, command.visible):
+    if child_tasks:
+        if refused := children.check(state, child_tasks, command.visible):
             return refused
-        need += sum([sizes.new_task_bytes(child, version) for child in given])
-        need += dependencies.bytes_needed(given)
-        stored += sum([payloads.new_stored_size(child.payload) for child in given])
+        need += sum([sizes.new_task_bytes(child, version) for child in child_tasks])
+        need += dependencies.bytes_needed(child_tasks)
+        stored += sum([payloads.new_stored_size(child.payload) for child in child_tasks])
     return quota.refuse_steps(
         state, need, stored, "the steps need", step_space.disk_parts(state, task)
     )
 
 
-def _excess(
+def _step_limit_error(
     state: State, task_steps: Steps | None, new_steps: list[NewStep], ancestors: int
 ) -> str | None:
     """The error with which the task fails, if *new_steps* exceed a limit of its steps."""
@@ -257,7 +263,7 @@ def _excess(
     count = len(known) + len([new for new in new_steps if new.name not in known])
     if count > STEPS_MAX:
         return steps.full_error("steps", count, STEPS_MAX)
-    size = sum([_size(state, new) for new in new_steps]) + step_space.used(state, task_steps)
+    size = sum([_step_size(state, new) for new in new_steps]) + step_space.used(state, task_steps)
     if size > STEPS_BYTES_MAX:
         return steps.full_error("bytes of steps", size, STEPS_BYTES_MAX)
     if ancestors > ANCESTORS_MAX:
@@ -365,10 +371,10 @@ def _begin_attempt(state: State, task: Task, step: Step, new: NewAttempt, token:
         return
     # If the last run was cut off, the functions that this run begins first may have run unsaved.
     # A compensation or a function with limits cannot have, because its start is always saved.
-    has_run = steps.of(state, task).was_cut_off and not (step.compensates or new.limits)
-    if has_run and step_attempts.attempts_max(task, attempts) > 1:
+    may_have_run = steps.of(state, task).was_cut_off and not (step.compensates or new.limits)
+    if may_have_run and step_attempts.attempts_max(task, attempts) > 1:
         attempts = attempts._replace(failed=1)
-    step.is_uncertain = marks_uncertain and has_run
+    step.is_uncertain = marks_uncertain and may_have_run
     step.attempts, step.order = attempts, order
     steps.add_open(state, task, step)
 

@@ -45,20 +45,20 @@ from quorate.cluster.state_machine.tasks import (
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 
 
-def check(state: State, given: list[NewTask], visible: Patterns) -> Refused | None:
+def check(state: State, new_tasks: list[NewTask], visible: Patterns) -> Refused | None:
     """Refuse children whose ids are in use, or whose uploads or dependencies do not exist."""
-    require_looked_up(state, given, visible)
+    require_looked_up(state, new_tasks, visible)
     ids: dict[str, None] = {}
-    for new in given:
+    for new in new_tasks:
         if new.id in ids or lookups.known_task(state, new.id) is not None:
             return Refused(Refusal.ID_CONFLICT, f"the id {new.id} is in use: use another id")
         ids[new.id] = None
-    are_new = [True] * len(given)
-    return uploads.check(state, given) or dependencies.check(state, given, are_new, visible)
+    are_new = [True] * len(new_tasks)
+    return uploads.check(state, new_tasks) or dependencies.check(state, new_tasks, are_new, visible)
 
 
 def with_proposed_ids(
-    state: State, given: tuple[NewTask, ...], proposed: tuple[str, ...]
+    state: State, new_tasks: tuple[NewTask, ...], proposed: tuple[str, ...]
 ) -> tuple[NewTask, ...]:
     """Give each child its *proposed* id. If another task has that id, the child keeps its own.
 
@@ -66,9 +66,9 @@ def with_proposed_ids(
         NotLookedUp: the archive may have some of the ids.
     """
     lookups.require(state, filter(None, proposed))
-    taken = dict.fromkeys(["", *[new.id for new in given]])  # "" proposes no id.
+    taken = dict.fromkeys(["", *[new.id for new in new_tasks]])  # "" proposes no id.
     named = []
-    for new, task_id in zip(given, proposed, strict=True):
+    for new, task_id in zip(new_tasks, proposed, strict=True):
         is_free = task_id not in taken and lookups.known_task(state, task_id) is None
         named.append(NewTask(task_id, *new[1:]) if is_free else new)
         taken[task_id] = None
@@ -184,14 +184,14 @@ def _too_many_copies(state: State, parent: Task, new: NewTask) -> str | None:
     return None
 
 
-def _inheriting(parent: Task, wanted: list[tuple[Step, NewTask]]) -> tuple[NewTask, ...]:
+def _inheriting(parent: Task, pairs: list[tuple[Step, NewTask]]) -> tuple[NewTask, ...]:
     """The children, with what they inherit and the names of their parent and their steps."""
     traceparent = (parent.extras or NO_EXTRAS).traceparent
-    given = spec = None  # Adjacent children with the same spec share the derived one too.
+    sent_spec = spec = None  # Adjacent children with the same spec share the derived one too.
     new_tasks = []
-    for step, new in wanted:
-        if spec is None or new.spec is not given:
-            given, spec = new.spec, _child_spec(parent.spec, new.spec)
+    for step, new in pairs:
+        if spec is None or new.spec is not sent_spec:
+            sent_spec, spec = new.spec, _child_spec(parent.spec, new.spec)
         extras = as_child(new.extras or NO_EXTRAS, parent.id, step.name, traceparent)
         new_tasks.append(NewTask(new.id, new.payload, spec, new.delay_ms, new.run_at_ms, extras))
     return tuple(new_tasks)
@@ -209,12 +209,12 @@ def _child_spec(parent: SharedSpec, spec: TaskSpec) -> TaskSpec:
 def _deadlock(state: State, ancestors: list[Task], new: NewTask) -> str | None:
     """The error of a child that would wait for a task that waits for the child."""
     extras = new.extras or NO_EXTRAS
-    for each in ancestors:
-        is_same_queue = each.spec.queue == new.spec.queue
-        if extras.key is not None and key_of(each) == extras.key and is_same_queue:
-            return _key_error(each.id, extras.key)
-        if each.id in extras.depends_on:
-            return f"the child could never start: it depends on its ancestor {each.id}"
+    for ancestor in ancestors:
+        is_same_queue = ancestor.spec.queue == new.spec.queue
+        if extras.key is not None and key_of(ancestor) == extras.key and is_same_queue:
+            return _key_error(ancestor.id, extras.key)
+        if ancestor.id in extras.depends_on:
+            return f"the child could never start: it depends on its ancestor {ancestor.id}"
     if extras.key is not None:
         for hold in holds.above(state, ancestors[0]):  # Its task may have been removed.
             if (hold.key, hold.spec.queue) == (extras.key, new.spec.queue):

@@ -42,7 +42,7 @@ def task_ended(state: State, task: Task) -> None:
         workflows.endings.append(dependencies.ending_of(state, task))
     if spec.is_child:
         _tell_parent(state, task)
-        if state.of(Deletions).doomed:
+        if state.of(Deletions).deferred:
             deleting.child_ended(state, task)
     if spec.has_steps:
         kept_children.parent_ended(state, task)

@@ -67,7 +67,7 @@ def _open_steps(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]
     workflows = state.of(Workflows)
     indexes = (workflows.sleeps, workflows.dated, *workflows.dependants.values())
     indexed = {step: step.owner for index in indexes for step in index}
-    ending = {each.task_id: each.order_max for each in workflows.endings}
+    order_max_by_task = {ending.task_id: ending.order_max for ending in workflows.endings}
     revivals = dict.fromkeys(workflows.revivals)
     expected = {}
     for task, steps in owners:
@@ -80,7 +80,9 @@ def _open_steps(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]
                 continue
             other_id = step.task_id or task.id
             other = state.task(other_id)
-            if (other is None or other.status.is_final) and step.order > ending.get(other_id, -1):
+            if (other is None or other.status.is_final) and step.order > order_max_by_task.get(
+                other_id, -1
+            ):
                 yield f"task {task.id}: step {step.name} is open, but task {other_id} has ended"
     if indexed != expected:
         yield "the indexes of sleeps and dependants do not match the open steps"
@@ -94,15 +96,17 @@ def _shared(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]:
             users, unfinished = expected.get(step.shared, (0, 0))
             expected[step.shared] = users + 1, unfinished + (not task.status.is_final)
     shared = state.of(Workflows).shared
-    if expected != {key: (each.users, each.unfinished) for key, each in shared.items()}:
+    if expected != {key: (outcome.users, outcome.unfinished) for key, outcome in shared.items()}:
         yield "the shared outcomes do not match the steps"
 
 
 def _orphans(state: State) -> Iterator[str]:
     """A child that no unfinished parent waits for is being cancelled."""
-    doomed = {id_: None for each in state.of(Workflows).cancellations for id_ in each.children}
+    cancelling = {
+        id_: None for pending in state.of(Workflows).cancellations for id_ in pending.children
+    }
     for task in state.all_tasks():
-        if not task.spec.is_child or not cancellation.is_cancellable(task) or task.id in doomed:
+        if not task.spec.is_child or not cancellation.is_cancellable(task) or task.id in cancelling:
             continue
         if child_retries.is_alone(task):
             continue

@@ -69,14 +69,14 @@ def keep(state: State, parent: Task | None, child: Task) -> None:
     If the child ran alone, its parent may be archived. The child then keeps its earlier time.
     """
     if child.status.is_final and not (parent is None and child_retries.is_alone(child)):
-        _set(state, child, 0 if parent is None else _time_by_parent(state, parent, child))
+        _keep_until(state, child, 0 if parent is None else _kept_by_parent_ms(state, parent, child))
 
 
 def keep_failed(state: State, parent: Task, step: Step, child: Task) -> None:
     """Like `keep`, before version 6."""
     is_needed = step.status is StepStatus.FAILED and transitions.keeps_children(parent)
     if is_needed and state.machine_version >= CHILDREN_KEPT_FROM:
-        _set(state, child, NEVER)
+        _keep_until(state, child, NEVER)
 
 
 def parent_ended(state: State, task: Task) -> None:
@@ -86,7 +86,7 @@ def parent_ended(state: State, task: Task) -> None:
         transitions.pass_on_retention(state, task)
 
 
-def _time_by_parent(state: State, parent: Task, child: Task) -> int:
+def _kept_by_parent_ms(state: State, parent: Task, child: Task) -> int:
     """The wall time until which *parent* keeps *child*: `NEVER` for no end, 0 if it does not."""
     steps = steps_of(parent)
     table = {} if steps is None else (steps.resumable or {})
@@ -94,10 +94,10 @@ def _time_by_parent(state: State, parent: Task, child: Task) -> int:
     if family.step_of(parent, child) is None and (earlier is None or earlier.task_id != child.id):
         return 0
     until_ms = NEVER if transitions.keeps_children(parent) else removal_ms(parent) or 0
-    return _time(state, child, until_ms, is_retryable=parent.status is not COMPLETED)
+    return _kept_until_ms(state, child, until_ms, is_retryable=parent.status is not COMPLETED)
 
 
-def _time(state: State, child: Task, until_ms: int, *, is_retryable: bool) -> int:
+def _kept_until_ms(state: State, child: Task, until_ms: int, *, is_retryable: bool) -> int:
     """*until_ms*, or 0 if the child has a retention of its own and no retry needs it."""
     is_needed = is_retryable and child.status is not COMPLETED
     return until_ms if is_needed or not _has_own_retention(state, child.spec.plain) else 0
@@ -110,7 +110,7 @@ def _has_own_retention(state: State, spec: TaskSpec) -> bool:
     return options is not None and options.retention_ms is not None
 
 
-def _set(state: State, child: Task, until_ms: int) -> None:
+def _keep_until(state: State, child: Task, until_ms: int) -> None:
     run = transitions.run_of(state, child)
     run.is_kept = until_ms == NEVER
     run.kept_until_ms = 0 if run.is_kept else until_ms
@@ -188,15 +188,15 @@ def _release(state: State, child: Task, release: Release) -> None:
     has_trees = state.machine_version >= TREES_FROM
     # A parent in memory may have changed again since the release.
     if has_trees and (parent := family.parent_of(state, child)):
-        until_ms = _time_by_parent(state, parent, child)
+        until_ms = _kept_by_parent_ms(state, parent, child)
     else:
-        until_ms = _time(state, child, release.until_ms, is_retryable=release.is_retryable)
+        until_ms = _kept_until_ms(state, child, release.until_ms, is_retryable=release.is_retryable)
     run = transitions.run_of(state, child)
     if until_ms == (NEVER if run.is_kept else run.kept_until_ms):
         return
     was_archived = state.task(child.id) is None
     restoring.restore(state, child)
-    _set(state, child, until_ms)
+    _keep_until(state, child, until_ms)
     if child.status.is_final:
         transitions.pass_on_retention(state, child)
     if has_trees and was_archived and blocks.expiry_of(child) > state.now.wall_ms:
@@ -205,7 +205,9 @@ def _release(state: State, child: Task, release: Release) -> None:
 
 def _dump(state: State) -> Contents:
     released = state.of(KeptChildren).released
-    rows = (each if each.until_ms else (each.child, each.parent) for each in released)
+    rows = (
+        release if release.until_ms else (release.child, release.parent) for release in released
+    )
     return batches((DEFAULT_NAMESPACE, *row) for row in rows)
 
 

@@ -41,7 +41,7 @@ def submit(state: State, task: Task, notify: Notify) -> None:
         return
     run, extras = transitions.run_of(state, task), task.extras or NO_EXTRAS
     meta = extras.meta or task.spec.meta
-    members: dict[str, Any] = {
+    fields: dict[str, Any] = {
         "id": task.id,
         "type": task.spec.type,
         "queue": task.spec.queue,
@@ -52,8 +52,8 @@ def submit(state: State, task: Task, notify: Notify) -> None:
     }
     meta_bytes = sum([len(name.encode()) + len(value.encode()) for name, value in meta])
     if notification_room.leaves_out_meta(state, task, meta_bytes):
-        members |= {"meta": {}, "meta_bytes": meta_bytes}
-    payload, content_type = _payload(state, members, run)
+        fields |= {"meta": {}, "meta_bytes": meta_bytes}
+    payload, content_type = _payload(state, fields, run)
     spec = TaskSpec(
         notify.type,
         content_type,
@@ -61,22 +61,22 @@ def submit(state: State, task: Task, notify: Notify) -> None:
         left_out=_LEFT_OUT - (LEFT_OUT_BITS["queue"] if notify.queue else 0),
     )
     tenant = tenant_of(task) if state.machine_version >= ERASING_FROM else None
-    given = Extras(traceparent=extras.traceparent, origin=task.id, origin_tenant=tenant)
-    new = NewTask(adding.unused_id(state, task), b"", spec, extras=given)
+    new_extras = Extras(traceparent=extras.traceparent, origin=task.id, origin_tenant=tenant)
+    new = NewTask(adding.unused_id(state, task), b"", spec, extras=new_extras)
     (new,) = state.of(OptionsByType).apply((new,))
     notification = adding.add_with_payload(state, new, payload)
     notification_room.note_submitted(state, notification)
     steps.spend(state, 3 * steps.STEPS_A_UNIT)  # Three units of the entry's work budget.
 
 
-def _payload(state: State, members: dict[str, Any], run: TaskRun) -> tuple[Payload, str]:
+def _payload(state: State, fields: dict[str, Any], run: TaskRun) -> tuple[Payload, str]:
     """The data of a notification, and its content type. It shares a stored result."""
     size = payloads.size_of(run.result)
     if size > RESULT_BYTES_MAX or payloads.is_large(run.result):
-        content, content_type = payloads.of_fields({**members, "result_bytes": size})
+        content, content_type = payloads.of_fields({**fields, "result_bytes": size})
         return state.store(content), content_type
     before, after, content_type = payloads.around(
-        members, "result", run.result, run.result_content_type
+        fields, "result", run.result, run.result_content_type
     )
     return payloads.joined(before, run.result, after, state.store), content_type
 

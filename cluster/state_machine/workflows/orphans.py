@@ -109,13 +109,13 @@ def _search(state: State, orphans: Orphans, selection: Selection) -> int:
     """Add *orphans* to *selection*, and return the number up to which it has all of them."""
     search = Search(state, TaskFilter(parent=orphans.parent))
     selection.examined += _PARENT_WORK
-    for look in search.children(orphans.after):
-        if look.task is not None and look.cursor <= orphans.until:
-            selection.add(look.task, search)
-        selection.examined += look.examined
-        if selection.is_full and look.cursor > orphans.after:
-            return min(look.cursor, orphans.until)
-        if look.cursor >= orphans.until:
+    for step in search.children(orphans.after):
+        if step.task is not None and step.cursor <= orphans.until:
+            selection.add(step.task, search)
+        selection.examined += step.examined
+        if selection.is_full and step.cursor > orphans.after:
+            return min(step.cursor, orphans.until)
+        if step.cursor >= orphans.until:
             break
     return orphans.until
 
@@ -136,25 +136,25 @@ def _load_orphans(loading: Loading, *rows: Row) -> None:
         loading.state.of(Deletions).orphans.append(orphans)
 
 
-def _dump_doomed(state: State) -> Contents:
-    return batches(state.of(Deletions).doomed.items(), packed_size)
+def _dump_deferred(state: State) -> Contents:
+    return batches(state.of(Deletions).deferred.items(), packed_size)
 
 
-def _load_doomed(loading: Loading, *rows: Row) -> None:
-    loading.state.of(Deletions).doomed.update([(number, Deletion(*each)) for number, each in rows])
+def _load_deferred(loading: Loading, *rows: Row) -> None:
+    loading.state.of(Deletions).deferred.update([(number, Deletion(*row)) for number, row in rows])
 
 
 def _check(state: State) -> Iterator[str]:
     """Only unfinished children have deferred deletions, and the listing knows all children."""
     tasks = state.tables.listing
-    unfinished = [each.number for each in tasks if each.spec.is_child and not each.status.is_final]
-    if state.of(Deletions).doomed.keys() - unfinished:
+    unfinished = [task.number for task in tasks if task.spec.is_child and not task.status.is_final]
+    if state.of(Deletions).deferred.keys() - unfinished:
         yield "a task is doomed, but it is no unfinished child"
     expected: dict[str, list[object]] = {}
     for task in tasks:
         if task.spec.is_child:
             expected.setdefault((task.extras or NO_EXTRAS).parent or "", []).append(task)
-    failed = {each.number: each for each in tasks if each.spec.is_child and each.status is FAILED}
+    failed = {task.number: task for task in tasks if task.spec.is_child and task.status is FAILED}
     if (tasks.children, tasks.failed_children) != (expected, failed):
         yield "the listing has the wrong children"
 
@@ -163,7 +163,7 @@ ORPHANS = Part(
     records=Deletions,
     sections=(
         Section("orphans", _dump_orphans, _load_orphans),
-        Section("doomed", _dump_doomed, _load_doomed),
+        Section("doomed", _dump_deferred, _load_deferred),
     ),
     free=None,
     check=_check,

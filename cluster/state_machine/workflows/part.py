@@ -110,8 +110,8 @@ def _load_step(loading: Loading, task: Task, task_steps: Steps, row: Row) -> Non
 
 
 def _dump_endings(state: State) -> Contents:
-    for some in batches(state.of(Workflows).endings, lambda ending: outcome_size(ending.outcome)):
-        yield [(DEFAULT_NAMESPACE, *each) for each in some]
+    for batch in batches(state.of(Workflows).endings, lambda ending: outcome_size(ending.outcome)):
+        yield [(DEFAULT_NAMESPACE, *ending) for ending in batch]
 
 
 def _load_endings(loading: Loading, *rows: Row) -> None:
@@ -123,8 +123,8 @@ def _load_endings(loading: Loading, *rows: Row) -> None:
 def _dump_cancellations(state: State) -> Contents:
     """The last field, `queues`, is left out of a row if it is None."""
     cancellations = state.of(Workflows).cancellations
-    for some in batches(cancellations, lambda row: sum(map(len, row.children))):
-        yield [(DEFAULT_NAMESPACE, *(row[:-1] if row.queues is None else row)) for row in some]
+    for batch in batches(cancellations, lambda row: sum(map(len, row.children))):
+        yield [(DEFAULT_NAMESPACE, *(row[:-1] if row.queues is None else row)) for row in batch]
 
 
 def _load_cancellations(loading: Loading, *rows: Row) -> None:

@@ -104,14 +104,14 @@ def get_new_keys(state: State, query: GetNewKeys) -> StepNames | None:
     if root is None:
         return None
     names: list[str] = []
-    found = [("", root.id)]  # The path and the id of each task. The loop appends the children.
+    to_visit = [("", root.id)]  # The path and the id of each task. The loop appends the children.
     examined = 0
-    for path, task_id in found:
+    for path, task_id in to_visit:
         task = lookups.read_task(state, task_id)
         steps = None if task is None else steps_of(task)
         if task is None or steps is None or not matches(query.visible, task.spec.queue):
             continue
-        children = [(name, each.task_id) for name, each in (steps.resumable or {}).items()]
+        children = [(name, child.task_id) for name, child in (steps.resumable or {}).items()]
         for step in step_retries.lost_steps(steps, None):
             if step.stake:
                 children.append((step.name, step.task_id or ""))
@@ -119,8 +119,8 @@ def get_new_keys(state: State, query: GetNewKeys) -> StepNames | None:
                 is_note = step.name.startswith((REJECTION_PREFIX, NOTE_PREFIX))
                 if not is_note:
                     names.append(path + step.name)
-        for name, child_id in children[: NEW_KEYS_MAX - len(found)]:
-            found.append((f"{path}{name}/", child_id))
+        for name, child_id in children[: NEW_KEYS_MAX - len(to_visit)]:
+            to_visit.append((f"{path}{name}/", child_id))
         examined += len(steps.by_name)
         if examined >= STEPS_MAX:
             break
@@ -128,15 +128,15 @@ def get_new_keys(state: State, query: GetNewKeys) -> StepNames | None:
 
 
 @dataclass(frozen=True, slots=True)
-class GetStrangers(Query[StepNames | None]):
+class GetInvalidAnewIds(Query[StepNames | None]):
     """Those of the *ids* that a retry cannot start anew; None if the task does not exist."""
 
     task_id: str
     ids: tuple[str, ...]
 
 
-@answers(GetStrangers, scope=no_queue, hides=Hides.RESULT)
-def get_strangers(state: State, query: GetStrangers) -> StepNames | None:
+@answers(GetInvalidAnewIds, scope=no_queue, hides=Hides.RESULT)
+def get_invalid_anew_ids(state: State, query: GetInvalidAnewIds) -> StepNames | None:
     """The ids that are not those of descendants, or whose tasks have completed."""
     root = lookups.read_task(state, query.task_id)
     if root is None:
@@ -149,8 +149,8 @@ def get_strangers(state: State, query: GetStrangers) -> StepNames | None:
     # Only the error of a stopped retry still names a descendant that is gone.
     advised = resuming.AnewOptions.from_error(root.run.error if root.run else None)
     known |= dict.fromkeys(advised.task_ids)
-    strangers = [each for each in query.ids if not _descends(state, each, known)]
-    return StepNames(root.spec.queue, tuple(strangers))
+    invalid = [task_id for task_id in query.ids if not _descends(state, task_id, known)]
+    return StepNames(root.spec.queue, tuple(invalid))
 
 
 def _descends(state: State, task_id: str, known: dict[str, None]) -> bool:

@@ -156,7 +156,7 @@ class Deletions:
     def __init__(self) -> None:
         self.orphans: deque[Orphans] = deque()
         # The children that are deleted once they have ended, by `Task.number`. All are unfinished.
-        self.doomed: dict[int, Deletion] = {}
+        self.deferred: dict[int, Deletion] = {}
 
 
 @dataclass(slots=True, eq=False)

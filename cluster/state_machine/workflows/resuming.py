@@ -132,7 +132,7 @@ def plan(
     task: Task,
     task_steps: Steps,
     new_steps: list[NewStep],
-    given: tuple[NewTask, ...],
+    tasks: tuple[NewTask, ...],
 ) -> Plan | Refused:
     """Decide about the children that *new_steps* add again. This changes nothing.
 
@@ -140,24 +140,24 @@ def plan(
         NotLookedUp: the archive may have some of them.
     """
     lineage = family.lineage(state, task)
-    table = task_steps.resumable or {}
-    anew = {id_: None for each in lineage for id_ in steps.of(state, each).anew}
+    resumable = task_steps.resumable or {}
+    anew = {id_: None for ancestor in lineage for id_ in steps.of(state, ancestor).anew}
     keeps_keys = step_retries.options_of(state, lineage).keeps_keys
-    wanted = [
-        (new, given[new.task], table[new.name])
+    candidates = [
+        (new, tasks[new.task], resumable[new.name])
         for new in new_steps
-        if new.task is not None and new.name in table and table[new.name].stake != ERASED
+        if new.task is not None and new.name in resumable and resumable[new.name].stake != ERASED
         # A retry that may use only some queues must also check the children that start anew.
-        if task_steps.visible or not _starts_anew(table[new.name], anew)
+        if task_steps.visible or not _starts_anew(resumable[new.name], anew)
     ]
-    if len(wanted) > RESUMED_MAX:
-        return _too_many("children", len(wanted), RESUMED_MAX)
-    ids = [earlier.task_id for _, _, earlier in wanted]
-    if undecided := [each for each in ids if lookups.is_undecided(state, each)]:
+    if len(candidates) > RESUMED_MAX:
+        return _too_many("children", len(candidates), RESUMED_MAX)
+    ids = [earlier.task_id for _, _, earlier in candidates]
+    if undecided := [id_ for id_ in ids if lookups.is_undecided(state, id_)]:
         raise NotLookedUp(tuple(undecided), needs_whole_rows=True)
 
-    found = Plan({}, [], [])
-    for new, submitted, earlier in wanted:
+    result = Plan({}, [], [])
+    for new, submitted, earlier in candidates:
         child = lookups.known_task(state, earlier.task_id)
         if child is not None and (child.extras or NO_EXTRAS).parent != task.id:
             child = None  # Another task has reused the id.
@@ -165,30 +165,32 @@ def plan(
         if task_steps.visible and not matches(
             task_steps.visible, _queue_of(state, child, submitted)
         ):
-            found.stops.append(Stop(new, earlier.task_id, _HIDDEN))
+            result.stops.append(Stop(new, earlier.task_id, _HIDDEN))
         elif (task_steps.visible and not earlier.stake) or _starts_anew(earlier, anew):
             continue
         elif may_be_replaced and (child is None or not _is_alike(child, earlier, new, submitted)):
-            found.replaced.append(new.name)
+            result.replaced.append(new.name)
         elif child is None:
-            reason = _explained(state, None, earlier.stake, "is gone, with its saved steps")
-            found.stops.append(Stop(new, earlier.task_id, reason))
+            reason = _with_anew_advice(state, None, earlier.stake, "is gone, with its saved steps")
+            result.stops.append(Stop(new, earlier.task_id, reason))
         elif earlier.stop is not None:
-            found.stops.append(Stop(new, *earlier.stop))
+            result.stops.append(Stop(new, *earlier.stop))
         elif change := _difference(child, earlier, new, submitted):
-            found.stops.append(Stop(new, child.id, _explained(state, child, earlier.stake, change)))
+            result.stops.append(
+                Stop(new, child.id, _with_anew_advice(state, child, earlier.stake, change))
+            )
         else:
-            found.resumed[new.name] = child
-    if found.stops and state.machine_version < CHILD_RETRIES_FROM:
-        return found
-    return _refusal(state, list(found.resumed.values())) or found
+            result.resumed[new.name] = child
+    if result.stops and state.machine_version < CHILD_RETRIES_FROM:
+        return result
+    return _refusal(state, list(result.resumed.values())) or result
 
 
 def siblings(state: State, planned: Plan, new_steps: list[NewStep]) -> dict[str, None]:
     """The steps of the children that start although others in their request cannot go on."""
     if state.machine_version < CHILD_RETRIES_FROM:
         return {}
-    stopped = {each.step.name: None for each in planned.stops}
+    stopped = {stop.step.name: None for stop in planned.stops}
     return {new.name: None for new in new_steps if new.task is not None and new.name not in stopped}
 
 
@@ -216,8 +218,10 @@ def stop(state: State, task: Task, stops: list[Stop]) -> None:
     if others := [step.name for step in task_steps.open_steps() if step.kind is StepKind.TASK]:
         warning_texts.keep(state, task, (_warning(stops) if shows_all else error,))
         if shows_all:
-            for each in stops:  # They stay in `Steps.resumable`, so the next run does not see them.
-                _show(state, task, task_steps, each)
+            for (
+                stopped
+            ) in stops:  # They stay in `Steps.resumable`, so the next run does not see them.
+                _add_stopped_step(state, task, task_steps, stopped)
         cancellation.let_overrun(state, task)
         run = transitions.run_of(state, task)
         worker = leases.take_back(state, task)
@@ -226,9 +230,9 @@ def stop(state: State, task: Task, stops: list[Stop]) -> None:
         state.emit_event(BLOCKED, task, worker.id, run.attempts + 1, STOPPED)
         steps.block(state, task, [others])
         return
-    for each in stops if shows_all else stops[:_NAMED_MAX]:
-        _show(state, task, task_steps, each)
-        step_retries.set_resumable(state, task, task_steps, each.step.name, None)
+    for stopped in stops if shows_all else stops[:_NAMED_MAX]:
+        _add_stopped_step(state, task, task_steps, stopped)
+        step_retries.set_resumable(state, task, task_steps, stopped.step.name, None)
     if len(lineage) > 1:
         _pass_up(state, lineage[1], task, stops[0].task_id, stops[0].reason)
     cancellation.abort(state, task, FAILED, error)
@@ -262,7 +266,7 @@ def child_ended(state: State, parent: Task, step: Step, child: Task) -> None:
     # A child with an erased descendant cannot start anew, so its failure is final.
     may_stop = step.stake < ERASURE_AT_STAKE and step.name not in (parent_steps.resumable or ())
     if may_stop and _has_compensated(child):
-        reason = _explained(state, child, step.stake, "has compensated, so it cannot go on")
+        reason = _with_anew_advice(state, child, step.stake, "has compensated, so it cannot go on")
         _note_stop(state, parent, step, child.id, reason)
     if step.name in (parent_steps.resumable or ()) and parent.status is PROCESSING:
         cancellation.let_overrun(state, parent)
@@ -295,7 +299,7 @@ def _note_withdrawal(state: State, step: Step, child: Task) -> None:
         child_steps.is_withdrawn = True
 
 
-def _explained(state: State, child: Task | None, stake: int, reason: str) -> str:
+def _with_anew_advice(state: State, child: Task | None, stake: int, reason: str) -> str:
     """Add to *reason* what `anew` would do. The text outlasts an erasure, so it names no tenant."""
     if state.machine_version < CHILD_RETRIES_FROM:
         return reason
@@ -304,19 +308,19 @@ def _explained(state: State, child: Task | None, stake: int, reason: str) -> str
     if child is None:
         return AnewAdvice(reason, "all that it has done").to_reason()
     child_steps = steps_of(child) or Steps(0)
-    told = f"({child.spec.type}, {child.status}) {reason}"
+    cause = f"({child.spec.type}, {child.status}) {reason}"
     if child_steps.is_withdrawn:
-        told += "; it was not its parent that cancelled it, so it may not be meant to run"
+        cause += "; it was not its parent that cancelled it, so it may not be meant to run"
         if (
             CANCEL in child_steps.by_name
             and child_steps.by_name[CANCEL].position <= child_steps.horizon
         ):
-            told += ". To go on without it, retry it by its id: it stays cancelled"
-        return told
+            cause += ". To go on without it, retry it by its id: it stays cancelled"
+        return cause
     count = step_retries.completed_work(child_steps.by_name.values())
     below = ", and those of its children" if child_steps.children else ""
     work = f"{count:,} completed {'step' if count == 1 else 'steps'}{below}"
-    return AnewAdvice(told, work).to_reason()
+    return AnewAdvice(cause, work).to_reason()
 
 
 def _is_alike(child: Task, earlier: Resumable, new: NewStep, submitted: NewTask) -> bool:
@@ -350,9 +354,9 @@ def _refusal(state: State, resumed: list[Task]) -> Refused | None:
     )
     if count > STEPS_MAX and len(resumed) > 1:
         return _too_many("steps of children", count, STEPS_MAX)
-    archived = [each for each in resumed if state.task(each.id) is None]
-    need = sum([sizes.task_bytes(each) for each in archived])
-    stored = sum([disk_use.task_bytes(each) for each in archived])
+    archived = [child for child in resumed if state.task(child.id) is None]
+    need = sum([sizes.task_bytes(child) for child in archived])
+    stored = sum([disk_use.task_bytes(child) for child in archived])
     return quota.refuse_steps(state, need, stored, "the resumed children need")
 
 
@@ -384,10 +388,10 @@ def _has_compensated(child: Task) -> bool:
     return child_steps.failed > 0 or has_compensation
 
 
-def _told(stops: list[Stop], named_max: int) -> str:
+def _format_stops(stops: list[Stop], named_max: int) -> str:
     lines = [
-        f"the child {each.task_id}, under the step {each.step.name!r}, {each.reason}."
-        for each in stops[:named_max]
+        f"the child {stop.task_id}, under the step {stop.step.name!r}, {stop.reason}."
+        for stop in stops[:named_max]
     ]
     if len(stops) > named_max:
         lines.append(f"{len(stops) - named_max:,} more cannot go on either.")
@@ -395,7 +399,7 @@ def _told(stops: list[Stop], named_max: int) -> str:
 
 
 def _warning(stops: list[Stop]) -> str:
-    text = f"{_told(stops, 1)} The task fails when its other children have ended"
+    text = f"{_format_stops(stops, 1)} The task fails when its other children have ended"
     return text.replace("\n", " ")[:WARNING_CHARACTERS_MAX]
 
 
@@ -413,7 +417,7 @@ def _error(state: State, root: Task, stops: list[Stop]) -> str:
             "gone can be retried by its own id, with the data that it has"
             f"{how if keys else ', and also with'} `--from STEP`, which keeps its earlier steps."
         )
-    text = f"{_told(stops, _NAMED_MAX)}\n{advice}"
+    text = f"{_format_stops(stops, _NAMED_MAX)}\n{advice}"
     advised = [stop.task_id for stop in stops[:_NAMED_MAX] if AnewAdvice.from_reason(stop.reason)]
     if advised:
         options = AnewOptions(advised).to_text()
@@ -433,7 +437,7 @@ def _former_error(root: Task, stops: list[Stop]) -> str:
     )
 
 
-def _show(state: State, task: Task, task_steps: Steps, stopped: Stop) -> None:
+def _add_stopped_step(state: State, task: Task, task_steps: Steps, stopped: Stop) -> None:
     """Add the child's step as failed, so that users see the reason. The next retry discards it."""
     name = stopped.step.name
     earlier = (task_steps.resumable or {})[name]

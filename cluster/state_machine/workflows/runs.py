@@ -183,7 +183,7 @@ def restart(state: State, command: Restart) -> Accepted | Refused:
 
 
 def _waits_for_limit(task_steps: Steps) -> bool:
-    return any(each.attempts and each.attempts.waits_for_limit for each in task_steps.open_steps())
+    return any(step.attempts and step.attempts.waits_for_limit for step in task_steps.open_steps())
 
 
 def _ending_run(state: State, task_id: str, token: int) -> Task | Accepted | Refused:

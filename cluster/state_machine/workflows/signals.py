@@ -75,7 +75,7 @@ def store(
     return step.name
 
 
-def lack_of_room(state: State, task_id: str, task_steps: Steps, content: bytes) -> Refused | None:
+def lack_of_space(state: State, task_id: str, task_steps: Steps, content: bytes) -> Refused | None:
     """A refusal unless the task and the cluster have space for a signal with this *content*."""
     size = len(content)
     if size > PAYLOAD_BYTES_MAX:
@@ -108,7 +108,7 @@ def _refusal(state: State, task: Task, task_steps: Steps, content: bytes) -> Ref
         if task.status is FAILED and state.machine_version >= RESUME_FROM:
             detail += ". Send this one again when the task has been resumed"
         return Refused(Refusal.TASK_ENDED, detail)
-    return lack_of_room(state, task.id, task_steps, content)
+    return lack_of_space(state, task.id, task_steps, content)
 
 
 def _remember(state: State, task: Task, signal_id: str, step: str) -> None:

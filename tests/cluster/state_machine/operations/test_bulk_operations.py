@@ -147,7 +147,7 @@ def test_what_runs_when_the_purge_comes_to_it_stays(driver):
 
 @pytest.mark.slow
 def test_tasks_that_are_not_meant_cost_little(driver, monkeypatch):
-    monkeypatch.setattr(bulk_operations, "LOOKS_A_UNIT_MAX", 10)
+    monkeypatch.setattr(bulk_operations, "SKIPPED_A_STEP_MAX", 10)
     driver.submit(*(f"t{n}" for n in range(100)))
     for n in range(100):
         driver.do(Cancel(f"t{n}"))

@@ -228,7 +228,7 @@ def test_the_log_shows_how_many_children_a_command_has_found():
 def test_the_invariants_notice_a_wrong_child(driver):
     driver.block("a", new("b"))
     state = driver.machine.state
-    state.of(Deletions).doomed[0] = Deletion(("*",), None, None)
+    state.of(Deletions).deferred[0] = Deletion(("*",), None, None)
     state.tables.listing.children.clear()
 
     assert len(list(ORPHANS.check(state))) == 2

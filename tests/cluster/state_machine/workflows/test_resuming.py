@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.tasks import dependencies
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Retry, Submit
 from quorate.cluster.state_machine.workflows import resuming
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
-from quorate.cluster.state_machine.workflows.queries import GetNewKeys, GetStrangers
+from quorate.cluster.state_machine.workflows.queries import GetInvalidAnewIds, GetNewKeys
 from tests.cluster.state_machine.archive.archiving import TINY
 from tests.cluster.state_machine.forms import sources_only
 from tests.cluster.state_machine.workflows.conftest import (
@@ -431,8 +431,8 @@ def test_only_uncompleted_descendants_can_start_anew(driver):
     driver.block("b", new("g"), new("h"))
     driver.succeed("h")
 
-    assert driver.machine.answer(GetStrangers("a", tuple("abcghx"))).names == tuple("achx")
-    assert driver.machine.answer(GetStrangers("nobody", ())) is None
+    assert driver.machine.answer(GetInvalidAnewIds("a", tuple("abcghx"))).names == tuple("achx")
+    assert driver.machine.answer(GetInvalidAnewIds("nobody", ())) is None
 
 
 class Timed(LargeDriver):

@@ -7,13 +7,13 @@ from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, Res
 from quorate.cluster.state_machine.flow_control.queries import ListUnknownLimits
 from quorate.cluster.state_machine.records.settings import LimitSettings, Rate
 from quorate.cluster.state_machine.tasks.commands import Cancel, Wake
-from quorate.cluster.state_machine.tasks.step_limits import AHEAD_MS, LATE_MS, REVIEW_MS
+from quorate.cluster.state_machine.tasks.step_limits import ADVANCE_MS, LATE_MS, REVIEW_MS
 from tests.cluster.state_machine.workflows.conftest import DAY_MS, LEASE_MS, saved
 from tests.cluster.state_machine.workflows.functions import FunctionDriver, begun, raised
 
 API = (("api", 1),)
 BOTH = (("all", 1), ("api", 1))
-EARLY_MS, MARGIN_MS = AHEAD_MS // 2, 500
+EARLY_MS, MARGIN_MS = ADVANCE_MS // 2, 500
 
 
 class LimitDriver(FunctionDriver):
