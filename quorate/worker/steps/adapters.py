@@ -41,7 +41,7 @@ Objection = conditions.Objection
 
 
 def prepare(step: Step[Any], *, is_announced: bool, remedy: str) -> None:
-    """Set these attributes of `Single`, before the wait for a function."""
+    """Set `Single.is_announced` and `Single.remedy`. Call this before awaiting *step*."""
     assert isinstance(step, Single), "only groups and signals are of other classes"
     step.is_announced, step.remedy = is_announced, remedy
 
@@ -107,7 +107,7 @@ def steps_of(context: Context) -> Steps:
 
 
 class Steps:
-    """The steps of a run. Names are full ones. Await `load` before you ask about saved steps."""
+    """An adapter's view of a run's steps, by their full names. Await `load` before reading."""
 
     def __init__(self, own: workflow.Workflow) -> None:
         self._workflow, self._replay, self._engine = own, own.replay, own.engine
@@ -115,7 +115,7 @@ class Steps:
         self.scoped = own.scoped
         self.saved = own.replay.saved
         self.is_durable = own.engine is not None  # Otherwise a test has made the `Context`.
-        self.orders_branches = type(own.shell) is AsyncioShell  # Equally in each replay.
+        self.orders_branches = type(own.shell) is AsyncioShell  # In the same order in each replay.
 
     @property
     def restarts(self) -> int:
@@ -145,11 +145,11 @@ class Steps:
         return self._by_scope.get(scope, [])
 
     def unreached(self, scope: str) -> list[str]:
-        """Those of `in_scope` to which this run has not come."""
+        """The saved steps in *scope* that this run has not reached."""
         return [name for name in self.in_scope(scope) if not self.is_reached(name)]
 
     def is_reached(self, name: str) -> bool:
-        """Whether this run has come to the step."""
+        """Whether this run has reached the step."""
         return name in self._replay.matching.asked
 
     def uncertain(self, scope: str) -> list[str]:
@@ -157,7 +157,7 @@ class Steps:
         return [name.removeprefix(BEGUN_PREFIX) for name in self.in_scope(BEGUN_PREFIX + scope)]
 
     def is_named_by_inputs(self, base: str) -> bool:
-        """Whether other inputs would make the step with this name before its `#` another one."""
+        """Whether the steps named *base* have a digest of their inputs after the `#`."""
         is_numbered = any(each.rpartition("#")[2].isdecimal() for each in self.in_scope(base))
         return self._replay.matching.mode == "inputs" and not is_numbered
 
@@ -166,7 +166,7 @@ class Steps:
         return inputs.digest(self._workflow.context.task_id, (None, (value,), {}))
 
     def later_steps(self) -> list[str]:
-        """The ordinary steps to which an earlier run went on from here. A new run has none."""
+        """The saved steps, except compensations, that follow this point of the replay."""
         with self._workflow.lock:
             if self._replay.phases.steps != "replaying":
                 return []
@@ -195,14 +195,14 @@ class Steps:
         return name in self._replay.journal.discarded or BEGUN_PREFIX + name in self.saved
 
     def read(self, name: str) -> Any:
-        """The decrypted result of a completed step, without coming to it."""
+        """The decrypted result of a completed step, without marking it as reached."""
         try:
             return self._replay.secrets.run(decrypt, self.saved[name].result())
         except EncryptionError as error:
             self._workflow.reject(NotStarted(f"step {name!r}: {error}"))
 
     def replay_saved(self, name: str) -> Step[Any]:
-        """Come to a saved child, or to a function that has ended, without having its code."""
+        """Replay a saved child, or a function that has ended, without having its code."""
         self._workflow._number(base_of(name))
         step = Single(self._workflow, name, self.saved[name].kind)
         step.call, step.inputs = (None, (), {}), self.saved[name].inputs
@@ -224,7 +224,7 @@ class Steps:
                     scope = scope.rpartition("/")[0]
         return found
 
-    # Notes. No run has to come to one, so code that does not know it is not disturbed.
+    # Notes: saved values that no run has to reach, so code that ignores them still replays.
 
     def saved_note(self, name: str) -> Saved | None:
         """The note of this *name*, if it is saved."""
@@ -235,7 +235,7 @@ class Steps:
         self._save(name, {"result": value})
 
     def note_failure(self, name: str, error: Exception, text: str) -> None:
-        """Likewise for a failure, which a retry discards unless the handler has reacted to it."""
+        """Save a failure as a note. A retry discards it, unless the handler has reacted to it."""
         self._save(name, {"error": text, "exception": {"type": type(error).__name__}})
         with self._workflow.lock:
             self._replay.show_failure(error if isinstance(error, SavedError) else SavedError())

@@ -31,7 +31,8 @@ _conditions: ContextVar[tuple[tuple[Workflow, Condition], ...]] = ContextVar(
 @contextmanager
 def applied(workflow: Workflow, condition: Condition) -> Iterator[None]:
     """Apply *condition* to the block, and to the asyncio tasks that it creates."""
-    workflow.wait, outer = _wait, _conditions.get()
+    workflow.wait = _wait
+    outer = _conditions.get()
     _conditions.set((*outer, (workflow, condition)))
     try:
         yield
@@ -48,7 +49,9 @@ class Deadline:
         self, workflow: Workflow, name: str, earlier: list[str], error: Callable[[], Exception]
     ) -> None:
         """*earlier* has the sleeps that were saved for this block. A cancelled one is replaced."""
-        self.error, self._workflow, saved = error, workflow, workflow.replay.saved
+        self.error = error
+        self._workflow = workflow
+        saved = workflow.replay.saved
         names = (f"{name}#{number}" for number in count(1))
         free = next(e for e in names if e not in saved or saved[e].status != "cancelled")
         self.sleep = Single(workflow, free, "sleep")
@@ -61,7 +64,8 @@ class Deadline:
         """Cancel the sleep after the block, unless the run is only suspended."""
         workflow, sleep = self._workflow, self.sleep
         sleep.request = {"sleep": min(max(seconds, 0), SECONDS_MAX)}
-        sleep.compensates, self.is_running = workflow.compensation_for(sleep), True
+        sleep.compensates = workflow.compensation_for(sleep)
+        self.is_running = True
         with workflow.lock:
             workflow.replay.matching.add(sleep)
         try:
@@ -108,11 +112,11 @@ class _Limited(First):
 
 def _wait(step: Part) -> Generator[Any, None, Any]:
     workflow, replay = step.workflow, step.workflow.replay
-    conditions = [each for owner, each in _conditions.get() if owner is workflow]
+    conditions = [condition for owner, condition in _conditions.get() if owner is workflow]
     if not conditions or step.is_settled or isinstance(step, Patch):
         return (yield from workflow.shell.wait(step))
-    deadlines = [each for each in conditions if isinstance(each, Deadline) and each.limits(step)]
-    guards = [each for each in conditions if not isinstance(each, Deadline)]
+    deadlines = [item for item in conditions if isinstance(item, Deadline) and item.limits(step)]
+    guards = [item for item in conditions if not isinstance(item, Deadline)]
     new = [each.name for each in step.singles() if each.name not in replay.saved]
     with workflow.lock:
         objections = [found for name in new for guard in guards if (found := guard(name))]

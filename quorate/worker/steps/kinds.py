@@ -65,7 +65,7 @@ class Wait:
 
 
 class Part(Step[Any]):
-    """A step as a part of a wait. `unended` and `until` rely on the latest `look`."""
+    """A step as a part of a wait. `unended` and `until` rely on the latest `find_end`."""
 
     # Defaults of the class, so that a replay need not set them for each step.
     position: int | None = None  # Where in the journal it has ended.
@@ -167,8 +167,8 @@ class Single(Part):
 
     def mark(self, compensates: str) -> None:
         saved = self.workflow.replay.saved.get(self.name)
-        is_new = not self.is_started if saved is None else saved.compensates
-        if is_new and self.compensates in (None, CLEANUP):
+        may_mark = not self.is_started if saved is None else saved.compensates
+        if may_mark and self.compensates in (None, CLEANUP):
             self.compensates, self.is_protected = compensates, self.kind != "sleep"
 
     def _was_rejected(self, saved: Saved) -> bool:
@@ -228,7 +228,8 @@ class Signal(Part):
             return self.position
         claimed = claims.get(self.signal, 0) + 1
         number = replay.read.get(self.signal, 0) + claimed
-        self.name, self._skipped = signal_step(self.signal, number), 0
+        self.name = signal_step(self.signal, number)
+        self._skipped = 0
         while replay.journal.discarded and self._is_skipped(replay):
             self._skipped += 1
             self.name = signal_step(self.signal, number + self._skipped)
@@ -322,17 +323,19 @@ class Loading(Patch):
 
 
 class Group(Part):
-    """A step that consists of others."""
+    """A step that consists of others. Saved names of timers include the name of its class."""
 
     def __init__(self, workflow: Workflow, members: Sequence[Part]) -> None:
         self.workflow = workflow
         self._members = members
         self.final_name()
-        self._open = list(dict.fromkeys(members))  # Those that `look` must still look at.
+        self._open = list(dict.fromkeys(members))  # The members that `find_end` must still check.
         self.is_protected = self._is_protected()
 
     def final_name(self) -> str:
-        names = [each.final_name() for each in self._members[:3]] + ["…"] * (len(self._members) > 3)
+        names = [member.final_name() for member in self._members[:3]]
+        if len(self._members) > 3:
+            names.append("…")
         self.name = f"{type(self).__name__.lower()}({', '.join(names)})"
         return self.name
 

@@ -32,7 +32,7 @@ class OtherPath(StepsChanged):
 
 
 class Answers:
-    """The answers of one run. *asked* has the steps that it has made."""
+    """What `context.patched` returns in one run. *made_steps* has the steps of that run."""
 
     is_used = False  # Whether this run or an earlier one has asked for a patch.
     saved: Patches | None = None  # Set if earlier runs have saved any.
@@ -46,14 +46,17 @@ class Answers:
     def load(self) -> None:
         """Read the answers of a complete journal that has some."""
         kind = Patches if rules_of(self._lease).keeps_one_path else FormerPatches
-        self.saved, self.is_used = kind(self._journal, self._asked, self._failed_starts), True
+        self.saved = kind(self._journal, self._asked, self._failed_starts)
+        self.is_used = True
 
     def answer(self, replay: Replay, note: Single) -> bool:
         """The saved answer, or else a new one: False if an earlier run has come further."""
-        self._asked[note.name], self.is_used = note, True
+        self._asked[note.name] = note
+        self.is_used = True
         if self.saved is not None and note.name in self.saved.by_name:
             note.value = self.saved.by_name[note.name].answer
         elif (has_steps := self._has_later_steps(replay)) and replay.rules.keeps_one_path:
+            # The low bits of the count choose the answers of the unconfirmed patches.
             tries = self._failed_starts >> (len(self.saved.unconfirmed) if self.saved else 0)
             self.guesses = self.guesses or Guesses(self._journal, self._asked, replay.shown, tries)
             self.guesses.notes.append(note)
@@ -132,7 +135,7 @@ class _Patch:
 
 
 class Patches:
-    """The patches that earlier runs have saved. *asked* has the steps that this run has made."""
+    """The patches that earlier runs have saved. *made_steps* has the steps of this run."""
 
     def __init__(self, journal: Journal, asked: Mapping[str, Single], failed_starts: int) -> None:
         self._asked = asked
@@ -165,17 +168,21 @@ class Patches:
         for name, patch in self.by_name.items():
             answer = patch.answer if name in self._asked else None
             if answer is not patch.noted:
-                patch.noted, patch.notes = answer, patch.notes + 1
+                patch.noted = answer
+                patch.notes += 1
                 notes.append((Note(f"{name}:{patch.notes}"), answer))
         return notes
 
     def _read(self, name: str, saved: Saved) -> None:
-        noted, first = saved.result(), PATCH_PREFIX + name.split(":")[1]
+        noted = saved.result()
+        first = PATCH_PREFIX + name.split(":")[1]
         patch = self.by_name.get(first)
         if patch is None:  # A patch is false because of steps that were saved before it.
             self.by_name[first] = _Patch(noted is True, saved.added if noted else 0, noted)
             return
-        patch.noted, patch.notes, patch.is_unconfirmed = noted, patch.notes + 1, noted is None
+        patch.noted = noted
+        patch.notes += 1
+        patch.is_unconfirmed = noted is None
         patch.answer = patch.answer if noted is None else noted
 
     def _unmade(self, *, after: int) -> str | None:
@@ -225,7 +232,8 @@ class Guesses:
         self, journal: Journal, asked: Mapping[str, Single], position: int, tries: int
     ) -> None:
         self.notes: list[Single] = []  # They are saved when no conflict is left.
-        self.answer, self._is_last = tries % 3 == 1, tries % 3 == 2
+        self.answer = tries % 3 == 1
+        self._is_last = tries % 3 == 2
         self._asked = asked
         later = (name.removeprefix(BEGUN_PREFIX) for name in journal.after(position))
         self._later = [*filter(is_of_code, later)]

@@ -1,6 +1,6 @@
 """What the versions of replays do differently. No other module of the worker compares versions.
 
-A workflow in flight keeps its version, so a released one never changes.
+A workflow in flight keeps its version, so the rules of a released version never change.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ class Rules:
         self.version = version
         second, third = version >= 2, version >= 3
         self.orders_branches = second  # Otherwise each wait ends as soon as it can.
-        self.sorts_sets = second  # Those in the task's data and in results.
+        self.sorts_sets = second  # Sets in the task's data and in results get a fixed order.
         self.compares_inputs = second  # Otherwise steps match only by their numbers.
         self.protects_compensations = second  # A cancel waits for them.
         self.has_step_attempts = second  # Otherwise functions use up those of the task.
@@ -24,7 +24,7 @@ class Rules:
         self.is_versioned = second  # The cluster takes the version, warnings and `seen`.
         self.protects_cleanup = third  # Steps in `finally` and `__exit__` finish too.
         self.closes_generators = third  # Abandoned ones are closed before further steps.
-        self.cancels_branches = third  # A handler that fails for good cancels them.
+        self.cancels_branches = third  # A handler that fails for good cancels its branches.
         self.awaits_children = third  # A compensation waits for the cancelled ones to stop.
         self.keeps_cancel = third  # No timeout turns a cancel into `TimeoutError`.
         self.ends_group_cancel = third  # A `TaskGroup` that has failed breaks no later timeout.

@@ -116,7 +116,7 @@ class Workflow:
     def step(self, name: str, work: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Part:
         """Create the step of a function or a child."""
         name = self.scoped(name)
-        # Look at the class, because a mock has every attribute.
+        # Check the class, because a mock has every attribute.
         if type(work) is not FunctionType and (
             type(work) is Submission or hasattr(type(work), "submission")
         ):
@@ -318,7 +318,7 @@ class Workflow:
         return step
 
     def _check_forwarding(self, name: str, child: Submission[Any]) -> None:
-        """A child's values are copied as they are, so they must not bring clear ones."""
+        """Forwarded output is copied as it is, so it must be encrypted if the workflow's is."""
         is_clear = "output" in self.context._reports.not_encrypted_by(child.reports)
         # A submission by name says nothing about its handler.
         if is_clear and child.options.get("forward_output") and child.argument is not None:

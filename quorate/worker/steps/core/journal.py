@@ -25,7 +25,7 @@ from quorate.worker.steps.errors import INVALID_PREFIX, StepFailed
 CACHE_BYTES_MAX = 64 << 20
 _STEP_BYTES = 400  # A step without its outcome.
 KEY_SEPARATOR = "~"  # Follows the id of the key in a keyed digest.
-SKIPPED_PREFIX = "skipped:"  # Of the step which says that no run must wait for the earlier ones.
+SKIPPED_PREFIX = "skipped:"  # Such a step says that no run needs to wait for the earlier ones.
 
 
 def is_asked_for(name: str) -> bool:
@@ -34,7 +34,7 @@ def is_asked_for(name: str) -> bool:
 
 
 def is_of_code(name: str) -> bool:
-    """Like `is_asked_for`, but without the sleeps that stand for asyncio's timeouts."""
+    """Like `is_handler_step`, but without the sleeps that stand for asyncio's timeouts."""
     return is_asked_for(name) and not name.startswith(TIMER_PREFIX)
 
 
@@ -47,7 +47,7 @@ def is_resumed(page: Object | None) -> bool:
 
 
 class Saved:
-    """A step as the cluster has it. `position` is None while it is open."""
+    """A saved step. `position` orders the ends of all steps, and is None while the step is open."""
 
     __slots__ = (
         "_is_packed", "_outcome", "added", "compensates", "failed_attempts", "inputs",
@@ -95,7 +95,7 @@ class Journal:
     has_compensations = False
     has_patches = False
     has_messages = False
-    key_ids: frozenset[str] = frozenset()  # Of the keys in the digests of its steps.
+    key_ids: frozenset[str] = frozenset()  # The encryption keys that the steps' digests use.
     is_by_inputs = False  # Whether steps are named after their inputs.
 
     def __init__(self) -> None:
@@ -152,7 +152,8 @@ class Journal:
 
     def after(self, position: int) -> list[str]:
         """The steps that had not ended at *position*."""
-        return [name for name, e in self.steps.items() if not e.position or e.position > position]
+        steps = self.steps.items()
+        return [name for name, step in steps if not step.position or step.position > position]
 
     def cancelled_children(self) -> list[str]:
         """The steps of the children that the request to cancel has reached, and that still run."""

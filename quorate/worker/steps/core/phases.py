@@ -2,6 +2,8 @@
 
 A run is in one phase of each of four tracks, because these advance independently: a compensation
 is replayed like any other code, and a worker may have to leave in the middle of it.
+
+To *show* a cancel or a failure is to raise `CancelledError` in the open waits.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ STEPS: dict[StepsPhase, dict[Event, StepsPhase]] = {
 }
 CANCELLATION: dict[CancellationPhase, dict[Event, CancellationPhase]] = {
     "forward": {"request cancel": "cancelling", "show failure": "failed"},
-    # Only compensations go on, and the handler is not told yet.
+    # Only compensations go on, and the handler has not got `CancelledError` yet.
     "cancelling": {"show cancel": "cancelled", "show failure": "failed"},
     # The waits got `CancelledError`. New steps compensate.
     "cancelled": {"show failure": "failed"},
@@ -60,7 +62,7 @@ class Phases:
         self.lease: LeasePhase = "working"
 
     def take(self, event: Event) -> bool:
-        """Follow the tables. Returns whether a phase has changed."""
+        """Apply *event* to all tracks. Returns whether a phase has changed."""
         if steps := STEPS[self.steps].get(event):
             self.steps = steps
         if cancellation := CANCELLATION[self.cancellation].get(event):

@@ -1,7 +1,7 @@
 """Decides what a run with steps does next: which waits end, what starts, and what is saved.
 
 It has no I/O, clock or lock. `Engine` calls a method for each event, and then empties the lists of
-things to do. `phases.py` has the phases.
+things to do. `phases.py` has the phases. To *show* an outcome is to pass it to the handler.
 """
 
 from __future__ import annotations
@@ -49,10 +49,10 @@ class Replay:
     restart: Object | None = None  # Has the checkpoint, once the handler has asked to restart.
     ends_at_errors = False  # Whether a function's error ends the run, and is not saved.
     has_shown_failure = False  # Whether the handler's further steps may be a reaction to one.
-    has_news = False  # Whether any wait may have ended since they were all looked at.
+    has_news = False  # Whether any wait may have ended since all waits were last checked.
     shown = 0  # The highest position whose outcome the handler has got.
     latest = ""  # The name of the step whose outcome it got last.
-    # These three describe the latest `look`.
+    # These three describe the latest call of `find_end`.
     _limit: float = math.inf
     _is_protected = False
     next_race: float = math.inf  # The position of the first race that the limit has left open.
@@ -115,7 +115,9 @@ class Replay:
 
         This decides the races in it that have ended up to the position *limit*.
         """
-        self._limit, self._is_protected, self.next_race = limit, step.is_protected, math.inf
+        self._limit = limit
+        self._is_protected = step.is_protected
+        self.next_race = math.inf
         try:
             position = None if self.matching.lacks_key else step.look(self, {})
         except StepsChanged as error:
@@ -127,7 +129,7 @@ class Replay:
         return position if position is not None and self.may_show(position) else None
 
     def may_show(self, position: int) -> bool:
-        """Whether no cancellation comes before *position*, for the step that is looked at."""
+        """Whether the handler may get an outcome at *position* despite a request to cancel."""
         if self.phases.cancellation != "cancelling" or self._is_protected:
             return True
         # 1. The task is cancelled while the handler waits for a step, so that wait raises.
@@ -160,10 +162,8 @@ class Replay:
             self.fail(self.matching.mix_up() or error)
         except EncryptionError as error:
             self.refuse(step, error)
-        if type(step) not in (
-            Patch,
-            Loading,
-        ):  # Adding a patch must not rename the timers after it.
+        # Adding a patch must not rename the timers after it.
+        if type(step) not in (Patch, Loading):
             self.latest = step.name
         if position > self.shown:
             self.shown = position
@@ -210,7 +210,7 @@ class Replay:
                 self.start(wait)
 
     def start(self, wait: Wait) -> None:
-        """Start the steps of a wait that the latest `look` has left open, if they may start."""
+        """Start the steps of a wait that `find_end` has left open, if they may start."""
         if not self._may_start or self.matching.conflict():
             return
         if self.answers.guesses is not None:
@@ -318,6 +318,7 @@ class Replay:
         return name in self.saved and self.saved[name].position is not None
 
     def _owes(self, wait: Wait) -> bool:
+        """Whether *wait* has steps that must finish although the run is ending."""
         finishes = wait.must_finish and self.phases.cancellation != "cancelling"
         return wait.step.is_protected or any(
             each.is_protected or (finishes and each.kind == "function")
@@ -333,9 +334,10 @@ class Replay:
         return bool(step.compensates) or (is_owed and self.phases.cancellation != "cancelling")
 
     def _start_step(self, step: Single, wait: Wait) -> None:
-        saved, patches = self.saved.get(step.name), self.answers.saved
-        for note, answer in patches.take_notes() if patches and saved is None else ():
-            self.backlog.add(note, {"result": answer})
+        saved = self.saved.get(step.name)
+        if self.answers.saved and saved is None:
+            for note, is_patched in self.answers.saved.take_notes():
+                self.backlog.add(note, {"result": is_patched})
         if step.is_alert and saved is None:
             self.answers.note_alert(step, self.backlog)
         if step.kind != "function":
@@ -435,7 +437,7 @@ class Replay:
         self.fail(error)
 
     def interrupted(self, step: Single) -> None:
-        """A running function has stopped, because it was told to."""
+        """A running function has stopped, because it was interrupted."""
         del self.running[step]
         if self.phases.cancellation == "cancelling" and not step.compensates:
             self.backlog.add(step, {"cancel": True})
@@ -508,17 +510,17 @@ class Replay:
             wait.is_cancelled = True
 
     def warn_of_cut_compensations(self, cause: str, waits: Iterable[Wait]) -> None:
-        """Say so if one of the *waits* that *cause* ends is part of a compensation."""
+        """Warn if one of the *waits* that *cause* ends is part of a compensation."""
         for wait in waits:
             for step in wait.step.unended():
                 if step.undoes and not step.name.startswith("timeout:"):  # Its signal is named.
                     name = base_of(step.name)
                     text = f"{cause} has ended a compensation that waited for {name!r}"
                     may_be_fallback = step.compensates == AFTER_FAILURE and not step.is_protected
-                    self.backlog.warn(text + _IF_FALLBACK * may_be_fallback)
+                    self.backlog.warn(text + _IF_FALLBACK if may_be_fallback else text)
 
     def warn_of_forgotten_compensations(self) -> None:
-        """Say so if the handler, which has just ended, has not waited for one."""
+        """Warn of each compensation that the handler has created, but not waited for."""
         for step in list(self.unawaited):
             if isinstance(step, Part) and step.is_protected:
                 self.backlog.warn(

@@ -49,7 +49,8 @@ class Backlog:
 
     def warn(self, text: str) -> None:
         """Queue a warning, unless the task has it already."""
-        known, text = self._journal.warnings, text[:WARNING_CHARACTERS_MAX]
+        known = self._journal.warnings
+        text = text[:WARNING_CHARACTERS_MAX]
         if text not in known and len(known) < WARNINGS_MAX:
             known.add(text)
             self.warnings.append(text)
@@ -81,7 +82,8 @@ class Backlog:
         for each in batch:
             del self.steps[each.step.name]
             if each.wait is not None and not each.wait.continues:
-                each.wait.continues, continues = True, False
+                each.wait.continues = True
+                continues = False
         return batch, continues
 
     def put_back(self, batch: list[Unsaved], *, continues: bool) -> None:

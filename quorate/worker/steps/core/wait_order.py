@@ -20,10 +20,10 @@ class Order:
     """The waits of one run whose steps have ended."""
 
     def __init__(self, replay: Replay) -> None:
-        self.fresh: list[Wait] = []  # They have not been looked at.
+        self.fresh: list[Wait] = []  # Waits whose position has not been checked yet.
         self.timeouts: dict[Wait, None] = {}  # They end in order too, but start nothing.
         self._replay = replay
-        self._due: list[tuple[float, tuple[str, int], Wait]] = []
+        self._due: list[tuple[float, tuple[str, int], Wait]] = []  # A heap: position, rank, wait.
 
     @property
     def may_time_out(self) -> bool:
@@ -42,14 +42,20 @@ class Order:
                 replay.has_news |= each.step.is_protected != may_time_out
                 each.step.is_protected = may_time_out
         if replay.has_news:
-            replay.has_news, self._due, self.fresh = False, [], [*replay.waits, *self.timeouts]
+            replay.has_news = False
+            self._due = []
+            self.fresh = [*replay.waits, *self.timeouts]
         while self.fresh:
             self._push(self.fresh.pop())
         # 1. Two branches wait for signals of one name, so both are due at the same signal.
         # 2. The first one reads it. The second now needs the next signal, at another position.
-        while self._due and self._due[0][0] != self._position(self._due[0][2]):
-            self._push(heapq.heappop(self._due)[2])
-        return self._due[0][0] if self._due else math.inf
+        while self._due:
+            position, _rank, wait = self._due[0]
+            if position == self._position(wait):
+                return position
+            heapq.heappop(self._due)
+            self._push(wait)
+        return math.inf
 
     def take(self) -> Wait | None:
         """Go to `next_position`, and return the wait if it ends there."""
@@ -79,11 +85,12 @@ class Order:
 
     @cached_property
     def _unasked(self) -> list[tuple[int, str]]:
-        ended = [
-            (each.position, name) for name, each in self._replay.saved.items() if each.position
-        ]
+        """The positions and names of the ended steps that the run must make, the latest first."""
+        saved = self._replay.saved
+        ended = [(step.position, name) for name, step in saved.items() if step.position]
         skipped = max((at for at, name in ended if name.startswith(SKIPPED_PREFIX)), default=0)
-        return sorted((e for e in ended if e[0] > skipped and is_asked_for(e[1])), reverse=True)
+        needed = ((at, name) for at, name in ended if at > skipped and is_asked_for(name))
+        return sorted(needed, reverse=True)
 
     def _push(self, wait: Wait) -> None:
         if (position := self._position(wait)) < math.inf:

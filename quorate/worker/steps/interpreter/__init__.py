@@ -1,1 +1,1 @@
-"""What relies on the internals of CPython and asyncio. `self_check.py` tries them."""
+"""The code that relies on internals of CPython and asyncio. `self_check.py` tests those."""

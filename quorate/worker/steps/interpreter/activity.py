@@ -2,7 +2,7 @@
 
 asyncio cannot say whether a group of tasks has anything left to do. So this module wraps two
 methods of the loop and the hooks of async generators, only while it watches a run. No other module
-may do that.
+may do that. A run is *at rest* when it has scheduled no callback for a whole turn of the loop.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class Timer:
             self._run.listener.on_timer_cancelled(self)
 
     def fire(self) -> None:
-        """Call the callback, unless that has happened or the timer is cancelled."""
+        """Call the callback, unless the timer has fired or is cancelled."""
         if self._remove():
             self._variables.run(*self._call)
 
@@ -110,7 +110,7 @@ class Activity:
         self.tasks: dict[Task, Task | None] = {}  # The unfinished ones, with their creators.
         self.timers: dict[Timer, bool] = {}
         self.new_timeouts: dict[Timer, None] = {}  # The listener takes them from here.
-        self.generators: Generators | None = None  # Set once it has begun one.
+        self.generators: Generators | None = None  # Set once the run has begun a generator.
         self._key = id(run)
         self._wrapper = _wrappers.get(loop) or _Wrapper(loop)
         self._wrapper.runs[self._key] = self

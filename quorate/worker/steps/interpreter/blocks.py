@@ -52,7 +52,8 @@ class _Blocks:
         """How many exceptions the function is handling at this instruction."""
         if offset in self._depths:
             return self._depths[offset]
-        depth, target = 0, self._target_of(offset) if self._ends else None
+        depth = 0
+        target = self._target_of(offset) if self._ends else None
         while target is not None:  # Follow an exception on its way out of the function.
             depth += (target in self._ends) - (target in self._starts)
             target = self._target_of(target)
@@ -153,7 +154,10 @@ def _blocks_of(frame: FrameType) -> _Blocks:
 
 
 def _runs_other_code(instruction: dis.Instruction) -> bool:
-    """This leaves out the end of a `with` block after an exception, which has the block's line."""
+    """Whether it calls, awaits or iterates. Leaving `with` after an exception does not count.
+
+    That instruction has the line of the block, which would then look like a `finally` block.
+    """
     name = instruction.opname
     if name == "GET_AWAITABLE":
         return not instruction.arg

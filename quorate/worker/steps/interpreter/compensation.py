@@ -1,6 +1,6 @@
 """Tells whether the caller is undoing earlier steps, or cleaning up after them.
 
-It undoes them if it handles an exception, or says so itself.
+Code counts as undoing steps inside an `except` block, or inside `context.compensating()`.
 """
 
 from __future__ import annotations

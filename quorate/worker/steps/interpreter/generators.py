@@ -53,9 +53,10 @@ class Generators:
         closer.queue.append(generator)
 
     def close_left(self, context: object, variables: contextvars.Context) -> bool:
-        """Close those that ended branches have left, if any. A traceback may keep them alive.
+        """Close the generators that ended branches have left. Returns whether there were any.
 
-        A generator without the run's *context* has no steps, and other runs may share it.
+        A traceback may keep them alive. A generator without the run's *context* stays open: it has
+        no steps, and other runs may share it.
         """
         left, self.collected = self.collected, []
         for key, (reference, task) in reversed(list(self.begun.items())):
@@ -68,9 +69,11 @@ class Generators:
         return bool(left)
 
     def may_clean_up(self, context: object) -> bool:
-        """Whether one is being closed, or may make steps when it is."""
+        """Whether a generator is being closed, or may make steps when it is closed."""
         alive = [reference() for reference, _task in list(self.begun.values())]
-        return any(not each.task.done() for each in self.closers.values()) or any(
+        if any(not closer.task.done() for closer in self.closers.values()):
+            return True
+        return any(
             each.ag_frame and _has_context(each, context) and blocks.is_guarded(each.ag_frame)
             for each in filter(None, (*alive, *self.collected))
         )
@@ -81,10 +84,10 @@ class Generators:
         return any(each.task in lineage for each in self.closers.values())
 
     def held(self, waits: Iterable[tuple[Wait, Task]]) -> set[Wait]:
-        """Those of the *waits*, each with its asyncio task, that must wait for a generator's steps.
+        """The *waits* (each with its asyncio task) that must wait for a generator's cleanup.
 
         These are the newer waits of its branch, and of the branches around and inside that one. A
-        generator that waits for no step holds nobody, because it may need one of them.
+        generator that waits for no step holds no waits, because it may depend on one of them.
         """
         self.closers = {key: each for key, each in self.closers.items() if not each.task.done()}
         lineages = {wait: list(self._lineage(task)) for wait, task in waits}
@@ -93,7 +96,8 @@ class Generators:
         since: dict[Task, int] = {}
         for closer in sorted(busy.values(), key=lambda each: -each.since):
             since |= dict.fromkeys(closer.around, closer.since)
-        held, closers = set(), {each.task: each for each in busy.values()}
+        held = set()
+        closers = {closer.task: closer for closer in busy.values()}
         for wait, lineage in lineages.items():
             outer = (busy[each] for each in lineage if each in busy)
             stamps = [each.since for each in outer if each.task not in lineage]
@@ -103,7 +107,8 @@ class Generators:
                 # 3. So the generator that was left first is closed first.
                 stamps += [since[branch] for branch in own.around[:1]]
                 stamps = [each for each in stamps if each < own.since]
-            if wait.rank[1] > min([*stamps, since.get(lineage[0], math.inf)]):
+            _name, number = wait.rank
+            if number > min([*stamps, since.get(lineage[0], math.inf)]):
                 held.add(wait)
         return held
 

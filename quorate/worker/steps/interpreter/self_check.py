@@ -1,4 +1,4 @@
-"""Tries whether this Python's internals are as the other modules of this folder expect.
+"""Checks whether this Python's internals are as the other modules of this folder expect.
 
 If they were not, a workflow could skip a compensation without any error. No time passes here.
 """
@@ -45,7 +45,7 @@ async def _reads_blocks() -> bool:
 
     try:
         await look()
-        raise LookupError  # noqa: TRY301 - The block below is what is tried.
+        raise LookupError  # noqa: TRY301 - The blocks below are under test.
     except LookupError:
         await look()
     finally:

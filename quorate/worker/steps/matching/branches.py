@@ -41,7 +41,7 @@ class Branch:
         return owner.is_alive() if isinstance(owner, threading.Thread) else not owner.done()
 
     def races_with(self, other: Branch, used: int) -> bool:
-        """Whether this branch might have come before the run's *used*-th use, by *other*."""
+        """Whether this branch could have overtaken *other*, which made use number *used*."""
         if other.lineage[-1] in self.lineage:
             return used > self.since
         return other.is_alive or (used > self.since and self.lineage[-1] not in other.lineage)
@@ -81,7 +81,7 @@ class Branches:
         last = self._names.get(key)
         if last is None or ":" in name:
             check_step_name(name, "a step's name")
-        elif last[1] is not branch and branch.races_with(last[1], last[2]):
+        elif last[1] is not branch and branch.races_with(other=last[1], used=last[2]):
             # 1. Two branches use one name, and the first to come gets the number 1.
             # 2. In a replay the other may come first, and would get that step's result.
             raise GiveUp(

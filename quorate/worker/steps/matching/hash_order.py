@@ -24,7 +24,7 @@ _ITERATOR: type = type(iter({0}))
 
 
 def mistake_in(step: Single, searched: set[tuple[str, str]]) -> GiveUp | None:
-    """The error if the caller makes *step* for the second item of a set, in a new loop."""
+    """The error if *step* is the second in a loop over a set. Each loop is searched once."""
     loop = step.workflow.context.type, step.name
     if not (step.inputs and step.name.endswith("#2")) or loop in searched:
         return None
@@ -57,9 +57,9 @@ def set_iterators() -> list[object]:
 
 
 def _names(step: Single, item: str) -> bool:
-    return (
-        re.search(rf"(?<![^\W_]){re.escape(item[:200])}(?![^\W_])", base_of(step.name)) is not None
-    )
+    """Whether the name of *step* has *item*, without a letter or a digit next to it."""
+    pattern = rf"(?<![^\W_]){re.escape(item[:200])}(?![^\W_])"
+    return re.search(pattern, base_of(step.name)) is not None
 
 
 def _has_salted_hash(value: Any) -> bool:

@@ -107,11 +107,11 @@ def values_of(call: Call, *, is_exact: bool = False) -> list[Any]:
 
 def share_argument(one: Call, other: Call) -> bool:
     """Whether two calls get the same list, dict or other changeable value."""
-    changeable = {
-        id(each) for each in (*one[1], *one[2].values()) if not issubclass(type(each), Hashable)
-    }
-    given = (*other[1], *other[2].values())
-    return any(id(each) in changeable and not issubclass(type(each), Context) for each in given)
+    _, args, kwargs = one
+    mutable = {id(arg) for arg in (*args, *kwargs.values()) if not issubclass(type(arg), Hashable)}
+    _, args, kwargs = other
+    others = (*args, *kwargs.values())
+    return any(id(arg) in mutable and not issubclass(type(arg), Context) for arg in others)
 
 
 def choose_key(step: Single, secrets: RunSecrets) -> None:
@@ -174,7 +174,7 @@ def _hashed(text: str, size: int) -> str:
 
 
 class _Reader:
-    """Writes values as text. It asks only their classes, so that no lazy object is evaluated."""
+    """Serializes values for a digest. It checks only classes, so no lazy object is evaluated."""
 
     has_left_out = False
 
@@ -219,7 +219,7 @@ class _Reader:
             count = int(min(len(value), budget // 4 if budget < len(value) else budget))
             return f"{len(value)}[{','.join(self._each(value, count, budget, depth))}]"
         if issubclass(kind, set | frozenset):
-            count = len(value) if len(value) <= budget else 0  # No part of it is the first.
+            count = len(value) if len(value) <= budget else 0  # No order, so all items or none.
             return f"{len(value)}{{{','.join(sorted(self._each(value, count, budget, depth)))}}}"
         fields = value if issubclass(kind, dict) else self._fields(value)
         if fields is None:

@@ -1,6 +1,6 @@
 """Matches the steps that a run makes with the saved ones, and finds *conflicts* between them.
 
-It does no I/O. Until the run has asked for all saved steps, a conflict may still go away. So it
+It does no I/O. Until the run has made all saved steps, a conflict may go away. So a conflict
 only keeps new steps from starting, and ends the run if nothing else can.
 """
 
@@ -51,7 +51,7 @@ _DIGITS = re.compile(r"\d+")
 
 
 class Matching:
-    """The steps of one run."""
+    """Pairs each step that one run makes with its saved step, by name or by inputs."""
 
     _has_loaded = False
     _has_differences = False
@@ -64,7 +64,7 @@ class Matching:
         self.objections: list[Callable[[], tuple[str, str] | None]] = []  # See `conditions.py`.
         self.answers = Answers(journal, self.asked, lease)
         self.mode: str | None = lease.get("match_steps") if rules.compares_inputs else "number"
-        self.renamed: Mapping[str, str] = lease.get("renamed_steps") or {}  # To today's names.
+        self.renamed: Mapping[str, str] = lease.get("renamed_steps") or {}  # From old names to new.
         self._journal = journal
         self._saved = journal.steps
         self._salt = lease["id"]
@@ -118,7 +118,7 @@ class Matching:
                 del self._unreached[step.name]
 
     def conflict(self) -> GiveUp | None:
-        """Why the run must have no new effect, unless it asks for further saved steps first."""
+        """Why the run must have no new effect, unless it makes further saved steps first."""
         if self._has_differences and (mixed := self.mix_up()):
             return mixed
         if self.answers.is_used and (other_path := self.answers.conflict()):
@@ -187,7 +187,7 @@ class Matching:
         )
 
     def warn_of_changed_inputs(self) -> None:
-        """Say so if the handler has returned, and a step may have run under two names."""
+        """Warn if the handler has returned, and a step may have run under two names."""
         if self.mode == "inputs" and (name := self.first_unasked()):
             self._warn(
                 f"the step {base_of(name)!r} was saved with inputs that the last run did not give"
@@ -366,8 +366,9 @@ class Matching:
         return by_number if saved is not None and saved.inputs is None else name
 
     def _inputs_by_name(self) -> dict[str, str | None]:
-        """Those of the saved steps, and of the children that wait to be resumed."""
-        return {**self._journal.resumable, **{name: e.inputs for name, e in self._saved.items()}}
+        """The digests of the saved steps, and of the children that wait to be resumed."""
+        saved = {name: step.inputs for name, step in self._saved.items()}
+        return {**self._journal.resumable, **saved}
 
     @cached_property
     def _saved_inputs(self) -> set[str | None]:

@@ -51,7 +51,7 @@ class Attempts:
         self._loop, self._lock = engine.loop, engine.lock
         self._on_change = engine.schedule
         self._in_process = lease.get("in_process", False)
-        # Whether a function can end the whole run, and whether that may have happened before.
+        # Whether a function can end the whole run, and whether an earlier run has failed.
         self._may_be_cut_off = self._in_process or lease.get("timeout") is not None
         self._has_failed = context.attempt > 1
         self._has_lost_worker = "worker_lost" in (lease.get("steps") or ())
@@ -72,7 +72,7 @@ class Attempts:
         for step in replay.to_begin:
             # 1. A function's start is being saved. Meanwhile it loses a race, or is interrupted.
             # 2. Or it runs already, and `announce_running` has saved its start afterwards.
-            # 3. In neither case may the cluster's answer start it.
+            # 3. In neither case may the cluster's reply start it.
             if step in replay.running and not self._functions[step].has_started:
                 self._begin(self._functions[step])
         replay.to_begin.clear()
@@ -115,7 +115,7 @@ class Attempts:
         return max(0, max(self._deadlines.values()) - self._loop.time()) if self._deadlines else 0
 
     def warn_of_overtaking(self, undoing: Part) -> None:
-        """Say so if a function that has timed out or lost a race still runs on its thread."""
+        """Warn if a function that has timed out or lost a race still runs on its thread."""
         losers = (each for each in self._functions.values() if each.step.is_needless)
         for each in (*losers, *self._timed_out):
             if each.is_on_thread and each.has_started and not each.has_returned:
@@ -146,7 +146,7 @@ class Attempts:
         self._on_change = lambda: None
 
     def _may_repeat(self, step: Single) -> bool:
-        """Whether this run may try a function again. Only running functions are a reason for that.
+        """Whether this run may retry a function itself. It does so only while others are running.
 
         The end of a run shows the exception to middleware, and lets the cluster replace the values
         that the function has emitted.
@@ -233,7 +233,8 @@ class Attempts:
         with self._lock:
             if function in self._deadlines:
                 when = self._loop.time() + function.step.options["timeout"]
-                self._deadlines[function], variables = when, contextvars.Context()
+                self._deadlines[function] = when
+                variables = contextvars.Context()
                 function.timer = self._loop.call_at(
                     when, self._time_out, function, context=variables
                 )

@@ -1,7 +1,7 @@
 """Decides what the cancellation of an asyncio task does to its steps, in an async handler.
 
-1. A `TaskGroup` or a timeout cancels an asyncio task. Its wait only notes that, in `asked`.
-2. At the next rest, `take_asked` cancels the wait, unless it is part of a compensation.
+1. A `TaskGroup` or a timeout cancels an asyncio task. Its wait only joins `requested`.
+2. At the next rest, `take_requested` cancels the wait, unless it is part of a compensation.
 3. A spared task is `owed` its cancellation: `repeat_owed` repeats it after the compensation.
 """
 
@@ -25,8 +25,8 @@ class Cancels:
     """The cancelled branches of one run."""
 
     has_begun = False  # Whether any wait was cancelled.
-    _group: tuple[Task, list[Task]] | None = None  # The root, if it was in a `TaskGroup` then.
-    timed_out: compensation.Scope | None = None  # That of a timeout that has just fired.
+    _group: tuple[Task, list[Task]] | None = None  # The root and its tasks, if in a `TaskGroup`.
+    timed_out: compensation.Scope | None = None  # The scope of a timeout that has just fired.
 
     def __init__(self, replay: Replay, activity: Activity) -> None:
         self.asked: list[OrderedWaiter] = []  # Their asyncio tasks were cancelled.
@@ -35,7 +35,8 @@ class Cancels:
         self._activity = activity
         self._left: list[Single] = []  # Children whose waits were cancelled.
         self._just_left: list[Single] = []  # Those that no ordinary wait has followed.
-        self._knows: dict[object, bool] = {}  # By asyncio task, once a cancellation was shown.
+        # Once a cancellation was shown: whether it has reached each asyncio task.
+        self._knows: dict[object, bool] = {}
 
     @property
     def is_from_inside(self) -> bool:
@@ -54,7 +55,8 @@ class Cancels:
             for timer in [each for each in self._activity.timers if not each.is_sleep]:
                 timer.cancel()
             if _is_in_group(root):
-                self._group = root, [e for e, by in self._activity.tasks.items() if by is root]
+                creators = self._activity.tasks
+                self._group = root, [task for task, creator in creators.items() if creator is root]
 
     def cancel_branches(self, branches: Set[object]) -> None:
         """Cancel the children of all waits, and the outermost asyncio tasks around *branches*.
@@ -83,9 +85,10 @@ class Cancels:
             self._warn_of_left_children(waiter.step)
 
     def take_asked(self) -> list[OrderedWaiter]:
-        """The waits to cancel now. `TaskGroup` asks them in a random order."""
+        """The waits to cancel now. They are sorted, as `TaskGroup` uses a random order."""
         replay = self._replay
-        asked, self.asked = sorted(self.asked, key=lambda each: each.rank), []
+        asked = sorted(self.asked, key=lambda each: each.rank)
+        self.asked = []
         cancelled = [each for each in asked if each in replay.waits and not self._spares(each)]
         cut = (each for each in cancelled if self._is_from_outside(each) and not each.is_cancelled)
         replay.warn_of_cut_compensations("the cancellation of its branch", cut)
@@ -96,9 +99,11 @@ class Cancels:
         return cancelled
 
     def missed(self, waiters: list[Waiter]) -> list[Waiter]:
-        """Those to which no other branch has passed the task's cancellation on."""
+        """The cancelled *waiters* to which no other branch has passed the task's cancellation."""
         missed = sorted((each for each in waiters if each.is_cancelled), key=lambda each: each.rank)
-        for owner in (each.owner for each in missed) if self._replay.rules.keeps_cancel else ():
+        if not self._replay.rules.keeps_cancel:
+            return missed
+        for owner in (each.owner for each in missed):
             if isinstance(owner, asyncio.Task) and owner.cancelling():
                 owner.cancel()  # A timeout that has fired must see that the cancel is not its own.
         return missed
@@ -120,7 +125,7 @@ class Cancels:
         return bool(due)
 
     def warn_of_cut_except(self, cause: str, task: Task) -> None:
-        """Say so if *cause* ends an asyncio task that is in an `except` block, but at no step."""
+        """Warn if *cause* ends an asyncio task that is in an `except` block, but at no step."""
         own = (each for each in blocks.of_task(task) if not _module(each).startswith("asyncio."))
         if not _is_in_group(task) and (frame := blocks.handling(own)):
             self._replay.backlog.warn(
@@ -177,7 +182,7 @@ class Cancels:
         return True
 
     def _stop_left_children(self, step: Part) -> None:
-        """Cancel them for a compensation. After a `TimeoutError`, they may be awaited again."""
+        """Cancel abandoned children before a compensation. After a timeout they may be awaited."""
         # 1. A `TaskGroup` or a timeout cancels the waits for children, which go on running.
         # 2. A branch begins to compensate, while those children may still have their effects.
         # 3. So all of them are stopped, except those that a branch still waits for.
@@ -194,7 +199,8 @@ class Cancels:
         left, self._left = self._left, []
         for child in (each for each in left if not each.is_needless):
             saved = self._replay.saved.get(child.name)
-            if child.is_started if saved is None else saved.position is None:
+            is_unfinished = child.is_started if saved is None else saved.position is None
+            if is_unfinished:
                 self._replay.backlog.warn(
                     f"the compensation {base_of(step.name)!r} began while the child"
                     f" {base_of(child.name)!r} of a cancelled branch was unfinished: await that"

@@ -73,10 +73,11 @@ def of_failed_attempt(engine: Engine) -> BaseException | None:
     replay = engine.replay
     if (failed := engine.attempts.take_failure()) is None:
         return None
+    step, error = failed
     cursor = None if replay.has_work_left else replay.journal.cursor
-    engine.link.tell("blame", {"step": failed[0].name, "cursor": cursor})
-    replay.fail(failed[1])
-    return failed[1]
+    engine.link.tell("blame", {"step": step.name, "cursor": cursor})
+    replay.fail(error)
+    return error
 
 
 def conflict(engine: Engine) -> GiveUp | None:

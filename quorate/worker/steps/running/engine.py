@@ -65,7 +65,7 @@ class Ordering(Protocol):
 class Engine:
     """The steps of one lease. When the handler has ended, call `close` and then `outcome`."""
 
-    # The shell sets these. Only that for asyncio has the last two.
+    # The shell sets these. Only `AsyncioShell` sets the last two.
     shell: Ordering
     cancels: Cancels | None = None
     timeouts: Timeouts | None = None
@@ -78,7 +78,7 @@ class Engine:
     _suspended: Set[Owner] | None = None  # All known branches, if the run has not waited for more.
     _restarter: Owner | None = None  # The branch that has asked to restart.
     _finishing: Future[None] | None = None
-    _progress: tuple[Any] | None = None  # The latest one of code that has run before.
+    _progress: tuple[Any] | None = None  # The last progress that replayed code has reported.
 
     def __init__(
         self, context: Context, lease: Object, root: Owner | None, link: Link, shared: Shared
@@ -100,7 +100,8 @@ class Engine:
         self._may_replay = is_resumed(page) or (not is_loaded and context.deliveries > 1)
         self._variables = contextvars.Context()  # What the worker does is no part of the run.
         if refusal := lease.get("refusal"):
-            self.replay.fail(error := NotStarted(refusal))
+            error = NotStarted(refusal)
+            self.replay.fail(error)
             self._must_interrupt_root = False
             self._end(error)
 
@@ -149,7 +150,7 @@ class Engine:
         return step.value
 
     def on_patch(self) -> None:
-        """Save the answer that the handler has just got. The caller holds the lock."""
+        """Save the patch or the note that was just queued. The caller holds the lock."""
         if self.phases.lease != "ended":
             self.link.tell("use")
             self.schedule()
@@ -166,7 +167,8 @@ class Engine:
             self.cancelled.set("suspended")
             if self.branches.root not in (self._restarter, *(each.owner for each in cut)):
                 self._interrupt_root()
-            self.replay.to_interrupt += [e for e, by in self.replay.running.items() if by in cut]
+            running = self.replay.running
+            self.replay.to_interrupt += [step for step, wait in running.items() if wait in cut]
             self.interrupt(cut)
         raise asyncio.CancelledError
 
@@ -438,9 +440,9 @@ class Engine:
     def _leave_branches(self) -> None:
         """Finish a run whose handler has ended, once its warnings are saved."""
         if self.cancels is not None:
-            for each in self.branches.alive() - {each.owner for each in self.waiters()}:
-                if isinstance(each, asyncio.Task) and each is not self.branches.root:
-                    self.cancels.warn_of_cut_except("the end of the handler", each)
+            for owner in self.branches.alive() - {waiter.owner for waiter in self.waiters()}:
+                if isinstance(owner, asyncio.Task) and owner is not self.branches.root:
+                    self.cancels.warn_of_cut_except("the end of the handler", owner)
         self.replay.warn_of_cut_compensations("the end of the handler", self.replay.waits)
         if self.replay.backlog.warnings:
             self.schedule()
@@ -495,7 +497,7 @@ class Engine:
             if self.timeouts is not None and not conflict:
                 until = until + self.timeouts.save_all(self.loop.time())
             # 1. The run is about to end, with timeouts to save or needless sleeps to cancel.
-            # 2. Its end gives up all requests, so these go first. The answer leads here again.
+            # 2. Its end gives up all requests, so these go first. The reply leads here again.
             if replay.backlog.cancel_needless() or self.saver.is_busy:
                 self.saver.send(self._must_poll)
                 return

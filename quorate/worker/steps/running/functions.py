@@ -178,7 +178,7 @@ def call_on(loop: asyncio.AbstractEventLoop, function: Callable[..., object], *a
 
 
 def called(step: Single) -> Ended | Awaitable[Any]:
-    """Call the function. If it returns something to await, pass that to `awaited`."""
+    """Call the function. If it returns something to await, pass that to `await_function`."""
     function, args, kwargs = step.call
     try:
         result = function(*args, **kwargs)
@@ -200,7 +200,7 @@ async def awaited(step: Single, work: Awaitable[Any] | None) -> Ended:
 
 
 def moved(step: Single, work: Awaitable[Any] | None) -> Coroutine[Any, Any, Ended]:
-    """`awaited`, for an asyncio task of its own."""
+    """Like `await_function`, for a function that gets an asyncio task of its own."""
     around = step.workflow.context._around_step
     return awaited(step, work) if around is None else _awaited_inside(around, step, work)
 

@@ -46,7 +46,7 @@ class RunLink:
     ) -> None:
         self.shared = worker.shared
         self.lease = lease
-        self.news: dict[News, Any] = {}  # What the run has told.
+        self.news: dict[News, Any] = {}  # The first value of each kind that the run has sent.
         self._call = worker.call
         self._output = output
         self._stop: Callable[[StopReason], None] | None = stop
@@ -61,7 +61,7 @@ class RunLink:
         return "use" in self.news
 
     def tell(self, news: News, value: Any = None) -> None:
-        """Note something about the run."""
+        """Record a report about the run. Only the first value of each kind counts."""
         self.news.setdefault(news, value)
 
     def call(self, name: str, body: Object, extras: Object, on_answer: OnAnswer) -> Pending:
@@ -84,9 +84,10 @@ class RunLink:
         on_answer(*await answer_to(self._call, "add_steps", fields, extras))
 
     def _check_lease(self, on_answer: OnAnswer, status: int, value: Object) -> None:
-        is_over = (
-            value["status"] != "processing" if status < 400 else value.get("code") in _LEASE_OVER
-        )
+        if status < 400:
+            is_over = value["status"] != "processing"
+        else:
+            is_over = value.get("code") in _LEASE_OVER
         if is_over and self._stop is not None:
             self._stop("lease lost")
         on_answer(status, value)

@@ -27,16 +27,19 @@ if TYPE_CHECKING:
     from quorate.worker.steps.running.engine import Engine
 
 POLL_SECONDS = 20
-AGAIN_SECONDS = 0.5  # The pause after the cluster had no room for a request.
-GIVE_BACK_SECONDS = 2.0  # The same if the task gives up its slot meanwhile.
+AGAIN_SECONDS = 0.5  # The pause after the cluster has refused a request with a 429.
+GIVE_BACK_SECONDS = 2.0  # That pause if the task gives up its slot meanwhile.
 _FULL = 429
 _PROPOSED_ID = "task_id"
 
 Answer = tuple[int, Object]
-# What a run tells its worker. `use`: the handler starts steps, so a cancellation must not stop it.
-# `spare`: it is compensating, so its process must not be killed either. `retire`: that process must
-# end with the run. `blame`: the run fails because of a function; the value has fields for `fail`.
-# `warning`: the value is a warning for the task.
+# What a run reports to its worker:
+# - `use`: the handler starts steps, so a cancellation must not stop it.
+# - `spare`: it is compensating, so its process must not be killed either.
+# - `retire`: that process must end with the run.
+# - `blame`: the run fails because of a function. The value has fields for `fail`.
+# - `read`: the value says how many signals of each name the handler has read.
+# - `warning`: the value is a warning for the task.
 News = Literal["use", "spare", "retire", "blame", "read", "warning"]
 
 log = logging.getLogger("quorate.worker.steps.saving")
@@ -46,24 +49,24 @@ class Pending(Protocol):
     """A call in flight."""
 
     def cancel(self) -> object:
-        """Give up the call. No answer is reported."""
+        """Give up the call. No reply is reported."""
 
 
 StartCall = Callable[[str, Object, Object, OnAnswer], Pending]
 
 
 class Link(Protocol):
-    """A run's way to the cluster."""
+    """A run's connection to its worker, and through the worker to the cluster."""
 
     def tell(self, news: News, value: Any = None) -> None:
         """Tell the worker something about the run. Only the first value of each kind counts."""
 
     def call(self, name: str, body: Object, extras: Object, on_answer: OnAnswer) -> Pending:
-        """Repeat a call about the task until it is answered. A lost lease stops the run."""
+        """Repeat a call about the task until it gets a reply. A lost lease stops the run."""
 
 
 async def answer_to(call: StartCall, name: str, body: Object, extras: Object) -> Answer:
-    """Make a call, and wait for its answer."""
+    """Make a call, and wait for its reply."""
     answered: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
 
     def on_answer(status: int, value: Object) -> None:
@@ -126,15 +129,16 @@ class _Exchange:
         self._pending = self._link.call(name, body, extras, self._on_answer)
 
     def _on_answer(self, status: int, value: Object) -> None:
-        # 1. An answer says that the lease is lost, so the link stops the run.
-        # 2. That cancels this exchange, but the link still passes the answer on.
+        # 1. A reply says that the lease is lost, so the link stops the run.
+        # 2. That cancels this exchange, but the link still passes the reply on.
         if self._pending is None:
             return
         self._pending = None
         if status < 400:
             self._pages.append(value)
             if value["more"]:
-                self._call, self._has_children = ("steps", {"cursor": value["next"]}, {}), False
+                self._call = ("steps", {"cursor": value["next"]}, {})
+                self._has_children = False
                 self._send()
             else:
                 self._on_end(self._pages)
@@ -147,7 +151,7 @@ class _Exchange:
             self._pending = asyncio.get_running_loop().call_later(AGAIN_SECONDS, self._send)
 
     def _drop_refused_ids(self, problem: Object) -> bool:
-        """Nodes up to Quorate 0.8 refuse a proposed id. Return whether that has happened."""
+        """Nodes up to Quorate 0.8 refuse a proposed id. Remove the ids, and return True then."""
         fields = [error["field"] for error in problem.get("errors", ())]
         if not any(field.endswith(f"].{_PROPOSED_ID}") for field in fields):
             return False
@@ -180,7 +184,7 @@ class Saver:
 
     @property
     def is_busy(self) -> bool:
-        """Whether an answer is due that does not depend on others."""
+        """Whether a request is needed or in flight. A long poll does not count."""
         has_unsent = bool(self._backlog.steps or self._backlog.warnings)
         return has_unsent or self._request is not None or self.must_read
 
@@ -189,8 +193,8 @@ class Saver:
         if self._request is not None:
             return
         replay = self._replay
-        # 1. A poll is in flight when the run has steps to save. Both answers bring pages.
-        # 2. If the poll's older answer came last, it would set the journal back. So the poll ends.
+        # 1. A poll is in flight when the run has steps to save. Both replies bring pages.
+        # 2. If the poll's older reply came last, it would set the journal back. So the poll ends.
         if self.is_busy:
             self._end_poll()
             self.must_read = False
@@ -202,7 +206,7 @@ class Saver:
             self._poll = _Exchange(self._link, ("steps", body, {}), self._on_polled)
 
     def send_last_warnings(self) -> None:
-        """Send the warnings of a run that may end now, without waiting for the answer."""
+        """Send the warnings of a run that may end now, without waiting for the reply."""
         if "warnings" in (fields := self._newer_fields()):
             body = {"steps": [], "cursor": self._replay.journal.cursor, **fields}
             self._link.call("add_steps", body, {}, lambda _status, _page: None)
@@ -230,7 +234,8 @@ class Saver:
             return _Exchange(self._link, ("steps", {"cursor": cursor}, {}), on_end)
         steps, has_children = [], False
         for step, fields, *_ in batch:
-            steps.append(sent := {"name": step.name, **fields})
+            sent = {"name": step.name, **fields}
+            steps.append(sent)
             if step.inputs is not None:
                 sent["inputs"] = step.inputs
             if step.compensates is not None:

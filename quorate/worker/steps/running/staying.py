@@ -1,7 +1,7 @@
-"""Lets a run whose replay is costly wait for new children, for as long as that replay would take.
+"""Delays the suspension of a run whose replay is costly, while it waits for new children.
 
-So a quick child saves a replay, and a slow one wastes at most the time of one. Call the methods
-while holding the engine's lock.
+The run *stays* in its slot for as long as a replay would take. So a quick child saves a replay, and
+a slow child wastes at most the time of one. Call the methods while holding the engine's lock.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class Stay:
         self._since[threading.get_ident()] = time.thread_time()
 
     def on_wait(self) -> None:
-        """It has come to a wait."""
+        """The handler's code has reached a wait."""
         if (since := self._since.pop(threading.get_ident(), None)) is not None:
             self._cost_seconds += time.thread_time() - since
 
@@ -63,6 +63,6 @@ class Stay:
 
 
 def _is_for_children(wait: Wait) -> bool:
-    """A sleep may limit the wait."""
+    """Whether *wait* has started, and is only for children, perhaps with a sleep as its limit."""
     kinds = {each.kind if type(each) is Single else "signal" for each in wait.step.unended()}
     return wait.is_started and kinds - {"sleep"} == {"task"}

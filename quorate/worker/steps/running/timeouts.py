@@ -50,7 +50,7 @@ class Timeouts:
         self._order = order
         self._by_timer: dict[Timer, Timeout] = {}
         self._due: dict[Timer, None] = {}
-        self._saved: dict[Timeout, bool] = {}  # Or about to be.
+        self._saved: dict[Timeout, bool] = {}  # Those whose sleep is saved or queued.
         self._uses: Counter[str] = Counter()
         self._fired = 0
 
@@ -70,8 +70,8 @@ class Timeouts:
     def name_new(self) -> None:
         """Give each new timeout a sleep. Its name must not depend on the order of the branches.
 
-        So it is that of the first new wait of the timer's asyncio task and its descendants, or else
-        that of the step that the handler got last.
+        So the sleep is named after an *anchor*: the first new wait of the timer's asyncio task and
+        its descendants, or else the step whose outcome the handler got last.
         """
         new = self.activity.new_timeouts
         if not new or self._fired >= FIRED_MAX:
@@ -110,7 +110,9 @@ class Timeouts:
 
     def save_due(self) -> None:
         """Queue the sleeps of the timers whose time has come."""
-        for timer in list(self._due) if self._may_save() else ():
+        if not self._may_save():
+            return
+        for timer in list(self._due):
             if (timeout := self._by_timer.get(timer)) is not None:
                 self._save(timeout, 0)
 
@@ -160,5 +162,6 @@ class Timeouts:
         for wait in sorted(waits, key=lambda each: each.rank):
             task = cast("Task", wait.owner) if isinstance(wait, Waiter) else None
             while task is not None and task not in anchors:
-                anchors[task], task = wait.rank[0], self.activity.tasks.get(task)
+                anchors[task], _number = wait.rank
+                task = self.activity.tasks.get(task)
         return anchors

@@ -1,7 +1,7 @@
 """Tells whether a function that has raised may still have had its effect.
 
-It imports no library, and goes by the names of classes and by attributes. In doubt it says yes: a
-key that is kept may repeat a refusal, but a new one may repeat a charge.
+It imports no library, and goes by the names of classes and by attributes. In doubt it says yes.
+Keeping the `step_key` may only repeat a refusal, while a new key may repeat a charge.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def mark_uncertain(error: BaseException) -> None:
 
 
 def is_uncertain(error: BaseException) -> bool:
-    """Whether *error*, or one that led to it, is a timeout, a broken connection or a gateway's."""
+    """Whether *error*, or one that led to it, is a timeout, a broken connection or a 502-504."""
     for each in related(error):
         with contextlib.suppress(Exception):  # The attributes of a user's class may raise.
             if _MARK in vars(each) or _has_class(each) or _has_grpc_code(each) or _has_status(each):

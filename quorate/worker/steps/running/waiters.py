@@ -50,7 +50,7 @@ class TaskWaiter(Waiter):
 
 
 class Asking(asyncio.Future[None]):
-    """A future whose `cancel` only asks for that, as the future of `gather` does."""
+    """A future whose `cancel` only requests the cancellation, as the future of `gather` does."""
 
     ask: Callable[[], None] | None = None
     message: Any = None

@@ -147,6 +147,7 @@ def _by_name(signals: Mapping[Any, Sequence[Any]]) -> dict[str, list[Any]]:
 
 
 def _turn(step: Single | Signal) -> tuple[int, float, str]:
+    """The sort key of open steps: calls first, then sleeps by their length, then signals."""
     if isinstance(step, Signal):
         return 2, 0, ""
     if step.kind == "sleep":

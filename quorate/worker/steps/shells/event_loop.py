@@ -37,7 +37,7 @@ class AsyncioShell:
 
     _awaits_rest = False
     _failure: BaseException | None = None  # The handler's last error, until branches know of it.
-    _of_root: contextvars.Context | None = None  # Its variables at the end, if it has generators.
+    _of_root: contextvars.Context | None = None  # At the handler's end, for generators.
     _missing: tuple[str, float] | None = None  # The step that the run waits for, and until when.
 
     def __init__(self, engine: Engine, root: Task, activity: Activity, lease: Object) -> None:
@@ -86,7 +86,8 @@ class AsyncioShell:
         # 1. A loop leaves an async generator, whose `finally` block has steps.
         # 2. The handler restarts before the task that closes the generator has had a turn.
         # 3. So the run ends now for all other branches, and for that task when it is done.
-        engine, generators, caller = self._engine, self._activity.generators, None
+        engine, generators = self._engine, self._activity.generators
+        caller = None
         if asyncio._get_running_loop() is engine.loop:
             caller = asyncio.current_task()
             cut = [each for each in engine.waiters() if not self._closes_generator(each.owner)]
@@ -216,7 +217,8 @@ class AsyncioShell:
                 "a branch keeps running while others wait for steps, so a replay may order them"
                 " differently: let it wait for a step, or for an asyncio task"
             )
-        self._awaits_rest, self._callbacks_at_rest = False, self._activity.callbacks
+        self._awaits_rest = False
+        self._callbacks_at_rest = self._activity.callbacks
         self._engine.advance()
 
     def _end_only_wait(self) -> bool:
@@ -269,8 +271,9 @@ class AsyncioShell:
         now = self._engine.loop.time()
         if self._missing is None or self._missing[0] != name:
             self._missing = name, now + self._patience_seconds
-        if now < self._missing[1]:
-            self._engine.wakeup = self._engine.loop.call_at(self._missing[1], self._engine.advance)
+        _name, deadline = self._missing
+        if now < deadline:
+            self._engine.wakeup = self._engine.loop.call_at(deadline, self._engine.advance)
             return True
         note = Note(self._order.skip_missing())
         if not self.replay.matching.conflict():
@@ -359,7 +362,7 @@ class AsyncioShell:
                 self._cancels.warn_of_cut_except("the cancellation of its branch", task)
 
     def _cancel(self) -> bool:
-        """Cancel the waits that were asked to, and then those that a cancellation has missed."""
+        """Carry out the requested cancellations, and then cancel the waits that were missed."""
         if self._cancels.repeat_owed(self._engine.waiters()):
             self._engine.schedule()
             return True

@@ -1,6 +1,6 @@
 """Connects the steps of a handler with `process=True` to its worker.
 
-Calls go over the process's socket, in order with what the handler emits. Answers and notices come
+Calls go over the process's socket, in order with what the handler emits. Replies and notices come
 back over a second socket, which a thread of the process reads while the handler runs.
 """
 
@@ -154,8 +154,8 @@ class ProcessLink:
                 self._send("give up", number)
 
     def receive(self, token: int, number: int | None, content: Any) -> None:
-        """Handle an answer or a notice, unless it is for an earlier run."""
-        # 1. The worker sends an answer or a notice just as a run ends.
+        """Handle a reply or a notice, unless it is for an earlier run."""
+        # 1. The worker sends a reply or a notice just as a run ends.
         # 2. The process reads it during its next run, which numbers its calls from 0 again.
         # 3. Only the lease's token tells the two runs apart.
         if self._engine is None or token != self._engine.context.lease_token:
