@@ -40,7 +40,7 @@ def grant_of(name: str, table: Mapping[str, Any]) -> Grant:
     return Grant(roles, queues)
 
 
-def format_grant(grant: Grant) -> list[str]:
+def to_toml(grant: Grant) -> list[str]:
     """The fields of *grant* in TOML."""
     fields = zip(FIELDS, grant, strict=True)
     return [f"{field} = {_format_list(names)}" for field, names in fields if names is not None]

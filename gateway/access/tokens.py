@@ -22,9 +22,9 @@ from quorate.gateway.access.grants import FIELDS as GRANT_FIELDS
 from quorate.gateway.access.grants import (
     Grant,
     check_fields,
-    format_grant,
     grant_of,
     tables,
+    to_toml,
     within,
 )
 from quorate.gateway.access.roles import Role
@@ -104,9 +104,9 @@ def format_token(token: Token) -> str:
     """Format *token* as an entry of the tokens file."""
     lines = ["[[token]]", f'name = "{token.name}"', f'sha256 = "{token.digest.hex()}"']
     if len(token.grants) == 1:
-        lines += format_grant(token.grants[0])
+        lines += to_toml(token.grants[0])
     else:
-        grant_lines = (f"  {{ {', '.join(format_grant(grant))} }}," for grant in token.grants)
+        grant_lines = (f"  {{ {', '.join(to_toml(grant))} }}," for grant in token.grants)
         lines += ["grants = [", *grant_lines, "]"]
     if token.expires_ms is not None:
         lines.append(f"expires = {timestamps.format_ms(token.expires_ms)}")
