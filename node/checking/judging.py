@@ -29,7 +29,7 @@ from quorate.worker.context import NotStarted
 from quorate.worker.outcomes import CANCELLED, Completed, Failed, Suspended
 from quorate.worker.progress import Progress
 from quorate.worker.session.actions import Object
-from quorate.worker.steps.core.journal import is_asked_for, is_of_code
+from quorate.worker.steps.core.journal import is_explicit_step, is_handler_step
 from quorate.worker.steps.errors import INVALID_PREFIX, is_saved
 from quorate.worker.steps.matching.matching import base_of
 
@@ -117,7 +117,7 @@ def _dropped(annotation: Annotation, value: object, place: str) -> Iterator[Find
 
 
 def _is_work(step: Object) -> bool:
-    return is_of_code(step["name"]) and step["kind"] != StepKind.SLEEP
+    return is_explicit_step(step["name"]) and step["kind"] != StepKind.SLEEP
 
 
 def _has_effect(step: Object) -> bool:
@@ -135,7 +135,7 @@ class _Comparison:
         self._left = [  # The saved steps that the run has not made.
             each
             for name, each in self._steps.items()
-            if is_asked_for(name) and name not in run.made and not name.startswith(TIMER_PREFIX)
+            if is_handler_step(name) and name not in run.made and not name.startswith(TIMER_PREFIX)
         ]
         self._new = [each for each in run.starts if each.step.name not in self._steps]
         # Whether earlier code had nothing left to do with these steps.
@@ -184,7 +184,9 @@ class _Comparison:
             return None
         if missed["compensates"] != AFTER_FAILURE:  # Mended code rightly lacks the exception.
             return None
-        new = (base_of(name) for name in run.made if is_of_code(name) and name not in self._steps)
+        new = (
+            base_of(name) for name in run.made if is_explicit_step(name) and name not in self._steps
+        )
         names = listed(dict.fromkeys(new))
         how = f"comes to the new step {names} before" if names else "does not come to"
         return Finding(

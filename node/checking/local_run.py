@@ -165,7 +165,7 @@ class _LocalReplay(Replay):
 
     def release(self) -> None:
         run = self._run
-        run.made, run.shown = dict(self.matching.asked), self.shown
+        run.made, run.shown = dict(self.matching.made_steps), self.shown
         run.conflict = self.matching.conflict()
         run.unreached = self.matching.unreached if type(run.conflict) is GiveUp else None
         super().release()

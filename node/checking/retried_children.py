@@ -15,7 +15,7 @@ from quorate.node.checking.saved_tasks import SavedTask
 from quorate.worker.handler import Handler
 from quorate.worker.kept_values import kept_with_size
 from quorate.worker.session.actions import Object
-from quorate.worker.steps.core.journal import is_asked_for
+from quorate.worker.steps.core.journal import is_handler_step
 from quorate.worker.steps.kinds import Single
 from quorate.worker.steps.matching.matching import base_of
 from quorate.worker.steps.versions import rules_of
@@ -26,7 +26,7 @@ async def judge_children(client: Client, saved: SavedTask, run: LocalRun) -> lis
     changed = [
         each
         for each in saved.steps
-        if each["task_id"] and each["status"] != "completed" and is_asked_for(each["name"])
+        if each["task_id"] and each["status"] != "completed" and is_handler_step(each["name"])
         if not _is_recognized(each, run.made.get(each["name"]))
     ]
     if not (changed and rules_of(saved.task).resumes_children):

@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.step_values import (
 )
 from quorate.protocol import types
 from quorate.worker.session.actions import Object
-from quorate.worker.steps.core.journal import is_asked_for
+from quorate.worker.steps.core.journal import is_handler_step
 
 
 class SavedTask(NamedTuple):
@@ -37,7 +37,7 @@ class SavedTask(NamedTuple):
         if self.page is None:
             return False
         # Nodes of 0.3 do not send `replay`.
-        has_own = any(is_asked_for(each["name"]) for each in self.page["steps"])
+        has_own = any(is_handler_step(each["name"]) for each in self.page["steps"])
         return "replay" in self.task or has_own or _waits_for_signal(self.task)
 
     def lease(self) -> dict[str, Any]:
@@ -57,7 +57,7 @@ class SavedTask(NamedTuple):
         """A dead letter without the notes that a retry discards, so that mended code may go on."""
         if self.page is None or self.task["status"] != "failed":
             return self
-        last = max((e["added"] for e in self.steps if is_asked_for(e["name"])), default=0)
+        last = max((e["added"] for e in self.steps if is_handler_step(e["name"])), default=0)
         notes = (e for e in self.steps if e["name"].startswith(NOTE_PREFIX) and e["added"] > last)
         lost = {each["name"] for each in notes if each["status"] == "failed"}
         steps = [each for each in self.steps if each["name"] not in lost]
@@ -71,8 +71,8 @@ class SavedTask(NamedTuple):
         """
         by_name = {each["name"]: each for each in self.steps}
         start = by_name.get(name) or by_name.get(f"{name}#1")
-        if self.page is None or start is None or not is_asked_for(start["name"]):
-            known = ", ".join(list(filter(is_asked_for, by_name))[:20]) or "none"
+        if self.page is None or start is None or not is_handler_step(start["name"]):
+            known = ", ".join(list(filter(is_handler_step, by_name))[:20]) or "none"
             raise ConfigurationError(f"the task has no step {name!r}; its steps are: {known}")
         steps = [
             each

@@ -249,7 +249,7 @@ class HandlerRun:
 
     def _kill_unless_spared(self) -> None:
         """Kill a process that hangs. The task's next run compensates."""
-        if not self._is_stopped and "spare" not in self._linked().news:
+        if not self._is_stopped and "spare" not in self._linked().reports:
             self._is_killed = True
             self._stop("cancelled")
 
@@ -416,12 +416,12 @@ class HandlerRun:
             if self._is_killed and outcome is STOPPED:
                 outcome = Failed(STOPPED.error, is_returned=True)
         if self._link is not None:
-            if "warning" in self._link.news:
-                self.warn(self._link.news["warning"])
+            if "warning" in self._link.reports:
+                self.warn(self._link.reports["warning"])
             self._link.close()
             self.context._workflow = None
             if isinstance(outcome, Completed):
-                outcome.read = self._link.news.get("read")
+                outcome.read = self._link.reports.get("read")
             if outcome is STOPPED and self.context.cancelled.reason and not self._is_stopped:
                 outcome = CANCELLED
         if self._output is not None and (storing := self._output.close()) is not None:
@@ -470,7 +470,7 @@ class HandlerRun:
             return failed
         if isinstance(error, ProcessFailedError) and failed.exception is None:
             return replace(failed, cause={"crashed": True}) if self._link.is_used else failed
-        return replace(failed, cause=self._link.news.get("blame"))
+        return replace(failed, cause=self._link.reports.get("blame"))
 
     def _on_stored(self, outcome: Outcome, storing: asyncio.Task[str | None]) -> None:
         """Report the outcome, now that the run's output is in the cluster."""

@@ -59,7 +59,7 @@ from quorate.worker.runs.sentry_scopes import in_own_scopes
 from quorate.worker.runs.thread_pools import POOL_SUBMIT
 from quorate.worker.runs.traces import continued
 from quorate.worker.session.output import emitted, step_and_value
-from quorate.worker.steps.shells.process_link import Answers, ProcessLink
+from quorate.worker.steps.shells.process_link import ProcessLink, ReplyReader
 
 MESSAGE_BYTES_MAX = 256 << 20  # The largest JSON grows to 144 MiB as msgpack.
 _CHUNK_BYTES = 256 * 1024
@@ -83,7 +83,7 @@ def main(descriptor: int, process_name: str, level: str) -> None:
         setup: ProcessSetup | None = next(messages, None)
         if setup is None:
             return
-        answers = Answers(setup["answers"], replays=setup.get("replays", False))
+        answers = ReplyReader(setup["answers"], replays=setup.get("replays", False))
         lock = threading.Lock()
         with closing(ProcessResources(setup.get("replaced", ()))) as resources:
             for module, name, fields, arguments in messages:
@@ -143,7 +143,7 @@ class _Reporter:
         self._token = token
 
     def context(
-        self, fields: dict[str, Any], resources: Mapping[Resource[Any], Any], answers: Answers
+        self, fields: dict[str, Any], resources: Mapping[Resource[Any], Any], answers: ReplyReader
     ) -> Context:
         """Create the run's context, which sends all that the handler reports to the worker."""
         scheduled_for = timestamps.as_datetime(fields.pop("scheduled_for"))

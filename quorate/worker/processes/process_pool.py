@@ -326,7 +326,7 @@ class _Process:
         finally:
             if relay is not None:
                 relay.close()
-        if link is not None and "retire" in link.news:
+        if link is not None and "retire" in link.reports:
             await self.kill()  # A function that has timed out is still running in it.
         else:
             self.is_idle = True

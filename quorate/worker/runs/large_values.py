@@ -17,7 +17,7 @@ from quorate.cluster.errors import NotCommitted, OutcomeUnknown, QuorateError
 from quorate.protocol.wire.encoding import pack
 from quorate.worker.outcomes import Completed, UnreportableError
 from quorate.worker.session.actions import Object, OnAnswer
-from quorate.worker.steps.running.saving import Answer, Pending, StartCall, answer_to
+from quorate.worker.steps.running.saving import Pending, Reply, StartCall, await_reply
 
 _AGAIN = 429  # A run repeats a call about its steps after this status.
 
@@ -77,17 +77,17 @@ class LargeValues:
                     raise UnreportableError(error.detail) from None
                 raise
 
-    async def _with_uploads(self, name: str, body: Object, extras: Object) -> Answer:
+    async def _with_uploads(self, name: str, body: Object, extras: Object) -> Reply:
         async with uploaded(self._caller, name, body) as rest:
-            return await answer_to(self._call, name, rest, extras)
+            return await await_reply(self._call, name, rest, extras)
 
-    async def _with_results(self, task_id: str, page: Object) -> Answer:
+    async def _with_results(self, task_id: str, page: Object) -> Reply:
         for step in page["steps"]:
             if "result_bytes" in step:
                 step["result"] = await download(self._caller, task_id, "result", step["name"])
         return 200, page
 
-    def _answer(self, work: Coroutine[Any, Any, Answer], on_answer: OnAnswer) -> Pending:
+    def _answer(self, work: Coroutine[Any, Any, Reply], on_answer: OnAnswer) -> Pending:
         async def report() -> None:
             try:
                 answer = await work

@@ -25,7 +25,7 @@ from quorate.conversion.encryption.envelopes import decrypt
 from quorate.conversion.reports import ReportTypes
 from quorate.worker.context import Context, NotStarted
 from quorate.worker.steps import conditions, workflow
-from quorate.worker.steps.core.journal import Saved, is_of_code
+from quorate.worker.steps.core.journal import Saved, is_explicit_step
 from quorate.worker.steps.errors import SavedError
 from quorate.worker.steps.interpreter import blocks
 from quorate.worker.steps.kinds import Loading, Note, Single, StepsChanged
@@ -59,8 +59,8 @@ def watching_key(watch: Callable[[str], None]) -> Iterator[None]:
 
 def is_in_step(context: Context) -> bool:
     """Whether the caller is the function of a step, which cannot make further steps."""
-    own = context._workflow
-    return own is not None and own.is_in_step
+    flow = context._workflow
+    return flow is not None and flow.is_in_step
 
 
 def has_own_loop(context: Context) -> bool:
@@ -100,22 +100,22 @@ def encrypt_output(context: Context) -> None:
 
 def steps_of(context: Context) -> Steps:
     """The steps of a run. Call this only if the run is about to make one."""
-    own = context._open_workflow()
-    with own.lock:
-        own.of_adapters = own.of_adapters or Steps(own)
-        return own.of_adapters
+    flow = context._open_workflow()
+    with flow.lock:
+        flow.of_adapters = flow.of_adapters or Steps(flow)
+        return flow.of_adapters
 
 
 class Steps:
     """An adapter's view of a run's steps, by their full names. Await `load` before reading."""
 
-    def __init__(self, own: workflow.Workflow) -> None:
-        self._workflow, self._replay, self._engine = own, own.replay, own.engine
+    def __init__(self, flow: workflow.Workflow) -> None:
+        self._workflow, self._replay, self._engine = flow, flow.replay, flow.engine
         self._uses: Counter[str] = Counter()
-        self.scoped = own.scoped
-        self.saved = own.replay.saved
-        self.is_durable = own.engine is not None  # Otherwise a test has made the `Context`.
-        self.orders_branches = type(own.shell) is AsyncioShell  # In the same order in each replay.
+        self.scoped = flow.scoped
+        self.saved = flow.replay.saved
+        self.is_durable = flow.engine is not None  # Otherwise a test has made the `Context`.
+        self.orders_branches = type(flow.shell) is AsyncioShell  # In the same order in each replay.
 
     @property
     def restarts(self) -> int:
@@ -150,7 +150,7 @@ class Steps:
 
     def is_reached(self, name: str) -> bool:
         """Whether this run has reached the step."""
-        return name in self._replay.matching.asked
+        return name in self._replay.matching.made_steps
 
     def uncertain(self, scope: str) -> list[str]:
         """The steps in *scope* that a retry has discarded, and that may have had an effect."""
@@ -158,7 +158,7 @@ class Steps:
 
     def is_named_by_inputs(self, base: str) -> bool:
         """Whether the steps named *base* have a digest of their inputs after the `#`."""
-        is_numbered = any(each.rpartition("#")[2].isdecimal() for each in self.in_scope(base))
+        is_numbered = any(name.rpartition("#")[2].isdecimal() for name in self.in_scope(base))
         return self._replay.matching.mode == "inputs" and not is_numbered
 
     def digest(self, value: object) -> str:
@@ -170,7 +170,9 @@ class Steps:
         with self._workflow.lock:
             if self._replay.phases.steps != "replaying":
                 return []
-            names = filter(is_of_code, self._replay.journal.after(self._replay.shown))
+            names = filter(
+                is_explicit_step, self._replay.journal.after(self._replay.shown_position)
+            )
             return [name for name in names if not self.saved[name].compensates]
 
     def has_waited_for_signal(self) -> bool:
@@ -179,7 +181,7 @@ class Steps:
         with self._workflow.lock:
             signals = [signal_of(name) for name in self.saved if name.startswith(SIGNAL_PREFIX)]
         is_unread = any(number > replay.read.get(name, 0) for name, number in signals)
-        return is_unread and seen is not None and replay.shown <= seen
+        return is_unread and seen is not None and replay.shown_position <= seen
 
     def has_timeout(self, signal: str) -> bool:
         """Whether an earlier run has waited for *signal* with a timeout."""
@@ -207,22 +209,22 @@ class Steps:
         step = Single(self._workflow, name, self.saved[name].kind)
         step.call, step.inputs = (None, (), {}), self.saved[name].inputs
         with self._workflow.lock:
-            self._replay.matching.asked[name] = step
+            self._replay.matching.made_steps[name] = step
             self._replay.matching.reach(step)
         return step
 
     @cached_property
     def _by_scope(self) -> dict[str, list[str]]:
-        found = defaultdict(list)
+        by_scope = defaultdict(list)
         with self._workflow.lock:
-            for name in sorted(self.saved, key=lambda each: self.saved[each].added):
+            for name in sorted(self.saved, key=lambda step: self.saved[step].added):
                 if name.startswith(BEGUN_PREFIX):
-                    found[BEGUN_PREFIX].append(name)
+                    by_scope[BEGUN_PREFIX].append(name)
                 scope = base_of(name)
                 while scope:
-                    found[scope].append(name)
+                    by_scope[scope].append(name)
                     scope = scope.rpartition("/")[0]
-        return found
+        return by_scope
 
     # Notes: saved values that no run has to reach, so code that ignores them still replays.
 
@@ -251,7 +253,7 @@ class Steps:
                 return
             if replay.failure is None and not replay.matching.conflict():
                 replay.backlog.add(Note(NOTE_PREFIX + name), fields)
-                replay.answers.unsaved = NOTE_PREFIX + name
+                replay.patches.unsaved = NOTE_PREFIX + name
                 self._engine.on_patch()
 
     # Conditions.
@@ -259,7 +261,7 @@ class Steps:
     def stop(self, name: str, how: str) -> NoReturn:
         """End the run with `steps_changed`, because of the step *name*."""
         with self._workflow.lock:
-            cause = self._replay.matching.mix_up() or self._replay.answers.conflict()
+            cause = self._replay.matching.mix_up() or self._replay.patches.conflict()
         self._workflow.reject(cause or StepsChanged(name, how))
 
     def guard(self, check: Callable[[str], Objection | None]) -> AbstractContextManager[None]:
@@ -276,11 +278,11 @@ class Steps:
         *seconds* is. This yields a function for its end as a Unix time, once that is known.
         """
         scope = conditions.TIMEOUT_PREFIX + self.scoped("limit")
-        own = conditions.Deadline(
+        deadline = conditions.Deadline(
             self._workflow, f"{scope}/{retries + 1}", self.in_scope(scope), error
         )
-        if self._engine is None or (seconds is None and own.sleep.name not in self.saved):
+        if self._engine is None or (seconds is None and deadline.sleep.name not in self.saved):
             yield lambda: None
             return
-        with own.running(seconds or 0), conditions.applied(self._workflow, own):
-            yield own.end
+        with deadline.running(seconds or 0), conditions.applied(self._workflow, deadline):
+            yield deadline.end

@@ -53,11 +53,11 @@ class Deadline:
         self._workflow = workflow
         saved = workflow.replay.saved
         names = (f"{name}#{number}" for number in count(1))
-        free = next(e for e in names if e not in saved or saved[e].status != "cancelled")
+        free = next(key for key in names if key not in saved or saved[key].status != "cancelled")
         self.sleep = Single(workflow, free, "sleep")
         with workflow.lock:
-            for each in earlier:
-                workflow.replay.matching.add(Note(each, "sleep"))
+            for earlier_name in earlier:
+                workflow.replay.matching.add(Note(earlier_name, "sleep"))
 
     @contextmanager
     def running(self, seconds: float) -> Iterator[None]:
@@ -117,21 +117,21 @@ def _wait(step: Part) -> Generator[Any, None, Any]:
         return (yield from workflow.shell.wait(step))
     deadlines = [item for item in conditions if isinstance(item, Deadline) and item.limits(step)]
     guards = [item for item in conditions if not isinstance(item, Deadline)]
-    new = [each.name for each in step.singles() if each.name not in replay.saved]
+    new = [single.name for single in step.singles() if single.name not in replay.saved]
     with workflow.lock:
-        objections = [found for name in new for guard in guards if (found := guard(name))]
+        objections = [result for name in new for guard in guards if (result := guard(name))]
         replay.matching.objections += objections
     try:
         return (yield from _race(step, deadlines) if deadlines else workflow.shell.wait(step))
     finally:
         with workflow.lock:
-            for each in objections:
-                replay.matching.objections.remove(each)
+            for objection in objections:
+                replay.matching.objections.remove(objection)
 
 
 def _race(step: Part, deadlines: list[Deadline]) -> Generator[Any, None, Any]:
     workflow, replay = step.workflow, step.workflow.replay
-    by_rival = {_Lasting(workflow, [each.sleep]): each for each in deadlines}
+    by_rival = {_Lasting(workflow, [deadline.sleep]): deadline for deadline in deadlines}
     race = _Limited(workflow, [step, *by_rival])
     replay.unawaited.pop(step, None)
     replay.unawaited[race] = None
@@ -142,7 +142,7 @@ def _race(step: Part, deadlines: list[Deadline]) -> Generator[Any, None, Any]:
         # 2. The first branch raises, so the library cancels the second before its race is decided.
         # 3. Its child must stop too.
         with workflow.lock:
-            has_passed = any(e.is_running and e.sleep.is_settled for e in deadlines)
+            has_passed = any(limit.is_running and limit.sleep.is_settled for limit in deadlines)
             if has_passed and not race.is_settled and replay.phases.lease != "ended":
                 step.lose(replay)
     if winner is not step:

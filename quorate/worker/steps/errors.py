@@ -73,21 +73,21 @@ def advice_for(error: BaseException | None) -> str:
         seen.add(id(error))
         if isinstance(error, SavedError):
             return error._advice
-        members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
-        error = next(iter(members), error.__cause__ or error.__context__)
+        grouped = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
+        error = next(iter(grouped), error.__cause__ or error.__context__)
     return ""
 
 
 def related(error: BaseException) -> Iterator[BaseException]:
     """*error*, and all exceptions that led to it."""
-    found, seen = [error], {id(error)}
-    for each in found:
-        if isinstance(each, SavedError):
+    pending, seen = [error], {id(error)}
+    for current in pending:
+        if isinstance(current, SavedError):
             continue  # The handler is compensating for it, so it says nothing about this function.
-        yield each
-        members = each.exceptions if isinstance(each, BaseExceptionGroup) else ()
+        yield current
+        grouped = current.exceptions if isinstance(current, BaseExceptionGroup) else ()
         # Libraries also pass the cause as an argument, and raise outside the `except` block.
-        for other in (each.__cause__, each.__context__, *members, *each.args):
+        for other in (current.__cause__, current.__context__, *grouped, *current.args):
             if isinstance(other, BaseException) and id(other) not in seen:
                 seen.add(id(other))
-                found.append(other)
+                pending.append(other)

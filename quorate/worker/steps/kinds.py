@@ -90,7 +90,7 @@ class Part(Step[Any]):
         return self.compensates not in (None, CLEANUP)
 
     @abstractmethod
-    def look(self, replay: Replay, claims: Claims, /) -> int | None:
+    def find_end(self, replay: Replay, claims: Claims, /) -> int | None:
         """Update and return `position`, which is None if the step has not ended.
 
         Signals are only reserved in *claims*. `settle` consumes them.
@@ -115,8 +115,8 @@ class Part(Step[Any]):
     def lose(self, replay: Replay) -> None:
         """Cancel the step, because another one has ended first."""
         self.drop()
-        for each in self.singles():
-            each.lose(replay)
+        for single in self.singles():
+            single.lose(replay)
 
     def mark(self, compensates: str) -> None:
         """Make a step that was prepared earlier a part of the compensation that waits for it."""
@@ -157,7 +157,7 @@ class Single(Part):
         self.kind = kind
         self.returns = returns
 
-    def look(self, replay: Replay, _claims: Claims, /) -> int | None:
+    def find_end(self, replay: Replay, _claims: Claims, /) -> int | None:
         saved = replay.saved.get(self.name)
         if saved is not None:
             if saved.kind != self.kind and not self._was_rejected(saved):
@@ -223,7 +223,7 @@ class Signal(Part):
         self._timeout = timeout
         self._is_late = False
 
-    def look(self, replay: Replay, claims: Claims) -> int | None:
+    def find_end(self, replay: Replay, claims: Claims) -> int | None:
         if self.is_settled:
             return self.position
         claimed = claims.get(self.signal, 0) + 1
@@ -235,7 +235,7 @@ class Signal(Part):
             self.name = signal_step(self.signal, number + self._skipped)
         saved = replay.saved.get(self.name)
         arrived = None if saved is None else saved.position
-        expired = None if self._timeout is None else self._timeout.look(replay, claims)
+        expired = None if self._timeout is None else self._timeout.find_end(replay, claims)
         self._is_late = expired is not None and (arrived is None or expired < arrived)
         if not self._is_late:
             claims[self.signal] = claimed + self._skipped
@@ -293,7 +293,7 @@ class Signal(Part):
             yield self._timeout
 
     def until(self) -> Until:
-        return [[each.name] for each in self.unended()]
+        return [[step.name] for step in self.unended()]
 
 
 class Patch(Part):
@@ -303,12 +303,12 @@ class Patch(Part):
         self.workflow = workflow
         self.name = name
 
-    def look(self, _replay: Replay, _claims: Claims, /) -> int | None:
+    def find_end(self, _replay: Replay, _claims: Claims, /) -> int | None:
         self.position = 0
         return 0
 
     def settle(self, replay: Replay) -> None:
-        self.value = replay.answers.answer(replay, Note(self.name))
+        self.value = replay.patches.answer(replay, Note(self.name))
         self.is_settled, self.position = True, 0
 
     def until(self) -> Until:
@@ -345,21 +345,21 @@ class Group(Part):
 
     @property
     def undoes(self) -> bool:
-        return any(each.undoes for each in self._members)
+        return any(member.undoes for member in self._members)
 
     def mark(self, compensates: str) -> None:
-        for each in self._members:
-            each.mark(compensates)
+        for member in self._members:
+            member.mark(compensates)
         self.is_protected = self._is_protected()
 
     def unended(self) -> Iterator[Single | Signal]:
-        for each in self._open:
-            if each.position is None:
-                yield from each.unended()
+        for member in self._open:
+            if member.position is None:
+                yield from member.unended()
 
     def singles(self) -> Iterator[Single]:
-        for each in self._members:
-            yield from each.singles()
+        for member in self._members:
+            yield from member.singles()
 
 
 class All(Group):
@@ -369,18 +369,18 @@ class All(Group):
     _latest = 0  # The last position of the members that have left `_open`.
 
     def _is_protected(self) -> bool:
-        return bool(self._members) and all(each.is_protected for each in self._members)
+        return bool(self._members) and all(member.is_protected for member in self._members)
 
-    def look(self, replay: Replay, claims: Claims) -> int | None:
+    def find_end(self, replay: Replay, claims: Claims) -> int | None:
         if self.is_settled:
             return self.position
         still_open, positions = [], []
-        for each in self._open:
-            position = each.look(replay, claims)
-            if position is not None and type(each) is Single:
+        for member in self._open:
+            position = member.find_end(replay, claims)
+            if position is not None and type(member) is Single:
                 self._latest = max(self._latest, position)
                 continue
-            still_open.append(each)
+            still_open.append(member)
             if position is not None:
                 positions.append(position)
         self._open = still_open
@@ -389,15 +389,17 @@ class All(Group):
         return self.position
 
     def settle(self, replay: Replay) -> None:
-        for each in self._members:
-            if not each.is_settled:
-                each.settle(replay)
-        self.value = self.container(each.value for each in self._members)
-        self.error = next((each.error for each in self._members if each.error is not None), None)
+        for member in self._members:
+            if not member.is_settled:
+                member.settle(replay)
+        self.value = self.container(member.value for member in self._members)
+        self.error = next(
+            (member.error for member in self._members if member.error is not None), None
+        )
         self.is_settled = True
 
     def until(self) -> Until:
-        needs = [each.until() for each in self._open if each.position is None]
+        needs = [member.until() for member in self._open if member.position is None]
         together = [name for lists in needs if len(lists) == 1 for name in lists[0]]
         # The end of each race wakes the task, which must cancel the losers.
         races = [names for lists in needs if len(lists) > 1 for names in lists]
@@ -408,27 +410,27 @@ class First(Group):
     """Ends with the member that ends first, and cancels the others."""
 
     def _is_protected(self) -> bool:
-        has_work = any(each.is_protected for each in self._members)
-        return has_work and all(each.compensates for each in self.singles())
+        has_work = any(member.is_protected for member in self._members)
+        return has_work and all(member.compensates for member in self.singles())
 
-    def look(self, replay: Replay, claims: Claims) -> int | None:
+    def find_end(self, replay: Replay, claims: Claims) -> int | None:
         if self.is_settled:
             return self.position
         self.position, winner, winner_claims = None, None, claims
-        for each in self._open:
-            own = dict(claims)
-            position = each.look(replay, own)
+        for member in self._open:
+            member_claims = dict(claims)
+            position = member.find_end(replay, member_claims)
             if position is not None and (self.position is None or position < self.position):
-                self.position, winner, winner_claims = position, each, own
+                self.position, winner, winner_claims = position, member, member_claims
         if winner is None or self.position is None or not replay.may_show(self.position):
             return self.position
         claims.update(winner_claims)
         if len(self._open) > 1 and replay.may_decide(self.position):
             runners, self._open = self._open, [winner]
-            for each in runners:
-                if each is not winner:
-                    each.has_lost = True
-                    each.lose(replay)
+            for member in runners:
+                if member is not winner:
+                    member.has_lost = True
+                    member.lose(replay)
         return self.position
 
     def settle(self, replay: Replay) -> None:
@@ -438,4 +440,4 @@ class First(Group):
         self.is_settled = True
 
     def until(self) -> Until:
-        return [names for each in self._open for names in each.until()]
+        return [names for member in self._open for names in member.until()]

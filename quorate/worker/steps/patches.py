@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, NOTE_PREFIX, PATCH_PREFIX
 from quorate.worker.session.actions import Object
-from quorate.worker.steps.core.journal import Journal, Saved, is_asked_for, is_of_code
+from quorate.worker.steps.core.journal import Journal, Saved, is_explicit_step, is_handler_step
 from quorate.worker.steps.core.unsaved import Backlog
 from quorate.worker.steps.kinds import Note, Part, Single, StepsChanged
 from quorate.worker.steps.versions import rules_of
@@ -31,7 +31,7 @@ class OtherPath(StepsChanged):
     """A patch is unconfirmed, and the answer of this run does not lead to the saved steps."""
 
 
-class Answers:
+class PatchAnswers:
     """What `context.patched` returns in one run. *made_steps* has the steps of that run."""
 
     is_used = False  # Whether this run or an earlier one has asked for a patch.
@@ -39,26 +39,28 @@ class Answers:
     guesses: Guesses | None = None  # Set while this run has answers that may be wrong.
     unsaved: str | None = None  # No step may start before this answer is saved.
 
-    def __init__(self, journal: Journal, asked: dict[str, Single], lease: Object) -> None:
-        self._journal, self._asked, self._lease = journal, asked, lease
+    def __init__(self, journal: Journal, made_steps: dict[str, Single], lease: Object) -> None:
+        self._journal, self._made_steps, self._lease = journal, made_steps, lease
         self._failed_starts: int = lease.get("failed_starts", 0)
 
     def load(self) -> None:
         """Read the answers of a complete journal that has some."""
         kind = Patches if rules_of(self._lease).keeps_one_path else FormerPatches
-        self.saved = kind(self._journal, self._asked, self._failed_starts)
+        self.saved = kind(self._journal, self._made_steps, self._failed_starts)
         self.is_used = True
 
     def answer(self, replay: Replay, note: Single) -> bool:
         """The saved answer, or else a new one: False if an earlier run has come further."""
-        self._asked[note.name] = note
+        self._made_steps[note.name] = note
         self.is_used = True
         if self.saved is not None and note.name in self.saved.by_name:
             note.value = self.saved.by_name[note.name].answer
         elif (has_steps := self._has_later_steps(replay)) and replay.rules.keeps_one_path:
             # The low bits of the count choose the answers of the unconfirmed patches.
             tries = self._failed_starts >> (len(self.saved.unconfirmed) if self.saved else 0)
-            self.guesses = self.guesses or Guesses(self._journal, self._asked, replay.shown, tries)
+            self.guesses = self.guesses or Guesses(
+                self._journal, self._made_steps, replay.shown_position, tries
+            )
             self.guesses.notes.append(note)
             note.value = self.guesses.answer
         else:
@@ -96,17 +98,17 @@ class Answers:
 
     def _has_later_steps(self, replay: Replay) -> bool:
         """Whether the handler has yet to wait for a saved step that follows its last outcome."""
-        parts = (each for each in replay.unawaited if isinstance(each, Part))
-        unawaited = {single.name for each in parts for single in each.singles()}
-        later = self._journal.after(replay.shown)
+        parts = (step for step in replay.unawaited if isinstance(step, Part))
+        unawaited = {single.name for part in parts for single in part.singles()}
+        later = self._journal.after(replay.shown_position)
         if replay.rules.keeps_one_path:  # Another branch may wait for a retried step already.
             later = [name.removeprefix(BEGUN_PREFIX) for name in later]
-        own = (name for name in later if is_asked_for(name.removeprefix(BEGUN_PREFIX)))
-        return any(name not in self._asked or name in unawaited for name in own)
+        handler_steps = (name for name in later if is_handler_step(name.removeprefix(BEGUN_PREFIX)))
+        return any(name not in self._made_steps or name in unawaited for name in handler_steps)
 
     def _may_have_passed(self, replay: Replay, patch: str) -> bool:
         seen, was_cut_off = self._journal.seen, self._lease.get("other_code_was_cut_off")
-        if seen is not None and replay.shown <= seen:
+        if seen is not None and replay.shown_position <= seen:
             return True
         if replay.phases.steps == "live" or not (was_cut_off and replay.rules.keeps_one_path):
             return False
@@ -137,27 +139,29 @@ class _Patch:
 class Patches:
     """The patches that earlier runs have saved. *made_steps* has the steps of this run."""
 
-    def __init__(self, journal: Journal, asked: Mapping[str, Single], failed_starts: int) -> None:
-        self._asked = asked
+    def __init__(
+        self, journal: Journal, made_steps: Mapping[str, Single], failed_starts: int
+    ) -> None:
+        self._made_steps = made_steps
         self._steps = sorted(journal.steps.items(), key=lambda item: item[1].added)
         # A retry has discarded the failures that the alerts before it were for.
         retried = max(
-            (e.added for name, e in self._steps if name.startswith(BEGUN_PREFIX)), default=0
+            (step.added for name, step in self._steps if name.startswith(BEGUN_PREFIX)), default=0
         )
-        self._before_retry = {name for name, each in self._steps if each.added < retried}
+        self._before_retry = {name for name, step in self._steps if step.added < retried}
         self.by_name: dict[str, _Patch] = {}
         for name, saved in self._steps:
             if name.startswith(PATCH_PREFIX):
                 self._read(name, saved)
         # Each run that is refused for its answers tries the next combination of them.
-        self.unconfirmed = [each for each in self.by_name.values() if each.is_unconfirmed]
+        self.unconfirmed = [patch for patch in self.by_name.values() if patch.is_unconfirmed]
         for place, patch in enumerate(self.unconfirmed):
             patch.answer ^= bool(failed_starts >> place & 1)
 
     def conflict(self) -> StepsChanged | None:
         """Why the run may be on another path than earlier ones, unless it makes further steps."""
         for name, patch in self.by_name.items():
-            is_asked = name in self._asked
+            is_asked = name in self._made_steps
             if (patch.is_unconfirmed or not is_asked) and (step := self._unmade(after=patch.since)):
                 return (_other_path if is_asked else _lacking)(step, name, patch.answer)
         return None
@@ -166,7 +170,7 @@ class Patches:
         """The steps to save, with their results, before the run starts a step."""
         notes = []
         for name, patch in self.by_name.items():
-            answer = patch.answer if name in self._asked else None
+            answer = patch.answer if name in self._made_steps else None
             if answer is not patch.noted:
                 patch.noted = answer
                 patch.notes += 1
@@ -189,10 +193,10 @@ class Patches:
         while self._steps and self._steps[-1][1].added > after:
             name, saved = self._steps[-1]
             name = name.removeprefix(BEGUN_PREFIX)
-            step = self._asked.get(name)
+            step = self._made_steps.get(name)
             # Both paths may have a step of this name, each with another function.
             is_made = step is not None and step.inputs in (None, saved.inputs or step.inputs)
-            if is_of_code(name) and not (is_made or _alert_note(name) in self._before_retry):
+            if is_explicit_step(name) and not (is_made or _alert_note(name) in self._before_retry):
                 return name
             self._steps.pop()
         return None
@@ -203,7 +207,7 @@ class FormerPatches(Patches):
 
     def conflict(self) -> StepsChanged | None:
         for name, step in self._first_steps:
-            if name not in self._asked and step not in self._asked:
+            if name not in self._made_steps and step not in self._made_steps:
                 return _lacking(step, name, answer=True)
         return None
 
@@ -212,12 +216,12 @@ class FormerPatches(Patches):
 
     @cached_property
     def _first_steps(self) -> list[tuple[str, str]]:
-        found = []
+        first_steps = []
         for name, patch in self.by_name.items():
-            later = (each for each, saved in self._steps if saved.added > patch.since)
-            if patch.answer and (step := next(filter(is_of_code, later), None)):
-                found.append((name, step))
-        return found
+            later = (other for other, saved in self._steps if saved.added > patch.since)
+            if patch.answer and (step := next(filter(is_explicit_step, later), None)):
+                first_steps.append((name, step))
+        return first_steps
 
 
 class Guesses:
@@ -229,14 +233,14 @@ class Guesses:
     """
 
     def __init__(
-        self, journal: Journal, asked: Mapping[str, Single], position: int, tries: int
+        self, journal: Journal, made_steps: Mapping[str, Single], position: int, tries: int
     ) -> None:
         self.notes: list[Single] = []  # They are saved when no conflict is left.
         self.answer = tries % 3 == 1
         self._is_last = tries % 3 == 2
-        self._asked = asked
+        self._made_steps = made_steps
         later = (name.removeprefix(BEGUN_PREFIX) for name in journal.after(position))
-        self._later = [*filter(is_of_code, later)]
+        self._later = [*filter(is_explicit_step, later)]
 
     def conflict(self) -> StepsChanged | None:
         """Why the answer may be wrong, unless the run makes further steps."""
@@ -245,7 +249,7 @@ class Guesses:
 
     def unmade(self) -> str | None:
         """A later saved step that the run has not made."""
-        while self._later and self._later[-1] in self._asked:
+        while self._later and self._later[-1] in self._made_steps:
             self._later.pop()
         return self._later[-1] if self._later else None
 

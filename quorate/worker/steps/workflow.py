@@ -193,8 +193,8 @@ class Workflow:
         if not steps:
             raise ValueError("context.first needs at least one step")
         race = self._group(First, steps)
-        for each in race.singles():
-            each.is_racing = True
+        for single in race.singles():
+            single.is_racing = True
         return race
 
     def set_options(self, step: Step[Any], options: Object) -> None:
@@ -214,7 +214,7 @@ class Workflow:
     @cached_property
     def dependencies(self) -> Sequence[Part]:
         """The steps of the task's dependencies."""
-        return tuple(Single(self, DEPENDENCY_PREFIX + each, "task") for each in self._depends_on)
+        return tuple(Single(self, DEPENDENCY_PREFIX + id_, "task") for id_ in self._depends_on)
 
     def step_key(self) -> str:
         """The key of the step whose function is calling."""
@@ -289,7 +289,7 @@ class Workflow:
         args: tuple[Any, ...],
         kwargs: dict[str, Any],
     ) -> Single:
-        if any(issubclass(type(each), Context) for each in (*args, *kwargs.values())):
+        if any(issubclass(type(arg), Context) for arg in (*args, *kwargs.values())):
             raise TypeError(
                 f"step {name!r} is a child task, which gets a context of its own: remove the"
                 " context from its arguments"
@@ -329,15 +329,15 @@ class Workflow:
 
     def _group(self, kind: type[G], steps: Iterable[Step[Any]]) -> G:
         members = []
-        for each in steps:
-            if not isinstance(each, Part) or each.workflow is not self:
+        for step in steps:
+            if not isinstance(step, Part) or step.workflow is not self:
                 call = f"context.{kind.__name__.lower()}"
-                raise TypeError(f"{call} takes steps of this context, not {shown(each)}")
-            if kind is First and each.has_lost:
-                mistake = f"step {each.name!r} has lost a race, which cancels it: create a new step"
+                raise TypeError(f"{call} takes steps of this context, not {shown(step)}")
+            if kind is First and step.has_lost:
+                mistake = f"step {step.name!r} has lost a race, which cancels it: create a new step"
                 self.reject(GiveUp(mistake))
-            self.replay.unawaited.pop(each, None)
-            members.append(each)
+            self.replay.unawaited.pop(step, None)
+            members.append(step)
         group = kind(self, members)
         self.replay.unawaited[group] = None
         return group
@@ -348,9 +348,9 @@ def checked_options(what: str, options: Object) -> Object:
     plain = requested(options)
     for name, value in plain.items():
         if name not in StepOptions.__annotations__:
-            known = ", ".join(StepOptions.__annotations__)
-            meant = suggestion([name], StepOptions.__annotations__)
-            raise TypeError(f"{what} has the unknown option {name!r}: it takes {known}{meant}")
+            allowed = ", ".join(StepOptions.__annotations__)
+            hint = suggestion([name], StepOptions.__annotations__)
+            raise TypeError(f"{what} has the unknown option {name!r}: it takes {allowed}{hint}")
         try:
             OPTIONS[name].check.read(value)
         except Invalid as invalid:
@@ -377,7 +377,7 @@ def _child_fields(name: str, submission: Submission[Any]) -> tuple[Object, int]:
             raise ValueError(f"step {name!r} is a child, which cannot have the option {option!r}")
     child = copy(prepared(submission))
     # `before_submit` may add these. With some of them, `body` would encrypt equal values alike.
-    options = {key: each for key, each in child.options.items() if key not in _NOT_FOR_CHILDREN}
+    options = {key: value for key, value in child.options.items() if key not in _NOT_FOR_CHILDREN}
     options.pop("origin_tenant", None)  # The cluster takes it from the parent.
     child.options = options
     body = child.body()

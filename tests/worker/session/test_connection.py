@@ -11,7 +11,7 @@ from quorate.protocol.wire.frames import Pushed
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker.session.actions import Ask
 from quorate.worker.session.connection import PAUSE_SECONDS, WorkerConnection
-from quorate.worker.steps.running.saving import answer_to
+from quorate.worker.steps.running.saving import await_reply
 
 NOBODY = "http://127.0.0.1:1"
 END_SECONDS = 15.0
@@ -141,7 +141,7 @@ async def test_a_repeatable_call_waits_for_a_connection_unless_it_is_cancelled(q
         answers = []
         link.call("livez", {}, {}, lambda *answer: answers.append(answer)).cancel()
 
-        status, _ = await answer_to(link.call, "livez", {}, {})
+        status, _ = await await_reply(link.call, "livez", {}, {})
 
     assert (status, answers) == (200, [])
 
@@ -149,7 +149,7 @@ async def test_a_repeatable_call_waits_for_a_connection_unless_it_is_cancelled(q
 async def test_a_repeatable_call_is_sent_again_when_its_connection_ends(quorate_cluster):
     url = quorate_cluster.url
     async with linked(url, url) as (link, ear):
-        _, task = await answer_to(link.call, "submit", {"type": "t", "data": 1}, {})
+        _, task = await await_reply(link.call, "submit", {"type": "t", "data": 1}, {})
         answers = asyncio.Queue()
         link.call(
             "task", {"id": task["id"], "wait": 30}, {}, lambda _, got: answers.put_nowait(got)
@@ -157,11 +157,11 @@ async def test_a_repeatable_call_is_sent_again_when_its_connection_ends(quorate_
 
         link.leave(url, "a test")
         await ear.until("closed")
-        await answer_to(link.call, "cancel", {"id": task["id"]}, {})
+        await await_reply(link.call, "cancel", {"id": task["id"]}, {})
 
         assert (await answers.get())["status"] == "cancelled"
 
 
 async def test_a_repeatable_call_that_cannot_be_serialized_gets_422(quorate_cluster):
     async with linked(quorate_cluster.url) as (link, _ear):
-        assert (await answer_to(link.call, "submit", {"data": object()}, {}))[0] == 422
+        assert (await await_reply(link.call, "submit", {"data": object()}, {}))[0] == 422

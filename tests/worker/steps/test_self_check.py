@@ -58,7 +58,7 @@ DIFFERENCES = [
 
 
 def plant(monkeypatch, difference):
-    monkeypatch.setattr(blocks, "_known", {})
+    monkeypatch.setattr(blocks, "_cache", {})
     monkeypatch.setattr(*difference[1:])
 
 

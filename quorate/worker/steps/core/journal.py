@@ -28,21 +28,21 @@ KEY_SEPARATOR = "~"  # Follows the id of the key in a keyed digest.
 SKIPPED_PREFIX = "skipped:"  # Such a step says that no run needs to wait for the earlier ones.
 
 
-def is_asked_for(name: str) -> bool:
+def is_handler_step(name: str) -> bool:
     """Whether the step of this name is one that the handler's code makes."""
     return "#" in name and not name.startswith((SIGNAL_PREFIX, INVALID_PREFIX, BEGUN_PREFIX))
 
 
-def is_of_code(name: str) -> bool:
+def is_explicit_step(name: str) -> bool:
     """Like `is_handler_step`, but without the sleeps that stand for asyncio's timeouts."""
-    return is_asked_for(name) and not name.startswith(TIMER_PREFIX)
+    return is_handler_step(name) and not name.startswith(TIMER_PREFIX)
 
 
 def is_resumed(page: Object | None) -> bool:
     """Whether the *page* of a lease shows that an earlier run has come to a step."""
     if page is None:
         return False
-    has_steps = any(is_asked_for(each["name"]) for each in page["steps"])
+    has_steps = any(is_handler_step(step["name"]) for step in page["steps"])
     return has_steps or "seen" in page or page["after"] is not None
 
 
@@ -137,7 +137,7 @@ class Journal:
         self.has_compensations |= saved.compensates not in (None, CLEANUP)
         if saved.inputs:
             self._note_inputs(name, saved.inputs)
-        if is_asked_for(name):
+        if is_handler_step(name):
             if self.newest is None or saved.added > self.steps[self.newest].added:
                 self.newest = name
         else:
@@ -148,7 +148,7 @@ class Journal:
         for digest in (inputs, number):
             if KEY_SEPARATOR in digest:
                 self.key_ids |= {digest.partition(KEY_SEPARATOR)[0]}
-        self.is_by_inputs |= "-" in number and is_asked_for(name)
+        self.is_by_inputs |= "-" in number and is_handler_step(name)
 
     def after(self, position: int) -> list[str]:
         """The steps that had not ended at *position*."""

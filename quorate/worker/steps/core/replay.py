@@ -49,8 +49,8 @@ class Replay:
     restart: Object | None = None  # Has the checkpoint, once the handler has asked to restart.
     ends_at_errors = False  # Whether a function's error ends the run, and is not saved.
     has_shown_failure = False  # Whether the handler's further steps may be a reaction to one.
-    has_news = False  # Whether any wait may have ended since all waits were last checked.
-    shown = 0  # The highest position whose outcome the handler has got.
+    has_changes = False  # Whether any wait may have ended since all waits were last checked.
+    shown_position = 0  # The highest position whose outcome the handler has got.
     latest = ""  # The name of the step whose outcome it got last.
     # These three describe the latest call of `find_end`.
     _limit: float = math.inf
@@ -66,7 +66,7 @@ class Replay:
         self.rules = rules_of(lease)
         self.backlog = Backlog(journal)
         self.matching = Matching(journal, lease, self.rules, self.backlog.warn)
-        self.answers = self.matching.answers
+        self.patches = self.matching.patches
         self.unawaited: dict[Step[Any], None] = {}  # Made by the handler, but not waited for yet.
         self.read: dict[str, int] = {}  # How many signals of each name the handler has read.
         self.waits: dict[Wait, None] = {}
@@ -98,11 +98,11 @@ class Replay:
         journal = self.journal
         if self.phases.steps != "replaying":
             return self.phases.steps == "loading"
-        if journal.seen is not None and self.shown <= journal.seen:
+        if journal.seen is not None and self.shown_position <= journal.seen:
             return True
-        if journal.newest is None or journal.newest in self.matching.asked:
+        if journal.newest is None or journal.newest in self.matching.made_steps:
             return False
-        return self.shown < (self.saved[journal.newest].position or math.inf)
+        return self.shown_position < (self.saved[journal.newest].position or math.inf)
 
     def release(self) -> None:
         """Forget the steps of the run, which has ended."""
@@ -110,7 +110,7 @@ class Replay:
 
     # Outcomes.
 
-    def look(self, step: Part, limit: float = math.inf) -> int | None:
+    def find_end(self, step: Part, limit: float = math.inf) -> int | None:
         """The position at which *step* has ended, if the handler may have its outcome.
 
         This decides the races in it that have ended up to the position *limit*.
@@ -119,7 +119,7 @@ class Replay:
         self._is_protected = step.is_protected
         self.next_race = math.inf
         try:
-            position = None if self.matching.lacks_key else step.look(self, {})
+            position = None if self.matching.lacks_key else step.find_end(self, {})
         except StepsChanged as error:
             self.fail(error)
             return None
@@ -153,7 +153,7 @@ class Replay:
         """Give *step* its outcome, if the handler may have it now."""
         if step.is_settled or self.phases.steps == "loading":
             return step.is_settled
-        position = self.look(step, limit)
+        position = self.find_end(step, limit)
         if position is None or position > limit or self.phases.lease == "frozen":
             return False
         try:
@@ -165,8 +165,8 @@ class Replay:
         # Adding a patch must not rename the timers after it.
         if type(step) not in (Patch, Loading):
             self.latest = step.name
-        if position > self.shown:
-            self.shown = position
+        if position > self.shown_position:
+            self.shown_position = position
         return step.is_settled
 
     def result_of(self, name: str, returns: ResultType) -> Any:
@@ -181,9 +181,9 @@ class Replay:
     def review(self) -> list[Wait]:
         """Remove and return all waits that have ended, and start the others."""
         ended = []
-        while self.has_news:
-            self.has_news = False
-            for wait in [each for each in self.waits if not each.is_cancelled]:
+        while self.has_changes:
+            self.has_changes = False
+            for wait in [candidate for candidate in self.waits if not candidate.is_cancelled]:
                 if self.settle(wait.step):
                     del self.waits[wait]
                     ended.append(wait)
@@ -200,8 +200,8 @@ class Replay:
     def abandon(self, wait: Wait) -> None:
         """Remove a wait whose asyncio task was cancelled, and interrupt its functions."""
         del self.waits[wait]
-        own = [each for each in wait.step.singles() if self.running.get(each) is wait]
-        self.to_interrupt += own
+        functions = [step for step in wait.step.singles() if self.running.get(step) is wait]
+        self.to_interrupt += functions
 
     def start_all(self) -> None:
         """Start the waits that have not started."""
@@ -213,15 +213,17 @@ class Replay:
         """Start the steps of a wait that `find_end` has left open, if they may start."""
         if not self._may_start or self.matching.conflict():
             return
-        if self.answers.guesses is not None:
-            self.answers.save_guesses(self.backlog)
+        if self.patches.guesses is not None:
+            self.patches.save_guesses(self.backlog)
             return
         is_ending = self.phases.cancellation == "cancelling" or self.phases.handler == "closing"
         if is_ending and not self._owes(wait):
             return
         # 1. A branch is cancelled, so its wait is gone, but its function has not stopped yet.
         # 2. A compensation that started now could end before the effect that it must undo.
-        if wait.step.is_protected and any(each not in self.waits for each in self.running.values()):
+        if wait.step.is_protected and any(
+            other not in self.waits for other in self.running.values()
+        ):
             return
         if wait.is_held or (self._stopping and self._awaits_children(wait)):
             return
@@ -231,11 +233,15 @@ class Replay:
         wait.is_started = True
         self.phases.take("start")
         if not wait.continues:  # An earlier run may have saved a part of these steps.
-            own = (each for each in wait.step.singles() if not (each.is_settled or each.is_started))
-            wait.continues = any(each.name in self.saved for each in own)
+            unstarted = (
+                single
+                for single in wait.step.singles()
+                if not (single.is_settled or single.is_started)
+            )
+            wait.continues = any(single.name in self.saved for single in unstarted)
         for step in wait.step.unended():
             wait.is_remote |= type(step) is not Single or step.kind != "function"
-            if type(step) is Single and not step.is_started and self._is_wanted(step, wait):
+            if type(step) is Single and not step.is_started and self._is_needed(step, wait):
                 self._start_step(step, wait)
 
     def until(self) -> Until:
@@ -253,7 +259,7 @@ class Replay:
             if wait.step.is_protected:
                 until += self._until_of(wait)
             else:
-                until += [[each.name] for each in wait.step.unended() if self._may_end(each, wait)]
+                until += [[step.name] for step in wait.step.unended() if self._may_end(step, wait)]
         return until or AT_ONCE
 
     @property
@@ -261,7 +267,7 @@ class Replay:
         """Whether another run would go on, even if no step changed."""
         if self.phases.cancellation == "cancelling" and CANCEL not in self.saved:
             return True
-        has_unstarted = bool(self.to_run) or not all(each.is_started for each in self.waits)
+        has_unstarted = bool(self.to_run) or not all(wait.is_started for wait in self.waits)
         return self.phases.lease == "frozen" or (self.phases.lease == "leaving" and has_unstarted)
 
     @property
@@ -278,16 +284,16 @@ class Replay:
 
     @property
     def _may_start(self) -> bool:
-        is_held = self._held or self.answers.unsaved or self.phases.steps == "loading"
+        is_held = self._held or self.patches.unsaved or self.phases.steps == "loading"
         return self.phases.lease == "working" and not is_held
 
     def _excess(self, wait: Wait) -> GiveUp | None:
         """The error for a group that cannot fit. The cluster would refuse only its last batch."""
         new = {
-            each.name
-            for each in wait.step.unended()
-            if type(each) is Single and self._is_wanted(each, wait)
-            if not (each.is_racing and each.kind == "function")  # It may never start.
+            step.name
+            for step in wait.step.unended()
+            if type(step) is Single and self._is_needed(step, wait)
+            if not (step.is_racing and step.kind == "function")  # It may never start.
         }
         if len(self.saved) + len(self.backlog.steps) + len(new) <= STEPS_MAX:
             return None
@@ -311,8 +317,8 @@ class Replay:
             stopping.pop()
         if wait.is_started or not stopping:
             return False
-        new = (each for each in wait.step.singles() if each.name not in self.saved)
-        return any(each.is_protected and each.undoes for each in new)
+        new = (step for step in wait.step.singles() if step.name not in self.saved)
+        return any(step.is_protected and step.undoes for step in new)
 
     def _has_ended(self, name: str) -> bool:
         return name in self.saved and self.saved[name].position is not None
@@ -321,25 +327,25 @@ class Replay:
         """Whether *wait* has steps that must finish although the run is ending."""
         finishes = wait.must_finish and self.phases.cancellation != "cancelling"
         return wait.step.is_protected or any(
-            each.is_protected or (finishes and each.kind == "function")
-            for each in wait.step.unended()
-            if type(each) is Single and each.position is None
+            step.is_protected or (finishes and step.kind == "function")
+            for step in wait.step.unended()
+            if type(step) is Single and step.position is None
         )
 
     def _may_end(self, step: Single | Signal, wait: Wait) -> bool:
-        return isinstance(step, Signal) or (step.name in self.saved and self._is_wanted(step, wait))
+        return isinstance(step, Signal) or (step.name in self.saved and self._is_needed(step, wait))
 
-    def _is_wanted(self, step: Single, wait: Wait) -> bool:
+    def _is_needed(self, step: Single, wait: Wait) -> bool:
         is_owed = wait.must_finish or self.phases.handler != "closing"
         return bool(step.compensates) or (is_owed and self.phases.cancellation != "cancelling")
 
     def _start_step(self, step: Single, wait: Wait) -> None:
         saved = self.saved.get(step.name)
-        if self.answers.saved and saved is None:
-            for note, is_patched in self.answers.saved.take_notes():
+        if self.patches.saved and saved is None:
+            for note, is_patched in self.patches.saved.take_notes():
                 self.backlog.add(note, {"result": is_patched})
         if step.is_alert and saved is None:
-            self.answers.note_alert(step, self.backlog)
+            self.patches.note_alert(step, self.backlog)
         if step.kind != "function":
             if saved is None:
                 step.is_started = True
@@ -385,7 +391,7 @@ class Replay:
         """The function that must run next. `run_next` takes it."""
         while self.to_run and self._may_start:
             step, wait = self.to_run[0]
-            if wait not in self.waits or wait.is_cancelled or not self._is_wanted(step, wait):
+            if wait not in self.waits or wait.is_cancelled or not self._is_needed(step, wait):
                 self._start_again([step])
             elif not (step.is_settled or step.is_needless):
                 return step, wait
@@ -463,7 +469,7 @@ class Replay:
             self.to_interrupt.append(step)
         elif step.name not in self.saved and (not step.is_started or self._withdraw(step)):
             step.drop()
-            self.has_news = True
+            self.has_changes = True
             return
         queued = self.backlog.steps.get(step.name)
         if step.kind == "task" and self.rules.awaits_children:
@@ -477,8 +483,8 @@ class Replay:
         """Note that the task is cancelled. Returns False if that was known."""
         if not self.phases.take("request cancel"):
             return False
-        self.has_news = True
-        self.to_interrupt += [each for each in self.running if not each.compensates]
+        self.has_changes = True
+        self.to_interrupt += [step for step in self.running if not step.compensates]
         self._withdraw_queued()
         return True
 
@@ -494,17 +500,17 @@ class Replay:
             return False
         if self.phases.lease == "frozen" or self.journal.cancelled_children() or self.owes_steps:
             return False
-        self.shown = max(self.shown, self.saved[CANCEL].position or 0)
+        self.shown_position = max(self.shown_position, self.saved[CANCEL].position or 0)
         self._cancel_waits("show cancel", "a request to cancel")
         return True
 
-    def show_own_failure(self) -> None:
+    def show_handler_failure(self) -> None:
         """Let the handler's failure hit the open waits as a cancellation does."""
         self._cancel_waits("show failure", "the failure of the handler")
 
     def _cancel_waits(self, event: Event, cause: str) -> None:
         self.phases.take(event)
-        self.has_shown_failure = self.has_news = True
+        self.has_shown_failure = self.has_changes = True
         self.warn_of_cut_compensations(cause, self.waits)
         for wait in self.waits:
             wait.is_cancelled = True
@@ -531,7 +537,7 @@ class Replay:
     def _withdraw(self, step: Single) -> bool:
         """Take back a started step, if it has had no effect yet."""
         if step.kind == "function":
-            return any(each is step for each, _wait in self.to_run)
+            return any(queued_step is step for queued_step, _wait in self.to_run)
         queued = self.backlog.steps.get(step.name)
         if queued is None or queued.wait is None:
             return False
@@ -543,7 +549,7 @@ class Replay:
     def refused(self, batch: list[Unsaved], error: BaseException, *, continues: bool) -> None:
         """Fail the child or the sleep that is invalid. Any other refusal fails the attempt."""
         has_others = any(
-            each.step.kind != "function" and "error" not in each.fields for each in batch
+            entry.step.kind != "function" and "error" not in entry.fields for entry in batch
         )
         # 1. The cluster refuses a whole batch because one child or sleep in it is invalid.
         # 2. The batch may also have results of functions, which must not run again.
@@ -553,15 +559,15 @@ class Replay:
         if not (self.rules.fails_invalid_step and has_others and isinstance(error, GiveUp)):
             self.fail(error)
             queued = (*batch, *self.backlog.steps.values())
-            self.to_interrupt += [each.step for each in queued if each.is_beginning]
+            self.to_interrupt += [entry.step for entry in queued if entry.is_beginning]
             self.backlog.keep_only_outcomes()
         elif len(batch) == 1:
             self.backlog.add(batch[0].step, {"error": str(error)}, 0, batch[0].wait)
 
     def put_off_unsaved(self, batch: list[Unsaved], *, continues: bool) -> list[Unsaved]:
         """Queue again what the cluster has left out of a request with `more`. Returns the rest."""
-        saved = [each for each in batch if each.step.name in self.saved]
-        left_out = [each for each in batch if each.step.name not in self.saved]
+        saved = [entry for entry in batch if entry.step.name in self.saved]
+        left_out = [entry for entry in batch if entry.step.name not in self.saved]
         self.backlog.put_off(left_out, continues=continues or bool(saved))
         # 1. The task is cancelled while these children are in a request, and not in the backlog.
         # 2. `request_cancel` has missed them, so the next request would start them.
@@ -574,14 +580,14 @@ class Replay:
         for page in pages:
             self.journal.read(page)
             if self._backing_off:
-                names = [each["name"] for each in page["steps"] if each["until"] is None]
+                names = [step["name"] for step in page["steps"] if step["until"] is None]
                 due = [self._backing_off.pop(name) for name in names if name in self._backing_off]
                 if due:
                     self._start_again(due)
-        if self.answers.unsaved in self.saved:
-            self.answers.unsaved = None
+        if self.patches.unsaved in self.saved:
+            self.patches.unsaved = None
         if self.phases.steps == "loading":
             if CANCEL in self.saved:
                 self.phases.take("request cancel")
             self._load()
-        self.has_news = True
+        self.has_changes = True

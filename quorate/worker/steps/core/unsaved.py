@@ -58,8 +58,8 @@ class Backlog:
     def cancel_needless(self) -> bool:
         """Queue the cancellations that were not worth a request. Returns whether there are any."""
         needless, self.needless = self.needless, []
-        for each in needless:
-            self.add(each, {"cancel": True})
+        for sleep in needless:
+            self.add(sleep, {"cancel": True})
         return bool(needless)
 
     def take_batch(self) -> tuple[list[Unsaved], bool]:
@@ -68,47 +68,47 @@ class Backlog:
             self.cancel_needless()
         batch: list[Unsaved] = []
         size, continues = 0, True
-        for each in self.steps.values():
-            size += each.size
+        for entry in self.steps.values():
+            size += entry.size
             if batch and (size > BATCH_BYTES_MAX or len(batch) == self._batch_max):
                 break
-            batch.append(each)
+            batch.append(entry)
             # 1. A signal does not fit. The handler gets that failure before it is saved.
             # 2. It compensates, so the failure and the new step are queued together.
             # 3. Only a later request counts as a reaction, which makes a retry keep the failure.
-            if each.wait is None and each.step.name.startswith(INVALID_PREFIX):
+            if entry.wait is None and entry.step.name.startswith(INVALID_PREFIX):
                 break
         self._batch_max = min(2 * self._batch_max, BATCH_STEPS_MAX)
-        for each in batch:
-            del self.steps[each.step.name]
-            if each.wait is not None and not each.wait.continues:
-                each.wait.continues = True
+        for entry in batch:
+            del self.steps[entry.step.name]
+            if entry.wait is not None and not entry.wait.continues:
+                entry.wait.continues = True
                 continues = False
         return batch, continues
 
     def put_back(self, batch: list[Unsaved], *, continues: bool) -> None:
         """Queue a refused batch again, to be sent in halves."""
-        self.steps = {each.step.name: each for each in batch} | self.steps
+        self.steps = {entry.step.name: entry for entry in batch} | self.steps
         self._batch_max = max(len(batch) // 2, 1)
-        for each in batch:
-            if each.wait is not None:
-                each.wait.continues = continues
+        for entry in batch:
+            if entry.wait is not None:
+                entry.wait.continues = continues
 
     @property
     def has_children_to_resume(self) -> bool:
         """Whether the stop of a retry would keep queued children back."""
         queued = self.steps.values() if self._journal.resumable else ()
-        return any("task" in each.fields and not each.is_put_off for each in queued)
+        return any("task" in entry.fields and not entry.is_put_off for entry in queued)
 
     def put_off(self, left_out: list[Unsaved], *, continues: bool) -> None:
         """Queue these children again, behind all others."""
-        for each in left_out:
-            self.steps.setdefault(each.step.name, each._replace(is_put_off=True))
-            if each.wait is not None:
-                each.wait.continues = continues
+        for entry in left_out:
+            self.steps.setdefault(entry.step.name, entry._replace(is_put_off=True))
+            if entry.wait is not None:
+                entry.wait.continues = continues
 
     def keep_only_outcomes(self) -> None:
         """Drop all but the outcomes of functions, which have had their effect."""
-        functions = (each for each in self.steps.values() if each.step.kind == "function")
-        self.steps = {each.step.name: each for each in functions if not each.is_beginning}
+        functions = (entry for entry in self.steps.values() if entry.step.kind == "function")
+        self.steps = {entry.step.name: entry for entry in functions if not entry.is_beginning}
         self.needless.clear()

@@ -11,7 +11,7 @@ import math
 from functools import cached_property
 
 from quorate.cluster.state_machine.step_values import CANCEL
-from quorate.worker.steps.core.journal import SKIPPED_PREFIX, is_asked_for
+from quorate.worker.steps.core.journal import SKIPPED_PREFIX, is_handler_step
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.kinds import Wait
 
@@ -30,7 +30,7 @@ class Order:
         """After a request to cancel, timeouts go on only while that waits for a compensation."""
         replay = self._replay
         return replay.phases.cancellation != "cancelling" or any(
-            each.step.is_protected for each in replay.waits
+            wait.step.is_protected for wait in replay.waits
         )
 
     def next_position(self) -> float:
@@ -38,11 +38,11 @@ class Order:
         replay = self._replay
         if replay.phases.cancellation == "cancelling" and self.timeouts:
             may_time_out = self.may_time_out
-            for each in self.timeouts:
-                replay.has_news |= each.step.is_protected != may_time_out
-                each.step.is_protected = may_time_out
-        if replay.has_news:
-            replay.has_news = False
+            for timeout in self.timeouts:
+                replay.has_changes |= timeout.step.is_protected != may_time_out
+                timeout.step.is_protected = may_time_out
+        if replay.has_changes:
+            replay.has_changes = False
             self._due = []
             self.fresh = [*replay.waits, *self.timeouts]
         while self.fresh:
@@ -68,28 +68,28 @@ class Order:
 
     def missing_before(self, position: float) -> str | None:
         """A step that has ended before *position*, and that no branch has made yet."""
-        replay, unasked = self._replay, self._unasked
-        while unasked and unasked[-1][1] in replay.matching.asked:
-            unasked.pop()
+        replay, unmade = self._replay, self._unmade
+        while unmade and unmade[-1][1] in replay.matching.made_steps:
+            unmade.pop()
         if replay.phases.cancellation == "cancelling" and CANCEL in replay.saved:
             # 1. An earlier run has got the task's cancellation, and has saved steps in reaction.
             # 2. No branch comes to those before this run gets it too, so they are not missing.
             position = min(position, replay.saved[CANCEL].position or 0)
-        return unasked[-1][1] if unasked and unasked[-1][0] < position else None
+        return unmade[-1][1] if unmade and unmade[-1][0] < position else None
 
     def skip_missing(self) -> str:
         """Stop waiting for the steps so far. Returns the name of the step that saves this."""
-        last = self._unasked[0][0]
-        self._unasked.clear()
+        last = self._unmade[0][0]
+        self._unmade.clear()
         return f"{SKIPPED_PREFIX}{last}"
 
     @cached_property
-    def _unasked(self) -> list[tuple[int, str]]:
+    def _unmade(self) -> list[tuple[int, str]]:
         """The positions and names of the ended steps that the run must make, the latest first."""
         saved = self._replay.saved
         ended = [(step.position, name) for name, step in saved.items() if step.position]
         skipped = max((at for at, name in ended if name.startswith(SKIPPED_PREFIX)), default=0)
-        needed = ((at, name) for at, name in ended if at > skipped and is_asked_for(name))
+        needed = ((at, name) for at, name in ended if at > skipped and is_handler_step(name))
         return sorted(needed, reverse=True)
 
     def _push(self, wait: Wait) -> None:
@@ -102,5 +102,5 @@ class Order:
             return math.inf
         if wait.step.is_settled:
             return wait.step.position or 0
-        position = replay.look(wait.step, -1)
+        position = replay.find_end(wait.step, -1)
         return min(math.inf if position is None else position, replay.next_race)

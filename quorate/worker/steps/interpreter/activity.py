@@ -126,7 +126,7 @@ class Activity:
     def release_timers(self) -> None:
         """Let timers fire by the clock from now on."""
         self.listener = None
-        for timer in [each for each in self.timers if each.is_due]:
+        for timer in [candidate for candidate in self.timers if candidate.is_due]:
             timer.fire()
 
     def close(self) -> None:
@@ -169,7 +169,7 @@ class _Wrapper:
         self._soon(callback, *args, context=self._unwatched)
 
     def release_generators(self, run: Activity, generators: Generators) -> None:
-        self._owners = {key: each for key, each in self._owners.items() if each is not run}
+        self._owners = {key: owner for key, owner in self._owners.items() if owner is not run}
         while generators.collected:
             self._on_abandoned(generators.collected.pop())
 

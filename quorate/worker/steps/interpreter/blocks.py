@@ -18,7 +18,7 @@ from typing import Any
 _CALLER = "quorate.worker.runs.calling"  # The module that calls handlers.
 _CATCHES = dis.opmap.get("PUSH_EXC_INFO", 0)  # Each `try` and each `with` compiles to this.
 _EXITS = ("__exit__", "__aexit__")
-_OWN = "quorate.worker."
+_WORKER_PREFIX = "quorate.worker."
 _CODES_MAX = 4_096
 
 # The packages whose generators do ordinary work when a `with` block ends. Adapters add theirs.
@@ -38,12 +38,14 @@ class _Blocks:
         self._entries = [(e.start, e.end, e.target) for e in bytecode.exception_entries]
         instructions = list(bytecode) if self._entries else []
         # Each handler begins with this instruction, and is itself covered by the code that ends it.
-        self._starts = {each.offset for each in instructions if each.opcode == _CATCHES}
+        self._starts = {op.offset for op in instructions if op.opcode == _CATCHES}
         self._ends = {self._target_of(offset) for offset in self._starts}
         depths = defaultdict(set)
-        for each in filter(_runs_other_code, instructions if self._ends else ()):
-            depths[each.positions and each.positions.lineno].add(self.depth_at(each.offset))
-        self._lines = {line for line, found in depths.items() if len(found) > 1}
+        for instruction in filter(_runs_other_code, instructions if self._ends else ()):
+            depths[instruction.positions and instruction.positions.lineno].add(
+                self.depth_at(instruction.offset)
+            )
+        self._lines = {line for line, line_depths in depths.items() if len(line_depths) > 1}
 
     def cleans_up(self, frame: FrameType) -> bool:
         return self.is_exit or (bool(self._lines) and frame.f_lineno in self._lines)
@@ -71,7 +73,7 @@ class _Blocks:
         return next((target for start, end, target in self._entries if start <= offset < end), None)
 
 
-_known: dict[int, _Blocks] = {}
+_cache: dict[int, _Blocks] = {}
 
 
 def of_caller() -> list[FrameType]:
@@ -91,7 +93,7 @@ def of_stack(frame: FrameType | None, outermost: FrameType | None = None) -> lis
         module = frame.f_globals.get("__name__") or ""
         if module == _CALLER:
             break
-        if not module.startswith(_OWN):
+        if not module.startswith(_WORKER_PREFIX):
             frames.append(frame)
         frame = None if frame is outermost else frame.f_back
     return frames
@@ -119,7 +121,7 @@ def cleaning(frames: Iterable[FrameType]) -> FrameType | None:
 
 def handling(frames: Iterable[FrameType]) -> FrameType | None:
     """The first of *frames* that is handling an exception."""
-    return next((each for each in frames if _blocks_of(each).depth_at(each.f_lasti)), None)
+    return next((frame for frame in frames if _blocks_of(frame).depth_at(frame.f_lasti)), None)
 
 
 def is_guarded(frame: FrameType) -> bool:
@@ -134,7 +136,7 @@ def may_catch() -> bool:
         module = frame.f_globals.get("__name__") or ""
         if module == _CALLER:
             return False
-        if not module.startswith(_OWN) and _CATCHES in frame.f_code.co_code[::2]:
+        if not module.startswith(_WORKER_PREFIX) and _CATCHES in frame.f_code.co_code[::2]:
             return True
         frame = frame.f_back
     return True  # The caller is not the handler's own asyncio task or thread.
@@ -145,11 +147,11 @@ def _package_of(frame: FrameType) -> str:
 
 
 def _blocks_of(frame: FrameType) -> _Blocks:
-    blocks = _known.get(id(frame.f_code))  # The hash of a code object takes long to compute.
+    blocks = _cache.get(id(frame.f_code))  # The hash of a code object takes long to compute.
     if blocks is None:
-        if len(_known) >= _CODES_MAX:
-            _known.clear()
-        blocks = _known[id(frame.f_code)] = _Blocks(frame.f_code)
+        if len(_cache) >= _CODES_MAX:
+            _cache.clear()
+        blocks = _cache[id(frame.f_code)] = _Blocks(frame.f_code)
     return blocks
 
 

@@ -62,10 +62,10 @@ class Generators:
         for key, (reference, task) in reversed(list(self.begun.items())):
             if task not in self._creators:
                 del self.begun[key]
-                if (each := reference()) is not None and _has_context(each, context):
-                    left.append(each)
-        for each in left:
-            self.close(each, variables.copy())
+                if (generator := reference()) is not None and _has_context(generator, context):
+                    left.append(generator)
+        for generator in left:
+            self.close(generator, variables.copy())
         return bool(left)
 
     def may_clean_up(self, context: object) -> bool:
@@ -74,14 +74,14 @@ class Generators:
         if any(not closer.task.done() for closer in self.closers.values()):
             return True
         return any(
-            each.ag_frame and _has_context(each, context) and blocks.is_guarded(each.ag_frame)
-            for each in filter(None, (*alive, *self.collected))
+            gen.ag_frame and _has_context(gen, context) and blocks.is_guarded(gen.ag_frame)
+            for gen in filter(None, (*alive, *self.collected))
         )
 
     def is_closed_by(self, branch: Any) -> bool:
         """Whether *branch* runs the code of a generator that is being closed."""
         lineage = set(self._lineage(branch))
-        return any(each.task in lineage for each in self.closers.values())
+        return any(closer.task in lineage for closer in self.closers.values())
 
     def held(self, waits: Iterable[tuple[Wait, Task]]) -> set[Wait]:
         """The *waits* (each with its asyncio task) that must wait for a generator's cleanup.
@@ -89,24 +89,24 @@ class Generators:
         These are the newer waits of its branch, and of the branches around and inside that one. A
         generator that waits for no step holds no waits, because it may depend on one of them.
         """
-        self.closers = {key: each for key, each in self.closers.items() if not each.task.done()}
+        self.closers = {key: item for key, item in self.closers.items() if not item.task.done()}
         lineages = {wait: list(self._lineage(task)) for wait, task in waits}
         waiting = set().union(*lineages.values())
-        busy = {key: each for key, each in self.closers.items() if each.task in waiting}
+        busy = {key: item for key, item in self.closers.items() if item.task in waiting}
         since: dict[Task, int] = {}
-        for closer in sorted(busy.values(), key=lambda each: -each.since):
+        for closer in sorted(busy.values(), key=lambda item: -item.since):
             since |= dict.fromkeys(closer.around, closer.since)
         held = set()
         closers = {closer.task: closer for closer in busy.values()}
         for wait, lineage in lineages.items():
-            outer = (busy[each] for each in lineage if each in busy)
-            stamps = [each.since for each in outer if each.task not in lineage]
-            if own := next((closers[each] for each in lineage if each in closers), None):
+            outer = (busy[task] for task in lineage if task in busy)
+            stamps = [item.since for item in outer if item.task not in lineage]
+            if enclosing := next((closers[task] for task in lineage if task in closers), None):
                 # 1. A branch leaves a generator, and then the code around it leaves another.
                 # 2. Each has its own closer, so the outer cleanup could overtake the inner one.
                 # 3. So the generator that was left first is closed first.
-                stamps += [since[branch] for branch in own.around[:1]]
-                stamps = [each for each in stamps if each < own.since]
+                stamps += [since[branch] for branch in enclosing.around[:1]]
+                stamps = [stamp for stamp in stamps if stamp < enclosing.since]
             _name, number = wait.rank
             if number > min([*stamps, since.get(lineage[0], math.inf)]):
                 held.add(wait)
@@ -133,5 +133,5 @@ def _has_context(generator: AsyncGenerator, context: object) -> bool:
     if generator.ag_frame is None or generator.ag_running:
         return False
     values = list(generator.ag_frame.f_locals.values())
-    own = generator.ag_frame.f_locals.get("self")
-    return any(each is context for each in (*values, *getattr(own, "__dict__", {}).values()))
+    instance = generator.ag_frame.f_locals.get("self")
+    return any(value is context for value in (*values, *getattr(instance, "__dict__", {}).values()))

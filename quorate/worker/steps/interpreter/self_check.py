@@ -39,17 +39,17 @@ async def refusal() -> str | None:
 async def _reads_blocks() -> bool:
     task, seen = asyncio.current_task(), []
 
-    async def look() -> None:
+    async def record() -> None:
         frames = [] if task is None else list(blocks.of_task(task))
         seen.append((bool(blocks.handling(frames)), bool(blocks.cleaning(frames))))
 
     try:
-        await look()
+        await record()
         raise LookupError  # noqa: TRY301 - The blocks below are under test.
     except LookupError:
-        await look()
+        await record()
     finally:
-        await look()
+        await record()
     return seen == [(False, False), (True, False), (False, True)]
 
 
@@ -65,7 +65,7 @@ async def _sees_activity() -> bool:
         outer = asyncio.Task(asyncio.wait([inner], timeout=_LONG_SECONDS))
         try:
             await sleep(0)
-            tasks, sleeps = list(activity.tasks), [each.is_sleep for each in activity.timers]
+            tasks, sleeps = list(activity.tasks), [timer.is_sleep for timer in activity.timers]
         finally:
             before = activity.callbacks
             inner.cancel()

@@ -95,5 +95,7 @@ class Branches:
 
     def alive(self) -> set[Owner]:
         """The owners of the root and of the other branches that have not ended."""
-        self.by_owner = {owner: each for owner, each in self.by_owner.items() if each.is_alive}
+        self.by_owner = {
+            owner: branch for owner, branch in self.by_owner.items() if branch.is_alive
+        }
         return {*self.by_owner, self.root} if self.root else set(self.by_owner)

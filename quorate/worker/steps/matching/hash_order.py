@@ -29,12 +29,17 @@ def mistake_in(step: Single, searched: set[tuple[str, str]]) -> GiveUp | None:
     if not (step.inputs and step.name.endswith("#2")) or loop in searched:
         return None
     frames = (frame for frame, _line in traceback.walk_stack(sys._getframe()))
-    values = [*values_of(step.call), *(e for frame in frames for e in frame.f_locals.values())]
+    values = [
+        *values_of(step.call),
+        *(local for frame in frames for local in frame.f_locals.values()),
+    ]
     # A step that is named after its item may come in any order.
-    unnamed = (each for each in values if type(each) is not str or not _names(step, each))
-    given = {id(each) for each in unnamed if _has_salted_hash(each)}
-    for items in gc.get_referents(*set_iterators()) if given else ():
-        if type(items) in (set, frozenset) and not given.isdisjoint(map(id, items)):
+    unnamed = (
+        value for value in values if type(value) is not str or not _is_named_after(step, value)
+    )
+    candidates = {id(value) for value in unnamed if _has_salted_hash(value)}
+    for items in gc.get_referents(*set_iterators()) if candidates else ():
+        if type(items) in (set, frozenset) and not candidates.isdisjoint(map(id, items)):
             how = "is made in a loop over a set, which has another order in each process"
             return GiveUp(f"the step {base_of(step.name)!r} {how}. {REMEDIES}")
     searched.add(loop)
@@ -56,7 +61,7 @@ def set_iterators() -> list[object]:
     return found
 
 
-def _names(step: Single, item: str) -> bool:
+def _is_named_after(step: Single, item: str) -> bool:
     """Whether the name of *step* has *item*, without a letter or a digit next to it."""
     pattern = rf"(?<![^\W_]){re.escape(item[:200])}(?![^\W_])"
     return re.search(pattern, base_of(step.name)) is not None

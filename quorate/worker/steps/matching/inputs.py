@@ -52,10 +52,10 @@ NO_FIELDS: Fields = frozenset()
 
 def digest(salt: str, call: Call, added: Fields = NO_FIELDS) -> str:
     """The usual digest, without the *added* fields. It includes the name of a function."""
-    reader = _Reader(is_exact=False, added=added) if added else _USUAL
+    serializer = _Serializer(is_exact=False, added=added) if added else _USUAL
     texts = [
-        str(each) if type(each) is int and each.bit_length() < 64 else reader.text(each)
-        for each in values_of(call)
+        str(value) if type(value) is int and value.bit_length() < 64 else serializer.text(value)
+        for value in values_of(call)
     ]
     work = call[0].func if type(call[0]) is partial else call[0]
     name = "" if isinstance(work, Handler) else getattr(work, "__name__", "")
@@ -64,11 +64,11 @@ def digest(salt: str, call: Call, added: Fields = NO_FIELDS) -> str:
 
 def exact_digest(salt: str, call: Call, added: Fields = NO_FIELDS) -> tuple[str, bool]:
     """The exact digest without the *added* fields, and whether it has left out an object."""
-    reader = _Reader(is_exact=True, added=added)
-    texts = ",".join(map(reader.text, values_of(call, is_exact=True)))
-    hidden = (each for each in _captured(call[0]) if not _is_unchangeable(each))
-    has_hidden = any(each is not None and not issubclass(type(each), Context) for each in hidden)
-    return _hashed(f"{salt} {texts}", 10), reader.has_left_out or has_hidden
+    serializer = _Serializer(is_exact=True, added=added)
+    texts = ",".join(map(serializer.text, values_of(call, is_exact=True)))
+    hidden = (value for value in _captured(call[0]) if not _is_unchangeable(value))
+    has_hidden = any(value is not None and not issubclass(type(value), Context) for value in hidden)
+    return _hashed(f"{salt} {texts}", 10), serializer.has_left_out or has_hidden
 
 
 def guess_added(call: Call, *, is_exact: bool) -> Iterator[Fields]:
@@ -76,12 +76,12 @@ def guess_added(call: Call, *, is_exact: bool) -> Iterator[Fields]:
 
     A digest that always left out fields with their default would change whenever a default does.
     """
-    reader = _Surveyor(is_exact=is_exact)
-    for each in values_of(call, is_exact=is_exact):
-        reader.text(each)
-    fields = list(reversed(reader.optional))  # A new field is usually the last of its class.
+    serializer = _DefaultFinder(is_exact=is_exact)
+    for value in values_of(call, is_exact=is_exact):
+        serializer.text(value)
+    fields = list(reversed(serializer.optional))  # A new field is usually the last of its class.
     last = (fields[:count] for count in range(2, len(fields) + 1))
-    others = (each for count in range(2, len(fields)) for each in combinations(fields, count))
+    others = (subset for count in range(2, len(fields)) for subset in combinations(fields, count))
     return map(frozenset, islice(chain(combinations(fields, 1), last, others), GUESSES_MAX))
 
 
@@ -173,7 +173,7 @@ def _hashed(text: str, size: int) -> str:
     return blake2b(text.encode(errors="surrogatepass"), digest_size=size).hexdigest()
 
 
-class _Reader:
+class _Serializer:
     """Serializes values for a digest. It checks only classes, so no lazy object is evaluated."""
 
     has_left_out = False
@@ -217,15 +217,17 @@ class _Reader:
         kind = type(value)
         if issubclass(kind, list | tuple):
             count = int(min(len(value), budget // 4 if budget < len(value) else budget))
-            return f"{len(value)}[{','.join(self._each(value, count, budget, depth))}]"
+            return f"{len(value)}[{','.join(self._texts(value, count, budget, depth))}]"
         if issubclass(kind, set | frozenset):
             count = len(value) if len(value) <= budget else 0  # No order, so all items or none.
-            return f"{len(value)}{{{','.join(sorted(self._each(value, count, budget, depth)))}}}"
+            return f"{len(value)}{{{','.join(sorted(self._texts(value, count, budget, depth)))}}}"
         fields = value if issubclass(kind, dict) else self._fields(value)
         if fields is None:
             return self._leave_out()
         count = len(fields) if len(fields) <= budget else 0
-        keys, items = (self._each(part, count, budget, depth) for part in (fields, fields.values()))
+        keys, items = (
+            self._texts(part, count, budget, depth) for part in (fields, fields.values())
+        )
         return f"{len(fields)}{{{','.join(sorted(map('{}:{}'.format, keys, items)))}}}"
 
     def _fields(self, value: Any) -> dict[str, Any] | None:
@@ -235,15 +237,15 @@ class _Reader:
                 del fields[name]
         return fields
 
-    def _each(self, values: Iterable[Any], count: int, budget: float, depth: int) -> list[str]:
-        return [self._text(each, budget / count, depth) for each in islice(values, count)]
+    def _texts(self, values: Iterable[Any], count: int, budget: float, depth: int) -> list[str]:
+        return [self._text(value, budget / count, depth) for value in islice(values, count)]
 
     def _leave_out(self) -> str:
         self.has_left_out = True
         return _LEFT_OUT
 
 
-class _Surveyor(_Reader):
+class _DefaultFinder(_Serializer):
     """Notes the fields that have their default."""
 
     def __init__(self, *, is_exact: bool) -> None:
@@ -252,8 +254,8 @@ class _Surveyor(_Reader):
 
     def _fields(self, value: Any) -> dict[str, Any] | None:
         fields, kind = _fields_of(value), type(value)
-        for name, each in (fields or {}).items():
-            if (kind, name) not in self.optional and _is_default(kind, name, each):
+        for name, item in (fields or {}).items():
+            if (kind, name) not in self.optional and _is_default(kind, name, item):
                 self.optional[kind, name] = None
         return fields
 
@@ -264,14 +266,16 @@ def _is_default(kind: Any, name: str, value: Any) -> bool:
     field = (kind.__dataclass_fields__ if is_dataclass else kind.model_fields)[name]
     if callable(field.default_factory):
         return True
-    reader = _Reader(is_exact=True)
-    return type(value) is type(field.default) and reader.text(value) == reader.text(field.default)
+    serializer = _Serializer(is_exact=True)
+    return type(value) is type(field.default) and serializer.text(value) == serializer.text(
+        field.default
+    )
 
 
 def _fields_of(value: Any) -> dict[str, Any] | None:
     kind = type(value)
     if dataclasses.is_dataclass(kind):
-        names: Iterable[str] = [each.name for each in dataclasses.fields(kind) if each.compare]
+        names: Iterable[str] = [field.name for field in dataclasses.fields(kind) if field.compare]
     elif hasattr(kind, "__pydantic_validator__"):
         names = getattr(kind, "model_fields", ())
     else:
@@ -279,4 +283,4 @@ def _fields_of(value: Any) -> dict[str, Any] | None:
     return {name: getattr(value, name, None) for name in names}
 
 
-_USUAL = _Reader(is_exact=False)
+_USUAL = _Serializer(is_exact=False)

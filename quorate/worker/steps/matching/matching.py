@@ -24,11 +24,11 @@ from quorate.conversion.encryption.keys import Key, key_of
 from quorate.worker.context import GiveUp
 from quorate.worker.handler import Handler
 from quorate.worker.session.actions import Object
-from quorate.worker.steps.core.journal import Journal, is_asked_for, is_of_code
+from quorate.worker.steps.core.journal import Journal, is_explicit_step, is_handler_step
 from quorate.worker.steps.kinds import Call, Single, StepsChanged
 from quorate.worker.steps.matching import inputs
 from quorate.worker.steps.matching.inputs import keyed
-from quorate.worker.steps.patches import Answers
+from quorate.worker.steps.patches import PatchAnswers
 from quorate.worker.steps.versions import Rules
 
 REMEDIES = (
@@ -60,9 +60,9 @@ class Matching:
     def __init__(
         self, journal: Journal, lease: Object, rules: Rules, warn: Callable[[str], None]
     ) -> None:
-        self.asked: dict[str, Single] = {}
+        self.made_steps: dict[str, Single] = {}
         self.objections: list[Callable[[], tuple[str, str] | None]] = []  # See `conditions.py`.
-        self.answers = Answers(journal, self.asked, lease)
+        self.patches = PatchAnswers(journal, self.made_steps, lease)
         self.mode: str | None = lease.get("match_steps") if rules.compares_inputs else "number"
         self.renamed: Mapping[str, str] = lease.get("renamed_steps") or {}  # From old names to new.
         self._journal = journal
@@ -74,19 +74,21 @@ class Matching:
         self._former: dict[str, str] = {}  # From digests with added fields to the saved ones.
         self._keys: list[Key] = []  # Those of the saved digests.
         self._forms: dict[str, str] = {}  # Equal calls must keep one form of their digest.
-        self._odd: list[tuple[Single, bool]] = []  # Unsaved steps, and saved ones that differ.
+        self._mismatches: list[
+            tuple[Single, bool]
+        ] = []  # Unsaved steps, and saved ones that differ.
         self._unexplained: set[str] = set()  # Steps whose inputs no added field has explained.
         self._uses: dict[tuple[str, str], int] = defaultdict(int)  # By name and exact digest.
 
     def load(self) -> None:
         """Note that the journal has all steps of earlier runs. It may raise `EncryptionError`."""
         self.lacks_key = True
-        self._keys = [key_of(each) for each in self._journal.key_ids]
+        self._keys = [key_of(key_id) for key_id in self._journal.key_ids]
         self._has_loaded = True
         if self._journal.has_compensations:
             self._unreached = self._compensations()
         if self._journal.has_patches:
-            self.answers.load()
+            self.patches.load()
         if self._journal.is_by_inputs:  # Matching by number would run its steps again.
             self.mode = "inputs"
         for step in self._early:
@@ -121,12 +123,12 @@ class Matching:
         """Why the run must have no new effect, unless it makes further saved steps first."""
         if self._has_differences and (mixed := self.mix_up()):
             return mixed
-        if self.answers.is_used and (other_path := self.answers.conflict()):
+        if self.patches.is_used and (other_path := self.patches.conflict()):
             return other_path
         if not self._unreached:
             for objection in self.objections:
-                if found := objection():
-                    return StepsChanged(*found)
+                if reason := objection():
+                    return StepsChanged(*reason)
             return None
         first, last = next(iter(self._unreached)), next(reversed(self._unreached))
         saved = self._saved.get(last)
@@ -148,38 +150,42 @@ class Matching:
     def misses_compensation(self) -> bool:
         """Whether an earlier run began to compensate for an exception, and this one has not."""
         saved = (self._saved.get(name) for name in self._unreached)
-        return any(each is None or each.compensates == AFTER_EXCEPTION for each in saved)
+        return any(step is None or step.compensates == AFTER_EXCEPTION for step in saved)
 
     def is_behind(self, position: int) -> bool:
         """Whether an earlier run went on to an ordinary step that had not ended at *position*."""
-        later = filter(is_of_code, self._journal.after(position))
-        return any(name not in self.asked and not self._saved[name].compensates for name in later)
+        later = filter(is_explicit_step, self._journal.after(position))
+        return any(
+            name not in self.made_steps and not self._saved[name].compensates for name in later
+        )
 
     def compensating_children(self) -> list[str]:
         """The unfinished children of compensations that this run has not reached."""
         saved = ((name, self._saved.get(name)) for name in self._unreached)
-        return [name for name, each in saved if each and each.kind == "task" and not each.position]
+        return [name for name, step in saved if step and step.kind == "task" and not step.position]
 
     def mix_up(self) -> StepsChanged | None:
         """The proof that steps of one name have come in another order, if there is one."""
-        while self._has_differences and self._odd:
-            step, is_saved = self._odd[-1]
+        while self._has_differences and self._mismatches:
+            step, is_saved = self._mismatches[-1]
             for name in self._by_family.get((_family_of(step.name), step.inputs), ()):
                 if self._has_taken(step, name, is_saved=is_saved):
                     how = f"has the inputs with which {name!r} was saved, so the order has changed"
                     remedy = step.remedy or f"{REMEDIES}. {_IN_FLIGHT}"
                     return StepsChanged(step.name, f"{how}. {remedy}")
-            self._odd.pop()
+            self._mismatches.pop()
         return None
 
-    def first_unasked(self) -> str | None:
+    def first_unmade(self) -> str | None:
         """A saved step that this run has not made."""
-        names = (name for name in self._saved if name not in self.asked and is_asked_for(name))
+        names = (
+            name for name in self._saved if name not in self.made_steps and is_handler_step(name)
+        )
         return next(names, None)
 
     def missed_step(self) -> GiveUp | None:
         """The error for a run that had to come to each saved step, and has not."""
-        if (name := self.first_unasked()) is None:
+        if (name := self.first_unmade()) is None:
             return None
         return GiveUp(
             f"a replay did not reach the saved step {name!r}: the code between steps must"
@@ -188,7 +194,7 @@ class Matching:
 
     def warn_of_changed_inputs(self) -> None:
         """Warn if the handler has returned, and a step may have run under two names."""
-        if self.mode == "inputs" and (name := self.first_unasked()):
+        if self.mode == "inputs" and (name := self.first_unmade()):
             self._warn(
                 f"the step {base_of(name)!r} was saved with inputs that the last run did not give"
                 ' it. With match_steps="inputs", a step runs again whenever its inputs change'
@@ -210,8 +216,8 @@ class Matching:
 
     def release(self) -> None:
         """Forget the steps of the run, which has ended."""
-        self.asked.clear()
-        self._odd.clear()
+        self.made_steps.clear()
+        self._mismatches.clear()
 
     def _match(self, step: Single) -> None:
         if step.inputs is not None:
@@ -224,13 +230,13 @@ class Matching:
             step.name = self._name_by_inputs(step)
         elif self.renamed:
             step.name = self._saved_name(step.name)
-        self.asked[step.name] = step
+        self.made_steps[step.name] = step
         saved = self._saved.get(step.name)
         differs = False
         if self.mode != "number" and step.inputs is not None:
             differs = saved is not None and saved.inputs not in (None, step.inputs)
             if differs or saved is None:
-                self._odd.append((step, differs))
+                self._mismatches.append((step, differs))
         if differs:
             self._has_differences = True
             self._warn(
@@ -249,9 +255,9 @@ class Matching:
     def _saved_name(self, name: str) -> str:
         """The name under which earlier code has saved the step *name*, or else *name*."""
         saved, discarded = self._saved, self._journal.discarded
-        for each in (name, *self._former_names(name)):
-            if each in saved or each in discarded or BEGUN_PREFIX + each in saved:
-                return each
+        for candidate in (name, *self._former_names(name)):
+            if candidate in saved or candidate in discarded or BEGUN_PREFIX + candidate in saved:
+                return candidate
         return name
 
     def _use_former_type(self, child: Single) -> None:
@@ -268,7 +274,7 @@ class Matching:
         if digest in self._former:  # Equal calls must keep equal digests, also new ones.
             step.inputs = self._former[digest]
             return
-        if not self._has_unasked() or digest in self._saved_inputs:
+        if not self._has_unmade() or digest in self._saved_inputs:
             return
         base = base_of(step.name)
         if base in self._unexplained and not self._may_resume(step):
@@ -303,7 +309,9 @@ class Matching:
             return self._forms.setdefault(digest, digest)
         if digest not in self._forms:
             forms = [digest, *(keyed(key, digest) for key in self._keys)]
-            saved = (e for e in forms if e in self._saved_inputs or e in self._exact_digests)
+            saved = (
+                form for form in forms if form in self._saved_inputs or form in self._exact_digests
+            )
             new = digest if step.key_id is None else keyed(key_of(step.key_id), digest)
             self._forms[digest] = next(saved, new)
         return self._forms[digest]
@@ -311,22 +319,22 @@ class Matching:
     def _saved_exact(self, step: Single, exact: str) -> str:
         """The exact digest under which earlier code has saved *step*, or else *exact*."""
         known, call = self._exact_digests, step.call
-        if exact not in known and self._journal.is_by_inputs and self._has_unasked():
+        if exact not in known and self._journal.is_by_inputs and self._has_unmade():
             guesses = inputs.guess_added(call, is_exact=True)
             digests = (inputs.exact_digest(self._salt, call, added)[0] for added in guesses)
-            former = (self._form(step, each) for each in digests)
-            known[exact] = next((each for each in former if known.get(each) == each), exact)
+            former = (self._form(step, digest) for digest in digests)
+            known[exact] = next((digest for digest in former if known.get(digest) == digest), exact)
         return known.get(exact, exact)
 
-    def _has_unasked(self) -> bool:
-        unasked = self._unasked
-        while unasked and unasked[-1] in self.asked:
-            unasked.pop()
-        return bool(unasked)
+    def _has_unmade(self) -> bool:
+        unmade = self._unmade
+        while unmade and unmade[-1] in self.made_steps:
+            unmade.pop()
+        return bool(unmade)
 
     def _has_taken(self, step: Single, name: str, *, is_saved: bool) -> bool:
         """Whether *step* is the call that was saved as *name*, and not just an equal one."""
-        other = self.asked.get(name)
+        other = self.made_steps.get(name)
         if other is None:
             return is_saved
         if other.inputs == step.inputs:
@@ -338,8 +346,10 @@ class Matching:
         # 3. A new step then has the inputs of a saved one, although the order is the same.
         if inputs.share_argument(step.call, other.call) and self._has_changed(other):
             return False
-        alike = (each for each in self.asked.values() if each.inputs == other.inputs)
-        return not any(e is not other and _family_of(e.name) == _family_of(name) for e in alike)
+        alike = (made for made in self.made_steps.values() if made.inputs == other.inputs)
+        return not any(
+            twin is not other and _family_of(twin.name) == _family_of(name) for twin in alike
+        )
 
     def _has_changed(self, step: Single) -> bool:
         digest = self._digest(step, step.call)
@@ -381,26 +391,26 @@ class Matching:
         return {exact: exact for exact, dash, _ in parts if dash}
 
     @cached_property
-    def _unasked(self) -> list[str]:
-        return [name for name, each in self._inputs_by_name().items() if each is not None]
+    def _unmade(self) -> list[str]:
+        return [name for name, digest in self._inputs_by_name().items() if digest is not None]
 
     @cached_property
     def _by_inputs(self) -> dict[tuple[str, str | None], list[str]]:
         """The numbered steps, in the order of their numbers."""
         by_name = self._inputs_by_name()
         numbered = [name for name in by_name if name.rpartition("#")[2].isdecimal()]
-        found = defaultdict(list)
+        by_inputs = defaultdict(list)
         for name in sorted(numbered, key=lambda name: (len(name), name)):
             base = base_of(name)
-            found[self.renamed.get(base, base), by_name[name]].append(name)
-        return found
+            by_inputs[self.renamed.get(base, base), by_name[name]].append(name)
+        return by_inputs
 
     @cached_property
     def _by_family(self) -> dict[tuple[str, str | None], list[str]]:
-        found = defaultdict(list)
+        by_family = defaultdict(list)
         for name, saved in self._saved.items():
-            found[_family_of(name), saved.inputs].append(name)
-        return found
+            by_family[_family_of(name), saved.inputs].append(name)
+        return by_family
 
     def _compensations(self) -> dict[str, None]:
         """The saved steps that the run must reach before it has a new effect.
@@ -410,14 +420,14 @@ class Matching:
         """
         steps = sorted(self._saved.items(), key=lambda item: item[1].added)
         ordinary = (
-            each.added for name, each in steps if is_asked_for(name) and not each.compensates
+            step.added for name, step in steps if is_handler_step(name) and not step.compensates
         )
         went_on = max(ordinary, default=0)
         return {
             name.removeprefix(BEGUN_PREFIX): None
-            for name, each in steps
-            if each.compensates not in (None, CLEANUP) and each.kind != "sleep"
-            if each.compensates == AFTER_EXCEPTION or each.added > went_on
+            for name, step in steps
+            if step.compensates not in (None, CLEANUP) and step.kind != "sleep"
+            if step.compensates == AFTER_EXCEPTION or step.added > went_on
         }
 
 

@@ -116,12 +116,12 @@ class Attempts:
 
     def warn_of_overtaking(self, undoing: Part) -> None:
         """Warn if a function that has timed out or lost a race still runs on its thread."""
-        losers = (each for each in self._functions.values() if each.step.is_needless)
-        for each in (*losers, *self._timed_out):
-            if each.is_on_thread and each.has_started and not each.has_returned:
+        losers = (call for call in self._functions.values() if call.step.is_needless)
+        for function in (*losers, *self._timed_out):
+            if function.is_on_thread and function.has_started and not function.has_returned:
                 self._replay.backlog.warn(
                     f"the compensation {base_of(undoing.name)!r} began while the function of"
-                    f" {base_of(each.step.name)!r} still ran on its thread: make that function"
+                    f" {base_of(function.step.name)!r} still ran on its thread: make that function"
                     " async, or a child"
                 )
 
@@ -129,9 +129,9 @@ class Attempts:
         """An exception that ends the run, because the handler waits for another attempt."""
         if not self._raised:
             return None
-        awaited = {each for wait in self._replay.waits for each in wait.step.unended()}
+        awaited = {step for wait in self._replay.waits for step in wait.step.unended()}
         failed = [step for step in self._raised if step in awaited and step.position is None]
-        step = max(failed, key=lambda each: _pauses(self._raised[each][1]), default=None)
+        step = max(failed, key=lambda step: _pauses(self._raised[step][1]), default=None)
         return None if step is None else (step, self._raised.pop(step)[1])
 
     def close(self) -> None:
@@ -167,7 +167,7 @@ class Attempts:
             return True
         # 1. A function on one path of a patch has its effect, and the worker crashes.
         # 2. Without a trace of that function, other code could take the other path too.
-        if replay.answers.is_used and replay.rules.keeps_one_path:
+        if replay.patches.is_used and replay.rules.keeps_one_path:
             return True
         # 1. The first function has its effect, and the worker crashes before that is saved.
         # 2. The task has no steps, so a cancel or its `ttl` ends it like an ordinary one.
@@ -219,10 +219,10 @@ class Attempts:
     def _start(self, function: FunctionRun) -> None:
         step = function.step
         function.has_started = True
-        function.own.attempt = self._attempt_of(step)
-        function.own.max_attempts = step.options.get("max_attempts", self._attempts_max)
+        function.view.attempt = self._attempt_of(step)
+        function.view.max_attempts = step.options.get("max_attempts", self._attempts_max)
         if not self._replay.rules.has_step_attempts:
-            function.own.max_attempts = min(function.own.max_attempts, self._attempts_max)
+            function.view.max_attempts = min(function.view.max_attempts, self._attempts_max)
         if "timeout" in step.options:
             call_on(self._loop, self._set_timer, function)
             function.start()  # The handler's own thread must be free to go on without it.
@@ -273,7 +273,7 @@ class Attempts:
             if step not in replay.running:
                 return  # It has lost a race.
             # A function that knew of its stop may have returned a part of its result.
-            has_noticed = function.own.cancelled.was_noticed or (
+            has_noticed = function.view.cancelled.was_noticed or (
                 self._cancelled.was_noticed and not step.compensates
             )
             is_cancelled = replay.phases.cancellation == "cancelling" and not step.compensates
@@ -297,7 +297,7 @@ class Attempts:
         if isinstance(error, asyncio.CancelledError):
             error = HandlerCancelledError(f"step {step.name!r} raised CancelledError by itself")
         choice = error.choice if isinstance(error, Retry) else {}
-        is_last = function.own.attempt >= function.own.max_attempts and "counts" not in choice
+        is_last = function.view.attempt >= function.view.max_attempts and "counts" not in choice
         fields = function.variables.copy().run(failure_fields, error)
         mark = {"uncertain": True} if replay.rules.marks_uncertain and is_uncertain(error) else {}
         if (isinstance(error, GiveUp) or is_last) and not replay.ends_at_errors:

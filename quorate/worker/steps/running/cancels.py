@@ -29,14 +29,14 @@ class Cancels:
     timed_out: compensation.Scope | None = None  # The scope of a timeout that has just fired.
 
     def __init__(self, replay: Replay, activity: Activity) -> None:
-        self.asked: list[OrderedWaiter] = []  # Their asyncio tasks were cancelled.
+        self.requested: list[OrderedWaiter] = []  # Their asyncio tasks were cancelled.
         self.owed: dict[Task, None] = {}  # They were cancelled during a compensation.
         self._replay = replay
         self._activity = activity
         self._left: list[Single] = []  # Children whose waits were cancelled.
         self._just_left: list[Single] = []  # Those that no ordinary wait has followed.
         # Once a cancellation was shown: whether it has reached each asyncio task.
-        self._knows: dict[object, bool] = {}
+        self._has_reached: dict[object, bool] = {}
 
     @property
     def is_from_inside(self) -> bool:
@@ -46,13 +46,15 @@ class Cancels:
     def show(self, waiters: list[Waiter], root: Task) -> None:
         """Note that the task's cancellation, or the handler's failure, hits all *waiters*."""
         self.has_begun = True
-        self._knows = dict.fromkeys(self._activity.tasks, False)
-        self._knows |= {each.owner: True for each in waiters}
+        self._has_reached = dict.fromkeys(self._activity.tasks, False)
+        self._has_reached |= {waiter.owner: True for waiter in waiters}
         # 1. The task is cancelled inside `asyncio.timeout`, and the handler compensates there.
         # 2. The timeout fires meanwhile, and turns the `CancelledError` into `TimeoutError`.
         # 3. A handler that catches that would go on as if nobody had cancelled the task.
         if self._replay.rules.keeps_cancel:
-            for timer in [each for each in self._activity.timers if not each.is_sleep]:
+            for timer in [
+                candidate for candidate in self._activity.timers if not candidate.is_sleep
+            ]:
                 timer.cancel()
             if _is_in_group(root):
                 creators = self._activity.tasks
@@ -67,43 +69,49 @@ class Cancels:
             for child in _children_of(wait.step):
                 self._replay.cancel(child)
         creators, outermost = self._activity.tasks, set()
-        for task in (each for each in creators if each in branches):
+        for task in (task for task in creators if task in branches):
             outer = task
             while (creator := creators[outer]) is not None and creator in creators:
                 outer = creator
             outermost.add(outer)
-        for task in [each for each in creators if each in outermost]:
+        for task in [task for task in creators if task in outermost]:
             task.cancel()
 
     def admit(self, waiter: Waiter) -> None:
         """Note a new wait. It is cancelled if the task's cancellation has missed its branch."""
-        if self._knows:
+        if self._has_reached:
             waiter.is_cancelled = self._has_missed(waiter) or self._has_group_dropped(waiter)
         if self._just_left and not waiter.is_cancelled:
             self._stop_left_children(waiter.step)
         if self._left and waiter.step.is_protected and waiter.step.undoes:
             self._warn_of_left_children(waiter.step)
 
-    def take_asked(self) -> list[OrderedWaiter]:
+    def take_requested(self) -> list[OrderedWaiter]:
         """The waits to cancel now. They are sorted, as `TaskGroup` uses a random order."""
         replay = self._replay
-        asked = sorted(self.asked, key=lambda each: each.rank)
-        self.asked = []
-        cancelled = [each for each in asked if each in replay.waits and not self._spares(each)]
-        cut = (each for each in cancelled if self._is_from_outside(each) and not each.is_cancelled)
+        requested = sorted(self.requested, key=lambda waiter: waiter.rank)
+        self.requested = []
+        cancelled = [
+            waiter for waiter in requested if waiter in replay.waits and not self._spares(waiter)
+        ]
+        cut = (
+            waiter
+            for waiter in cancelled
+            if self._is_from_outside(waiter) and not waiter.is_cancelled
+        )
         replay.warn_of_cut_compensations("the cancellation of its branch", cut)
-        for each in cancelled:
+        for waiter in cancelled:
             self.has_begun = True
-            self._left += [step for step in each.step.singles() if step.kind == "task"]
-            self._just_left += _children_of(each.step) if replay.rules.awaits_children else ()
+            self._left += [step for step in waiter.step.singles() if step.kind == "task"]
+            self._just_left += _children_of(waiter.step) if replay.rules.awaits_children else ()
         return cancelled
 
     def missed(self, waiters: list[Waiter]) -> list[Waiter]:
         """The cancelled *waiters* to which no other branch has passed the task's cancellation."""
-        missed = sorted((each for each in waiters if each.is_cancelled), key=lambda each: each.rank)
+        missed = sorted((wait for wait in waiters if wait.is_cancelled), key=lambda wait: wait.rank)
         if not self._replay.rules.keeps_cancel:
             return missed
-        for owner in (each.owner for each in missed):
+        for owner in (wait.owner for wait in missed):
             if isinstance(owner, asyncio.Task) and owner.cancelling():
                 owner.cancel()  # A timeout that has fired must see that the cancel is not its own.
         return missed
@@ -112,10 +120,10 @@ class Cancels:
         """Cancel the spared asyncio tasks again that have come to the end of their compensation."""
         if not self.owed:
             return False
-        protected = [each for each in waiters if each.step.is_protected]
-        spared: set[object] = {each.owner for each in protected}
-        spared.update(each.scope.task for each in protected if type(each) is OrderedWaiter)
-        due = [each for each in self.owed if each not in spared]
+        protected = [waiter for waiter in waiters if waiter.step.is_protected]
+        spared: set[object] = {waiter.owner for waiter in protected}
+        spared.update(waiter.scope.task for waiter in protected if type(waiter) is OrderedWaiter)
+        due = [task for task in self.owed if task not in spared]
         for task in due:
             del self.owed[task]
             if task.cancelling() and not task.done():
@@ -126,8 +134,10 @@ class Cancels:
 
     def warn_of_cut_except(self, cause: str, task: Task) -> None:
         """Warn if *cause* ends an asyncio task that is in an `except` block, but at no step."""
-        own = (each for each in blocks.of_task(task) if not _module(each).startswith("asyncio."))
-        if not _is_in_group(task) and (frame := blocks.handling(own)):
+        user_frames = (
+            frame for frame in blocks.of_task(task) if not _module(frame).startswith("asyncio.")
+        )
+        if not _is_in_group(task) and (frame := blocks.handling(user_frames)):
             self._replay.backlog.warn(
                 f"{cause} has ended an except block of {frame.f_code.co_name}(), which did not wait"
                 " directly for a step. If it compensates, move that wait into a step"
@@ -138,13 +148,13 @@ class Cancels:
         # 1. A branch waits for a semaphore when the task's cancellation hits the open waits.
         # 2. The cancelled holder releases the semaphore, and the branch comes to its next step.
         # 3. New steps run by now, for compensations. So this one would run despite the cancel.
-        task, knows = cast("Task | None", waiter.owner), self._knows
-        while task is not None and task not in knows:
+        task, has_reached = cast("Task | None", waiter.owner), self._has_reached
+        while task is not None and task not in has_reached:
             task = self._activity.tasks.get(task)
-        has_missed = task is not None and not (knows[task] or task.cancelling())
-        if has_missed and any(each.compensates == CLEANUP for each in waiter.step.singles()):
+        has_missed = task is not None and not (has_reached[task] or task.cancelling())
+        if has_missed and any(step.compensates == CLEANUP for step in waiter.step.singles()):
             return False  # The cancellation hits the wait after the cleanup.
-        knows[waiter.owner] = True
+        has_reached[waiter.owner] = True
         return has_missed and compensation.current().error is None
 
     def _has_group_dropped(self, waiter: Waiter) -> bool:
@@ -159,8 +169,8 @@ class Cancels:
             return False
         if compensation.current(with_cleanup=True) is not compensation.OUTSIDE:
             return False
-        members, self._group = self._group[1], None
-        return any(each.done() and not each.cancelled() and each.exception() for each in members)
+        tasks, self._group = self._group[1], None
+        return any(task.done() and not task.cancelled() and task.exception() for task in tasks)
 
     def _is_from_outside(self, waiter: OrderedWaiter) -> bool:
         """Whether the wait is part of a compensation, which code outside it wants to cancel."""
@@ -189,15 +199,15 @@ class Cancels:
         left, self._just_left = self._just_left, []
         scope = compensation.current()
         if scope.compensates and not isinstance(scope.error, TimeoutError):
-            others = (each for each in self._replay.waits if not _is_over(each))
-            steps = (step, *(each.step for each in others))
-            awaited = {single for each in steps for single in each.singles()}
-            for child in (each for each in left if each not in awaited):
+            others = (wait for wait in self._replay.waits if not _is_over(wait))
+            steps = (step, *(wait.step for wait in others))
+            awaited = {single for part in steps for single in part.singles()}
+            for child in (child for child in left if child not in awaited):
                 self._replay.cancel(child)
 
     def _warn_of_left_children(self, step: Part) -> None:
         left, self._left = self._left, []
-        for child in (each for each in left if not each.is_needless):
+        for child in (child for child in left if not child.is_needless):
             saved = self._replay.saved.get(child.name)
             is_unfinished = child.is_started if saved is None else saved.position is None
             if is_unfinished:
@@ -217,8 +227,8 @@ def _module(frame: FrameType) -> str:
 
 
 def _is_in_group(task: Task) -> bool:
-    return any(_module(each) == "asyncio.taskgroups" for each in blocks.of_task(task))
+    return any(_module(frame) == "asyncio.taskgroups" for frame in blocks.of_task(task))
 
 
 def _children_of(step: Part) -> list[Single]:
-    return [each for each in step.singles() if each.kind == "task" and hasattr(each, "call")]
+    return [part for part in step.singles() if part.kind == "task" and hasattr(part, "call")]

@@ -32,7 +32,7 @@ def of_handler(engine: Engine, error: BaseException | None) -> Suspended | BaseE
     # 1. The run lacks a saved patch, or tries an answer for one, and leaves out a saved step.
     # 2. A wrong answer may cause *error*. After a failure, the step may be a compensation.
     # 3. In both cases, the task is left to the other answer or to other code.
-    other = replay.answers.conflict()
+    other = replay.patches.conflict()
     is_final = replay.has_shown_failure and replay.rules.keeps_one_path
     if other is not None and (is_final or isinstance(other, OtherPath)):
         return other

@@ -165,7 +165,7 @@ class Engine:
         with self.lock:
             self._ask_restart(checkpoint)
             self.cancelled.set("suspended")
-            if self.branches.root not in (self._restarter, *(each.owner for each in cut)):
+            if self.branches.root not in (self._restarter, *(waiter.owner for waiter in cut)):
                 self._interrupt_root()
             running = self.replay.running
             self.replay.to_interrupt += [step for step, wait in running.items() if wait in cut]
@@ -256,8 +256,8 @@ class Engine:
         if step.compensates in (None, CLEANUP) and (cause := step.workflow.compensation_for(step)):
             step.mark(cause)
         if self.replay.journal.has_compensations or self.phases.steps == "loading":
-            for each in step.singles():
-                self.replay.matching.reach(each)
+            for single in step.singles():
+                self.replay.matching.reach(single)
 
     def _begin(self, waiter: Waiter) -> None:
         if self.phases.lease != "ended":
@@ -327,9 +327,9 @@ class Engine:
             self.phases.take("finish")
             self._must_interrupt_root = False
             self.forgotten = list(self.replay.unawaited)
-            answers = self.replay.answers
-            if answers.guesses and not (self._ending or self.replay.matching.conflict()):
-                answers.save_guesses(self.replay.backlog)
+            patches = self.replay.patches
+            if patches.guesses and not (self._ending or self.replay.matching.conflict()):
+                patches.save_guesses(self.replay.backlog)
             has_branches = self.shell.close_branches(error)
             if not has_branches:
                 self.phases.take("leave")
@@ -371,7 +371,7 @@ class Engine:
             return ending
         fields, journal = dict(ending.fields), self.replay.journal
         if self.replay.rules.is_versioned:
-            fields |= {"replay": self.replay.rules.version, "seen": self.replay.shown}
+            fields |= {"replay": self.replay.rules.version, "seen": self.replay.shown_position}
         if self.shared.cache.keep(self.context.task_id, journal):
             fields["cursor"] = journal.cursor
         return Suspended(ending.call, fields)
@@ -419,7 +419,9 @@ class Engine:
             self.attempts.carry_out()
         # 1. The task is cancelled while a compensation runs in the handler's process.
         # 2. The cancellation waits for it, so the worker might kill the process as one that hangs.
-        if self.phases.cancellation == "cancelling" and any(e.compensates for e in replay.running):
+        if self.phases.cancellation == "cancelling" and any(
+            step.compensates for step in replay.running
+        ):
             self.link.tell("spare")
         self.saver.send(self._must_poll)
         # 1. A wait has ended, but its branch has not had a turn yet. It is in `woken`.
@@ -478,12 +480,12 @@ class Engine:
         if self.context.type in self.shared.branching_types:
             return None
         alive = self.branches.alive()
-        return alive if alive <= {each.owner for each in self.waiters()} else None
+        return alive if alive <= {waiter.owner for waiter in self.waiters()} else None
 
     def _on_quiet(self, branches: Set[Owner] | None) -> None:
         """Nothing goes on by itself: show a pending cancellation, or else end the run."""
         replay = self.replay
-        if missed := [each for each in self.waiters() if each.is_cancelled]:
+        if missed := [waiter for waiter in self.waiters() if waiter.is_cancelled]:
             self.interrupt(missed)  # The root has not passed the cancellation on to these.
         elif not replay.waits:
             self._leave_branches()
@@ -534,7 +536,9 @@ class Engine:
         # 1. The run ends while the handler awaits something that is no step, such as an event.
         # 2. Ending the waits may not reach it, so its asyncio task is cancelled too.
         # 3. A handler that waits for a step gets `CancelledError` there, and must not get two.
-        self._must_interrupt_root &= all(e.owner is not self.branches.root for e in self.waiters())
+        self._must_interrupt_root &= all(
+            wait.owner is not self.branches.root for wait in self.waiters()
+        )
         if self._must_interrupt_root:
             call_on(self.loop, self._interrupt_root)
         self._interrupt_all(ending)
@@ -563,12 +567,12 @@ class Engine:
 
     def interrupt(self, waiters: list[Waiter]) -> None:
         """Raise `CancelledError` in these waits."""
-        for each in waiters:
-            each.is_cancelled = True
-            del self.replay.waits[each]
+        for waiter in waiters:
+            waiter.is_cancelled = True
+            del self.replay.waits[waiter]
         self.wake(waiters)
 
     def wake(self, waiters: list[Any]) -> None:
         self.woken.update(waiters)
-        for each in waiters:
-            each.wake()
+        for waiter in waiters:
+            waiter.wake()

@@ -88,12 +88,12 @@ class FunctionRun:
         on_end: Callable[[FunctionRun, Ended], None],
     ) -> None:
         self.step = step
-        self.own = Attempt(step.workflow.context)
+        self.view = Attempt(step.workflow.context)
         self.is_async = inspect.iscoroutinefunction(step.call[0])
         self.is_interrupted = False
         self.variables = variables.copy()
         self.variables.run(running_step.set, step)
-        self.variables.run(running_function.set, self.own)
+        self.variables.run(running_function.set, self.view)
         self._loop = loop
         self._on_end = on_end
         self._task: asyncio.Task[Ended] | None = None
@@ -119,9 +119,9 @@ class FunctionRun:
     def run(self, *, is_moved: bool = False) -> None:
         """Call a plain function on this thread."""
         if (around := self.step.workflow.context._around_step) is None:
-            ended = self.variables.run(called, self.step)
+            ended = self.variables.run(call_function, self.step)
         else:
-            ended = self.variables.run(_called_inside, around(is_moved=is_moved), self.step)
+            ended = self.variables.run(_call_inside, around(is_moved=is_moved), self.step)
         self.has_returned = True
         if isinstance(ended, Completed | BaseException):
             self._on_end(self, ended)
@@ -130,7 +130,7 @@ class FunctionRun:
 
     def interrupt(self, reason: StopReason) -> None:
         """Cancel an async function, once. A thread cannot be stopped."""
-        self.own.cancelled.set(reason)
+        self.view.cancelled.set(reason)
         if self.is_interrupted:
             return
         self.is_interrupted = True
@@ -140,7 +140,7 @@ class FunctionRun:
             call_on(self._loop, self._task.cancel)
 
     def _start_task(self, work: Awaitable[Any] | None) -> None:
-        self._task = self._loop.create_task(moved(self.step, work), context=self.variables)
+        self._task = self._loop.create_task(await_in_task(self.step, work), context=self.variables)
         self._task.add_done_callback(self._on_done, context=contextvars.Context())
         if self.is_interrupted:
             # 1. A thread asks the loop to start this asyncio task.
@@ -177,7 +177,7 @@ def call_on(loop: asyncio.AbstractEventLoop, function: Callable[..., object], *a
         loop.call_soon_threadsafe(function, *args)
 
 
-def called(step: Single) -> Ended | Awaitable[Any]:
+def call_function(step: Single) -> Ended | Awaitable[Any]:
     """Call the function. If it returns something to await, pass that to `await_function`."""
     function, args, kwargs = step.call
     try:
@@ -187,7 +187,7 @@ def called(step: Single) -> Ended | Awaitable[Any]:
     return result if inspect.isawaitable(result) else _completed(step, result)
 
 
-async def awaited(step: Single, work: Awaitable[Any] | None) -> Ended:
+async def await_function(step: Single, work: Awaitable[Any] | None) -> Ended:
     """Await *work*, or else a new call of the function."""
     function, args, kwargs = step.call
     try:
@@ -199,10 +199,10 @@ async def awaited(step: Single, work: Awaitable[Any] | None) -> Ended:
     return _completed(step, result)
 
 
-def moved(step: Single, work: Awaitable[Any] | None) -> Coroutine[Any, Any, Ended]:
+def await_in_task(step: Single, work: Awaitable[Any] | None) -> Coroutine[Any, Any, Ended]:
     """Like `await_function`, for a function that gets an asyncio task of its own."""
     around = step.workflow.context._around_step
-    return awaited(step, work) if around is None else _awaited_inside(around, step, work)
+    return await_function(step, work) if around is None else _await_inside(around, step, work)
 
 
 def failure_fields(error: BaseException) -> Object:
@@ -212,20 +212,20 @@ def failure_fields(error: BaseException) -> Object:
     return fields if failed.exception is None else {**fields, "exception": failed.exception}
 
 
-def _called_inside(
+def _call_inside(
     around: contextlib.AbstractContextManager[object], step: Single
 ) -> Ended | Awaitable[Any]:
     try:
         with around:
-            return called(step)
+            return call_function(step)
     except Exception as error:  # noqa: BLE001 - Otherwise the step would never end.
         return error
 
 
-async def _awaited_inside(around: Around, step: Single, work: Awaitable[Any] | None) -> Ended:
+async def _await_inside(around: Around, step: Single, work: Awaitable[Any] | None) -> Ended:
     try:
         with around(is_moved=True):
-            return await awaited(step, work)
+            return await await_function(step, work)
     except Exception as error:  # noqa: BLE001 - Otherwise the step would never end.
         return error
 

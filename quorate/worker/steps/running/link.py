@@ -14,7 +14,7 @@ from quorate.worker.context import StopReason
 from quorate.worker.session.actions import Object, OnAnswer
 from quorate.worker.session.output import RunOutput
 from quorate.worker.steps.running.engine import Notice
-from quorate.worker.steps.running.saving import News, Pending, Shared, StartCall, answer_to
+from quorate.worker.steps.running.saving import Pending, ReportKind, Shared, StartCall, await_reply
 
 _LEASE_OVER = frozenset({"lease_lost", "task_unknown"})
 
@@ -27,11 +27,11 @@ class WorkerSteps(NamedTuple):
 
     async def warn(self, lease: Object, texts: Iterable[str]) -> None:
         """Give a task warnings, without making it a workflow. Older clusters refuse them."""
-        texts = [each[:WARNING_CHARACTERS_MAX] for each in texts]
+        texts = [text[:WARNING_CHARACTERS_MAX] for text in texts]
         page = lease.get("steps") or {}
         if not set(texts).issubset(page.get("warnings", ())):
             body = {"id": lease["id"], "lease_token": lease["lease_token"], "steps": []}
-            await answer_to(self.call, "add_steps", {**body, "warnings": texts}, {})
+            await await_reply(self.call, "add_steps", {**body, "warnings": texts}, {})
 
 
 class RunLink:
@@ -46,7 +46,9 @@ class RunLink:
     ) -> None:
         self.shared = worker.shared
         self.lease = lease
-        self.news: dict[News, Any] = {}  # The first value of each kind that the run has sent.
+        self.reports: dict[
+            ReportKind, Any
+        ] = {}  # The first value of each kind that the run has sent.
         self._call = worker.call
         self._output = output
         self._stop: Callable[[StopReason], None] | None = stop
@@ -58,16 +60,16 @@ class RunLink:
     @property
     def is_used(self) -> bool:
         """Whether the handler has started a step."""
-        return "use" in self.news
+        return "use" in self.reports
 
-    def tell(self, news: News, value: Any = None) -> None:
+    def tell(self, kind: ReportKind, value: Any = None) -> None:
         """Record a report about the run. Only the first value of each kind counts."""
-        self.news.setdefault(news, value)
+        self.reports.setdefault(kind, value)
 
-    def call(self, name: str, body: Object, extras: Object, on_answer: OnAnswer) -> Pending:
+    def call(self, name: str, body: Object, extras: Object, on_reply: OnAnswer) -> Pending:
         """Make a call about the task. If the lease turns out to be lost, stop the run."""
         fields = {**body, "id": self.lease["id"]}
-        checked = partial(self._check_lease, on_answer)
+        checked = partial(self._check_lease, on_reply)
         if name == "add_steps":
             fields["lease_token"] = self.lease["lease_token"]
             if self._output is not None and self._output.has_emitted:
@@ -75,22 +77,22 @@ class RunLink:
         return self._call(name, fields, extras, checked)
 
     async def _add_after(
-        self, output: RunOutput, fields: Object, extras: Object, on_answer: OnAnswer
+        self, output: RunOutput, fields: Object, extras: Object, on_reply: OnAnswer
     ) -> None:
         # 1. A function emits values and returns. They go to the cluster apart from its result.
         # 2. If the result were saved first, a crash could lose the values.
         # 3. No replay would emit them again, because a saved function does not run.
         await output.wait_until_stored()
-        on_answer(*await answer_to(self._call, "add_steps", fields, extras))
+        on_reply(*await await_reply(self._call, "add_steps", fields, extras))
 
-    def _check_lease(self, on_answer: OnAnswer, status: int, value: Object) -> None:
+    def _check_lease(self, on_reply: OnAnswer, status: int, value: Object) -> None:
         if status < 400:
             is_over = value["status"] != "processing"
         else:
             is_over = value.get("code") in _LEASE_OVER
         if is_over and self._stop is not None:
             self._stop("lease lost")
-        on_answer(status, value)
+        on_reply(status, value)
 
     def listen(self, listener: Callable[[Notice], None]) -> None:
         """Pass all notices to *listener*, also the earlier ones. Any thread may call this."""
@@ -130,11 +132,11 @@ class RunLink:
         page, has_more = self.lease["steps"], True
         if page["after"] is not None:
             return  # Only a task that was suspended gets a part of its steps.
-        while not self.is_used and all(each["name"] != CANCEL for each in page["steps"]):
+        while not self.is_used and all(step["name"] != CANCEL for step in page["steps"]):
             if not has_more and self._stop is not None:
                 self._stop("cancelled")
                 return
-            status, page = await answer_to(self.call, "steps", {"cursor": page["next"]}, {})
+            status, page = await await_reply(self.call, "steps", {"cursor": page["next"]}, {})
             if status >= 400:
                 self._checking = None  # The next heartbeat repeats the notice.
                 return

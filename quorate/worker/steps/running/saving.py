@@ -27,12 +27,12 @@ if TYPE_CHECKING:
     from quorate.worker.steps.running.engine import Engine
 
 POLL_SECONDS = 20
-AGAIN_SECONDS = 0.5  # The pause after the cluster has refused a request with a 429.
+RETRY_SECONDS = 0.5  # The pause after the cluster has refused a request with a 429.
 GIVE_BACK_SECONDS = 2.0  # That pause if the task gives up its slot meanwhile.
 _FULL = 429
 _PROPOSED_ID = "task_id"
 
-Answer = tuple[int, Object]
+Reply = tuple[int, Object]
 # What a run reports to its worker:
 # - `use`: the handler starts steps, so a cancellation must not stop it.
 # - `spare`: it is compensating, so its process must not be killed either.
@@ -40,7 +40,7 @@ Answer = tuple[int, Object]
 # - `blame`: the run fails because of a function. The value has fields for `fail`.
 # - `read`: the value says how many signals of each name the handler has read.
 # - `warning`: the value is a warning for the task.
-News = Literal["use", "spare", "retire", "blame", "read", "warning"]
+ReportKind = Literal["use", "spare", "retire", "blame", "read", "warning"]
 
 log = logging.getLogger("quorate.worker.steps.saving")
 
@@ -58,24 +58,24 @@ StartCall = Callable[[str, Object, Object, OnAnswer], Pending]
 class Link(Protocol):
     """A run's connection to its worker, and through the worker to the cluster."""
 
-    def tell(self, news: News, value: Any = None) -> None:
+    def tell(self, kind: ReportKind, value: Any = None) -> None:
         """Tell the worker something about the run. Only the first value of each kind counts."""
 
-    def call(self, name: str, body: Object, extras: Object, on_answer: OnAnswer) -> Pending:
+    def call(self, name: str, body: Object, extras: Object, on_reply: OnAnswer) -> Pending:
         """Repeat a call about the task until it gets a reply. A lost lease stops the run."""
 
 
-async def answer_to(call: StartCall, name: str, body: Object, extras: Object) -> Answer:
+async def await_reply(call: StartCall, name: str, body: Object, extras: Object) -> Reply:
     """Make a call, and wait for its reply."""
-    answered: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
+    reply: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
 
-    def on_answer(status: int, value: Object) -> None:
-        if not answered.done():
-            answered.set_result((status, value))
+    def on_reply(status: int, value: Object) -> None:
+        if not reply.done():
+            reply.set_result((status, value))
 
-    pending = call(name, body, extras, on_answer)
+    pending = call(name, body, extras, on_reply)
     try:
-        return await answered
+        return await reply
     finally:
         pending.cancel()
 
@@ -126,9 +126,9 @@ class _Exchange:
 
     def _send(self) -> None:
         name, body, extras = self._call
-        self._pending = self._link.call(name, body, extras, self._on_answer)
+        self._pending = self._link.call(name, body, extras, self._on_reply)
 
-    def _on_answer(self, status: int, value: Object) -> None:
+    def _on_reply(self, status: int, value: Object) -> None:
         # 1. A reply says that the lease is lost, so the link stops the run.
         # 2. That cancels this exchange, but the link still passes the reply on.
         if self._pending is None:
@@ -148,7 +148,7 @@ class _Exchange:
         elif status != _FULL or (self._has_children and value.get("code") == "cluster_full"):
             self._on_end(_failure(status, value))
         else:
-            self._pending = asyncio.get_running_loop().call_later(AGAIN_SECONDS, self._send)
+            self._pending = asyncio.get_running_loop().call_later(RETRY_SECONDS, self._send)
 
     def _drop_refused_ids(self, problem: Object) -> bool:
         """Nodes up to Quorate 0.8 refuse a proposed id. Remove the ids, and return True then."""
@@ -176,7 +176,7 @@ class Saver:
         self._context, self._link, self._shared = engine.context, engine.link, engine.shared
         self._replay, self._backlog, self._lock = engine.replay, engine.replay.backlog, engine.lock
         self._untimed_seconds, self._stay = engine.attempts.untimed_seconds, engine.stay
-        self._on_answer = engine.advance
+        self._on_reply = engine.advance
         self._trace = carried()  # Children appear under the span of this run.
         self._has_said_more = False
         self._request: Pending | None = None
@@ -213,7 +213,7 @@ class Saver:
 
     def close(self) -> None:
         """Give up the requests in flight."""
-        self._on_answer = lambda: None
+        self._on_reply = lambda: None
         self._end_poll()
         if self._request is not None:
             self._request.cancel()
@@ -269,32 +269,32 @@ class Saver:
         return fields if self._replay.rules.is_versioned else {}
 
     def _on_exchanged(
-        self, batch: list[Unsaved], continues: bool, read: list[Object] | Exception
+        self, batch: list[Unsaved], continues: bool, pages: list[Object] | Exception
     ) -> None:
         with self._lock:
-            if isinstance(read, Exception):
-                self._replay.refused(batch, read, continues=continues)
+            if isinstance(pages, Exception):
+                self._replay.refused(batch, pages, continues=continues)
             else:
                 self._shared.is_upgraded = True
-                self._replay.load(read)
+                self._replay.load(pages)
                 if self._has_said_more:
                     batch = self._replay.put_off_unsaved(batch, continues=continues)
-                for each in batch:
-                    if "attempt" not in each.fields:
-                        self.has_added |= each.wait is not None
-                    elif each.is_beginning:
-                        self._replay.to_begin.append(each.step)
+                for entry in batch:
+                    if "attempt" not in entry.fields:
+                        self.has_added |= entry.wait is not None
+                    elif entry.is_beginning:
+                        self._replay.to_begin.append(entry.step)
                 if self._shared.replays and self.has_added:
                     # A running function may end only when its branch learns of another step.
                     self._replay.phases.take("leave" if self._replay.running else "freeze")
             self._request = None
-            self._on_answer()
+            self._on_reply()
 
-    def _on_polled(self, read: list[Object] | Exception) -> None:
+    def _on_polled(self, pages: list[Object] | Exception) -> None:
         with self._lock:
-            if isinstance(read, Exception):
-                self._poll = self._shared.loop.call_later(AGAIN_SECONDS, self._on_polled, [])
+            if isinstance(pages, Exception):
+                self._poll = self._shared.loop.call_later(RETRY_SECONDS, self._on_polled, [])
                 return
-            self._replay.load(read)
+            self._replay.load(pages)
             self._poll = None
-            self._on_answer()
+            self._on_reply()

@@ -64,5 +64,5 @@ class Stay:
 
 def _is_for_children(wait: Wait) -> bool:
     """Whether *wait* has started, and is only for children, perhaps with a sleep as its limit."""
-    kinds = {each.kind if type(each) is Single else "signal" for each in wait.step.unended()}
+    kinds = {step.kind if type(step) is Single else "signal" for step in wait.step.unended()}
     return wait.is_started and kinds - {"sleep"} == {"task"}

@@ -65,7 +65,7 @@ class Timeouts:
         # 2. No run on the right path comes to that sleep, so it would look like a missing step.
         if not self._order.timeouts:
             return False
-        return not (self._replay.rules.keeps_one_path and self._replay.answers.conflict())
+        return not (self._replay.rules.keeps_one_path and self._replay.patches.conflict())
 
     def name_new(self) -> None:
         """Give each new timeout a sleep. Its name must not depend on the order of the branches.
@@ -131,7 +131,7 @@ class Timeouts:
                 self._save(timeout, min(max(timer.when - now, 0), SECONDS_MAX))
             elif timeout not in self._saved:
                 replay.backlog.warn(_FULL_WARNING)
-        return [[each.sleep.name] for each in self._saved]
+        return [[saved.sleep.name] for saved in self._saved]
 
     def end(self, timeout: Timeout) -> None:
         """Fire a timer whose sleep has ended. If the sleep was cancelled, it gets a new one."""
@@ -159,7 +159,7 @@ class Timeouts:
     def _anchors(self, waits: Iterable[Wait]) -> dict[Task | None, str]:
         """For each asyncio task, the name of the first of *waits* in it or in its descendants."""
         anchors: dict[Task | None, str] = {}
-        for wait in sorted(waits, key=lambda each: each.rank):
+        for wait in sorted(waits, key=lambda wait: wait.rank):
             task = cast("Task", wait.owner) if isinstance(wait, Waiter) else None
             while task is not None and task not in anchors:
                 anchors[task], _number = wait.rank

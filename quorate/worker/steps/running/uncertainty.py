@@ -36,9 +36,9 @@ def mark_uncertain(error: BaseException) -> None:
 
 def is_uncertain(error: BaseException) -> bool:
     """Whether *error*, or one that led to it, is a timeout, a broken connection or a 502-504."""
-    for each in related(error):
+    for exc in related(error):
         with contextlib.suppress(Exception):  # The attributes of a user's class may raise.
-            if _MARK in vars(each) or _has_class(each) or _has_grpc_code(each) or _has_status(each):
+            if _MARK in vars(exc) or _has_class(exc) or _has_grpc_code(exc) or _has_status(exc):
                 return True
     return False
 

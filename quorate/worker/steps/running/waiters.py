@@ -49,24 +49,24 @@ class TaskWaiter(Waiter):
             self.woken.set_result(None)
 
 
-class Asking(asyncio.Future[None]):
+class DeferredCancelFuture(asyncio.Future[None]):
     """A future whose `cancel` only requests the cancellation, as the future of `gather` does."""
 
-    ask: Callable[[], None] | None = None
+    on_cancel: Callable[[], None] | None = None
     message: Any = None
 
     def cancel(self, msg: Any = None) -> bool:
-        if self.ask is None:
+        if self.on_cancel is None:
             return super().cancel(msg)
         self.message = msg
-        self.ask()
+        self.on_cancel()
         return True
 
 
 class OrderedWaiter(TaskWaiter):
     """The wait of an asyncio task whose cancellation takes effect when *on_cancel* decides so."""
 
-    woken: Asking
+    woken: DeferredCancelFuture
 
     def __init__(
         self,
@@ -75,17 +75,17 @@ class OrderedWaiter(TaskWaiter):
         scope: compensation.Scope,
         on_cancel: Callable[[OrderedWaiter], None],
     ) -> None:
-        super().__init__(step, owner, Asking())
+        super().__init__(step, owner, DeferredCancelFuture())
         self.scope = scope
-        self.woken.ask = partial(on_cancel, self)
+        self.woken.on_cancel = partial(on_cancel, self)
 
     def cancel(self) -> None:
         """Raise `CancelledError` in the asyncio task."""
-        self.woken.ask = None
+        self.woken.on_cancel = None
         self.woken.cancel(self.woken.message)
 
     def _wake(self) -> None:
-        self.woken.ask = None
+        self.woken.on_cancel = None
         super()._wake()
 
 

@@ -22,10 +22,10 @@ from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.kinds import Part, Signal, Single
 from quorate.worker.steps.running.functions import (
     Ended,
-    awaited,
-    called,
+    await_function,
+    await_in_task,
+    call_function,
     failure_fields,
-    moved,
     running_step,
 )
 from quorate.worker.steps.versions import NEWEST
@@ -54,28 +54,28 @@ class BareShell:
 
     def wait(self, step: Part) -> Generator[Any, None, Any]:
         yield  # Other branches run, as they do in a worker.
-        for each in self._calls(step):
-            with _running(each):
-                ended = called(each)
+        for single in self._calls(step):
+            with _running(single):
+                ended = call_function(single)
                 if isinstance(ended, Awaitable):
-                    ended = yield from awaited(each, ended).__await__()
-            self._save(each.name, each.kind, ended)
+                    ended = yield from await_function(single, ended).__await__()
+            self._save(single.name, single.kind, ended)
         return step.value
 
     def block(self, step: Part) -> Any:
-        for each in self._calls(step):
-            with _running(each):
-                ended = called(each)
+        for single in self._calls(step):
+            with _running(single):
+                ended = call_function(single)
                 if isinstance(ended, Awaitable):
-                    ended = _on_new_loop(each, ended)
-            self._save(each.name, each.kind, ended)
+                    ended = _on_new_loop(single, ended)
+            self._save(single.name, single.kind, ended)
         return step.value
 
     def restart(self, checkpoint: Any) -> NoReturn:
         context, read = self.context, self.replay.read
-        written = kept_checkpoint(context._reports.write("checkpoint", checkpoint))
-        context.last_checkpoint = context._reports.read("checkpoint", written)
-        context.signals = {name: each[read.get(name, 0) :] for name, each in self._signals.items()}
+        serialized = kept_checkpoint(context._reports.write("checkpoint", checkpoint))
+        context.last_checkpoint = context._reports.read("checkpoint", serialized)
+        context.signals = {name: data[read.get(name, 0) :] for name, data in self._signals.items()}
         context._workflow = BareShell(context, self._results).workflow
         context._workflow.replay.journal.restarts = self.replay.journal.restarts + 1
         raise asyncio.CancelledError
@@ -88,7 +88,7 @@ class BareShell:
         while not self.replay.settle(step):
             if self.replay.failure is not None:
                 raise self.replay.failure
-            soonest = min(step.unended(), key=_turn)
+            soonest = min(step.unended(), key=_sort_key)
             if isinstance(soonest, Signal):
                 raise LookupError(  # noqa: TRY004 - No argument has a wrong type.
                     f"the handler would wait forever for {soonest.name!r}: pass its data in"
@@ -141,12 +141,12 @@ def _by_name(signals: Mapping[Any, Sequence[Any]]) -> dict[str, list[Any]]:
     for signal, values in signals.items():
         if not isinstance(values, list | tuple):
             raise TypeError(f"signals[{signal!r}] must be a list of data, not {values!r}")
-        for name, value in (as_sent(signal, each) for each in values):
+        for name, value in (as_sent(signal, data) for data in values):
             sent.setdefault(name, []).append(value)
     return sent
 
 
-def _turn(step: Single | Signal) -> tuple[int, float, str]:
+def _sort_key(step: Single | Signal) -> tuple[int, float, str]:
     """The sort key of open steps: calls first, then sleeps by their length, then signals."""
     if isinstance(step, Signal):
         return 2, 0, ""
@@ -159,7 +159,7 @@ def _on_new_loop(step: Single, work: Awaitable[Any]) -> Ended:
     """Await *work* on another thread, because this one may be running an event loop."""
     variables = contextvars.copy_context()
     with ThreadPoolExecutor(1) as thread:
-        return thread.submit(lambda: variables.run(asyncio.run, moved(step, work))).result()
+        return thread.submit(lambda: variables.run(asyncio.run, await_in_task(step, work))).result()
 
 
 @contextmanager

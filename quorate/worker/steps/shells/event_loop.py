@@ -26,7 +26,7 @@ from quorate.worker.steps.matching.matching import base_of
 from quorate.worker.steps.running.cancels import Cancels
 from quorate.worker.steps.running.engine import Engine
 from quorate.worker.steps.running.timeouts import Timeout, Timeouts
-from quorate.worker.steps.running.waiters import Asking, OrderedWaiter, Waiter
+from quorate.worker.steps.running.waiters import DeferredCancelFuture, OrderedWaiter, Waiter
 from quorate.worker.steps.shells.threads import UNORDERED_WARNING
 
 MISSING_SECONDS = 2.0  # How long a branch that waits for I/O gets to come to a saved step.
@@ -37,7 +37,7 @@ class AsyncioShell:
 
     _awaits_rest = False
     _failure: BaseException | None = None  # The handler's last error, until branches know of it.
-    _of_root: contextvars.Context | None = None  # At the handler's end, for generators.
+    _root_variables: contextvars.Context | None = None  # At the handler's end, for generators.
     _missing: tuple[str, float] | None = None  # The step that the run waits for, and until when.
 
     def __init__(self, engine: Engine, root: Task, activity: Activity, lease: Object) -> None:
@@ -90,7 +90,7 @@ class AsyncioShell:
         caller = None
         if asyncio._get_running_loop() is engine.loop:
             caller = asyncio.current_task()
-            cut = [each for each in engine.waiters() if not self._closes_generator(each.owner)]
+            cut = [wait for wait in engine.waiters() if not self._closes_generator(wait.owner)]
             self.replay.warn_of_cut_compensations("context.restart", cut)
             engine.saver.send_last_warnings()
         can_wait = caller and self.phases.lease != "ended" and not self._closes_generator(caller)
@@ -130,7 +130,7 @@ class AsyncioShell:
 
     def _on_cancel(self, waiter: OrderedWaiter) -> None:
         with self._engine.lock:
-            self._cancels.asked.append(waiter)
+            self._cancels.requested.append(waiter)
             self._engine.schedule()
 
     # Timers.
@@ -159,8 +159,8 @@ class AsyncioShell:
         # 3. Timeouts are named after ranks, so with the old one a saved timeout would begin anew.
         if not self._has_final_names:
             self._has_final_names = True
-            for each in replay.waits:
-                each.rank = each.step.final_name(), each.rank[1]
+            for wait in replay.waits:
+                wait.rank = wait.step.final_name(), wait.rank[1]
         is_running = self.phases.handler == "running"
         if is_running and not (replay.waits or self._order.timeouts or cancels.owed):
             self._fire_unnamed()
@@ -169,7 +169,7 @@ class AsyncioShell:
             self._awaits_rest = True
             activity.when_at_rest(self._on_rest)
             return True
-        if (cancels.asked or cancels.owed or self.phases.has_shown_cancel) and self._cancel():
+        if (cancels.requested or cancels.owed or self.phases.has_shown_cancel) and self._cancel():
             return True
         cancels.timed_out = None
         if (
@@ -197,7 +197,7 @@ class AsyncioShell:
         # 1. A patch usually answers at once, so a timeout around it is named after the next step.
         # 2. If the lease lacks some saved steps, the patch is the first wait in that timeout.
         # 3. The timeout would get another name than in other runs, and begin anew.
-        wait = next((each for each in self._order.fresh if isinstance(each.step, Patch)), None)
+        wait = next((new for new in self._order.fresh if isinstance(new.step, Patch)), None)
         self._may_have_early_patch = wait is not None
         if wait is None or wait not in self.replay.waits or not self.replay.settle(wait.step):
             return False
@@ -207,7 +207,7 @@ class AsyncioShell:
 
     def _fire_unnamed(self) -> None:
         """Fire the timers that became due beside waits that have ended since."""
-        for timer in [each for each in self._activity.timers if each.is_due]:
+        for timer in [candidate for candidate in self._activity.timers if candidate.is_due]:
             self._timeouts.forget(timer)
             timer.fire()
 
@@ -289,14 +289,14 @@ class AsyncioShell:
     def close_branches(self, error: BaseException | None, /) -> bool:
         replay = self.replay
         if self._activity.generators is not None and self.phases.lease != "ended":
-            self._of_root = contextvars.copy_context()
-            self._activity.generators.close_left(self._engine.context, self._of_root)
+            self._root_variables = contextvars.copy_context()
+            self._activity.generators.close_left(self._engine.context, self._root_variables)
         if self.is_alone():
             return False
         if not self.phases.has_shown_cancel:  # After that, all branches may be compensating.
             self.phases.take("close branches")
-            for each in replay.waits:
-                each.must_finish = error is None
+            for wait in replay.waits:
+                wait.must_finish = error is None
             may_fail = replay.rules.cancels_branches and replay.restart is None
             if may_fail and error is not None and self._is_final(error):
                 self._failure = error
@@ -320,19 +320,21 @@ class AsyncioShell:
             return False
         self._failure = None
         waiters = self._engine.waiters()
-        branches = (self._engine.branches.alive() | {e.owner for e in waiters}) - {self._root}
+        branches = (self._engine.branches.alive() | {waiter.owner for waiter in waiters}) - {
+            self._root
+        }
         if not branches or replay.failure is not None:
             return False
         # 1. A branch books a hotel, and later confirms it. Both steps are saved.
         # 2. New code has a bug, and raises before the replay has come to the confirmation.
         # 3. Cancelling the branch at that place would release a hotel that is confirmed.
-        if not is_saved(error) and replay.matching.is_behind(replay.shown):
+        if not is_saved(error) and replay.matching.is_behind(replay.shown_position):
             replay.backlog.warn(
                 "the handler has failed before it came to its saved steps, so its branches were"
                 " not cancelled, and have not compensated: mend the code, and resume the task"
             )
             return False
-        replay.show_own_failure()
+        replay.show_handler_failure()
         self._engine.cancelled.clear()
         self._cancels.show(waiters, self._root)
         self._cancels.cancel_branches(branches)
@@ -343,20 +345,28 @@ class AsyncioShell:
         replay = self.replay
         while generators.warnings:
             replay.backlog.warn(generators.warnings.pop())
-        if self._of_root is not None and generators.close_left(self._engine.context, self._of_root):
+        if self._root_variables is not None and generators.close_left(
+            self._engine.context, self._root_variables
+        ):
             return True
         if generators.closers:
-            held = generators.held((e, cast("Task", e.owner)) for e in self._engine.waiters())
-            for each in replay.waits:
-                replay.has_news |= each.is_held != (each in held)
-                each.is_held = each in held
+            held = generators.held(
+                (wait, cast("Task", wait.owner)) for wait in self._engine.waiters()
+            )
+            for wait in replay.waits:
+                replay.has_changes |= wait.is_held != (wait in held)
+                wait.is_held = wait in held
         return False
 
     # Cancelled branches.
 
     def on_wait_cancelled(self, task: Task, future: asyncio.Future[Any]) -> None:
         with self._engine.lock:
-            if not future.cancelled() or isinstance(future, Asking) or self.phases.lease == "ended":
+            if (
+                not future.cancelled()
+                or isinstance(future, DeferredCancelFuture)
+                or self.phases.lease == "ended"
+            ):
                 return
             if task in self._engine.branches.by_owner and not self._cancels.is_from_inside:
                 self._cancels.warn_of_cut_except("the cancellation of its branch", task)
@@ -366,10 +376,10 @@ class AsyncioShell:
         if self._cancels.repeat_owed(self._engine.waiters()):
             self._engine.schedule()
             return True
-        cancelled = self._cancels.take_asked()
+        cancelled = self._cancels.take_requested()
         self._engine.woken.update(cancelled)
-        for each in cancelled:
-            each.cancel()
+        for waiter in cancelled:
+            waiter.cancel()
         if not cancelled and self.phases.has_shown_cancel:
             self._engine.interrupt(self._cancels.missed(self._engine.waiters()))
         return bool(self._engine.woken)

@@ -23,7 +23,7 @@ from quorate.worker.session.actions import Object, OnAnswer
 from quorate.worker.steps.core.journal import is_resumed
 from quorate.worker.steps.running.engine import Engine
 from quorate.worker.steps.running.link import RunLink
-from quorate.worker.steps.running.saving import Answer, News, Pending, Shared, answer_to
+from quorate.worker.steps.running.saving import Pending, Reply, ReportKind, Shared, await_reply
 from quorate.worker.steps.shells.threads import ThreadShell
 from quorate.worker.steps.versions import rules_of
 from quorate.worker.steps.workflow import Workflow
@@ -53,11 +53,11 @@ class Relay:
 
     def close(self) -> None:
         """Give up the calls in flight."""
-        for each in self._calls.values():
-            each.cancel()
+        for call in self._calls.values():
+            call.cancel()
 
     async def _call(self, number: int, name: str, body: Object, extras: Object) -> None:
-        self._send(number, await answer_to(self._link.call, name, body, extras))
+        self._send(number, await await_reply(self._link.call, name, body, extras))
         del self._calls[number]
 
     def _send(self, number: int | None, content: object) -> None:
@@ -66,7 +66,7 @@ class Relay:
             self._writer.write(msgpack.packb((self._link.lease["lease_token"], number, content)))
 
 
-class Answers:
+class ReplyReader:
     """The process's end of the second socket. Its thread starts with the first step."""
 
     def __init__(self, descriptor: int, *, replays: bool) -> None:
@@ -96,23 +96,23 @@ class Answers:
 class ProcessLink:
     """The link of one run in the process. Create it on the handler's thread."""
 
-    def __init__(self, answers: Answers, lease: Object, send: Callable[..., None]) -> None:
-        self._answers = answers
+    def __init__(self, reader: ReplyReader, lease: Object, send: Callable[..., None]) -> None:
+        self._reader = reader
         self._lease = lease
         self._send = send
         self._root = threading.current_thread()
         self._numbers = itertools.count()
-        self._calls: dict[int, asyncio.Future[Answer]] = {}
+        self._calls: dict[int, asyncio.Future[Reply]] = {}
         self._engine: Engine | None = None
-        self._told: set[News] = set()
+        self._reported: set[ReportKind] = set()
         self.has_called = False  # Whether the handler itself has begun, and not only middleware.
         self.sorts_sets = rules_of(lease).sorts_sets
-        answers.link = self
+        reader.link = self
 
     def open_workflow(self, context: Context) -> Workflow:
         """Create the steps of the run."""
         lease = {**self._lease, "id": context.task_id}
-        engine = self._engine = Engine(context, lease, self._root, self, self._answers.shared)
+        engine = self._engine = Engine(context, lease, self._root, self, self._reader.shared)
         workflow = Workflow(context, ThreadShell(engine), engine, lease.get("depends_on") or ())
         self._send("listen")
         return workflow
@@ -126,21 +126,21 @@ class ProcessLink:
         """Let the worker give the task a warning when the run ends. Only the first one counts."""
         self.tell("warning", text)
 
-    def tell(self, news: News, value: Any = None) -> None:
+    def tell(self, kind: ReportKind, value: Any = None) -> None:
         """Tell the worker something about the run."""
-        if news not in self._told:
-            self._told.add(news)
-            self._send("tell", 0, news, value)
+        if kind not in self._reported:
+            self._reported.add(kind)
+            self._send("tell", 0, kind, value)
 
-    def call(self, name: str, body: Object, extras: Object, on_answer: OnAnswer) -> Pending:
+    def call(self, name: str, body: Object, extras: Object, on_reply: OnAnswer) -> Pending:
         """Let the worker make a call."""
 
         async def report() -> None:
-            on_answer(*await self._call(name, body, extras))
+            on_reply(*await self._call(name, body, extras))
 
         return asyncio.create_task(report())
 
-    async def _call(self, name: str, body: Object, extras: Object) -> Answer:
+    async def _call(self, name: str, body: Object, extras: Object) -> Reply:
         number = next(self._numbers)
         try:
             self._send("call", number, name, body, extras)
@@ -162,5 +162,5 @@ class ProcessLink:
             return
         if number is None:
             self._engine.notify(content)
-        elif (answer := self._calls.pop(number, None)) is not None and not answer.done():
-            answer.set_result(content)
+        elif (reply := self._calls.pop(number, None)) is not None and not reply.done():
+            reply.set_result(content)
