@@ -180,6 +180,6 @@ class Archive:
         self.task_memory = self.key_memory = 0  # Both are part of `State.bytes_used`.
         self.task_bytes = self.key_bytes = 0  # On disk.
 
-    def class_of_each_task(self) -> list[TaskClass]:
+    def task_classes(self) -> list[TaskClass]:
         """The class of each archived task. Use this only to check invariants."""
         return list(Counter(self.classes).elements())

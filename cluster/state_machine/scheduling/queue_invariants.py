@@ -22,7 +22,7 @@ def check(state: State) -> Iterator[str]:
 
 def _check_queues(state: State) -> Iterator[str]:
     """A queue exists if it has tasks, overruns or settings, or is paused. Its counts are right."""
-    queues, archived = state.tables.queues, state.of(Archive).class_of_each_task()
+    queues, archived = state.tables.queues, state.of(Archive).task_classes()
     tasks: dict[str, list[Task]] = {record.queue: [] for record in archived}
     for task in state.tables.listing:
         tasks.setdefault(task.spec.queue, []).append(task)

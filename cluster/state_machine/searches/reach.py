@@ -231,43 +231,34 @@ class _Count:
         return isinstance(path, child_retries.Path)
 
     def _push_parent(self, task: Task, root: str, *, is_compensating: bool) -> None:
-        task_steps = steps_of(task)
-        if (
-            task_steps is None
-            or not task.spec.has_steps
-            or self._state.machine_version < TREES_FROM
-        ):
+        steps = steps_of(task)
+        if steps is None or not task.spec.has_steps or self._state.machine_version < TREES_FROM:
             return
-        self.examined += len(task_steps.by_name) // _TASK_WORK
+        self.examined += len(steps.by_name) // _TASK_WORK
         if self._query.action is OperationKind.CANCEL and not is_compensating:
-            self.spared |= dict.fromkeys(cancellation.spared_steps(task_steps))
-            self.figures["failed"] += sum(map(_has_failed_midway, task_steps.by_name.values()))
+            self.spared |= dict.fromkeys(cancellation.spared_steps(steps))
+            self.figures["failed"] += sum(map(_has_failed_midway, steps.by_name.values()))
         if self._query.action is OperationKind.DELETE:
             self.figures["half_undone"] += compensations.is_unfinished(task)
-        undoing = [
-            step for step in task_steps.open_steps() if ancestors.is_compensation(task, step)
-        ]
+        undoing = [step for step in steps.open_steps() if ancestors.is_compensation(task, step)]
         retried: list[str] = []
         if self._query.action in _RETRIES:
-            retried = (
-                children_of(step_retries.lost_steps(task_steps, None))
-                + task_steps.resumable_children()
-            )
-            if self._query.sees is not None and not self._stops_at_hidden(task, task_steps):
+            retried = children_of(step_retries.lost_steps(steps, None)) + steps.resumable_children()
+            if self._query.sees is not None and not self._stops_at_hidden(task, steps):
                 self.unguarded[root] = None
         ids = dict.fromkeys(children_of(undoing)), dict.fromkeys(retried)
         self.parents.append(
             Parent(task.id, task.number, task.id == root, is_compensating, *ids, root)
         )
 
-    def _stops_at_hidden(self, task: Task, task_steps: Steps) -> bool:
+    def _stops_at_hidden(self, task: Task, steps: Steps) -> bool:
         """Whether a retry of *task* would stop at a hidden descendant.
 
         Only `workflows/resuming.py` stops there, and not below a child that it replaces.
         """
-        if not (task_steps.children or task_steps.resumable):
+        if not (steps.children or steps.resumable):
             return True
-        resumes = task.spec.plain.replay >= THIRD_REPLAY and task_steps.dormant_at is None
+        resumes = task.spec.plain.replay >= THIRD_REPLAY and steps.dormant_at is None
         replaces = any(
             other and other.anew for other in map(steps_of, self._relatives.lineage(task))
         )

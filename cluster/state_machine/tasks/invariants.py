@@ -33,7 +33,7 @@ def _counters(state: State) -> Iterator[str]:
     """The counters and the listing match the tables."""
     tables = state.tables
     tally = tables.tally
-    archived = state.of(Archive).class_of_each_task()
+    archived = state.of(Archive).task_classes()
     counted = Counter(task.status for task in tables.tasks.values())
     counted.update(task_class.status for task_class in archived)
     for status, number in tally.by_status.items():
@@ -182,7 +182,7 @@ def _overruns(state: State) -> Iterator[str]:
 
 def _dead(state: State) -> Iterator[str]:
     """The dead letters are the failed tasks, in order and counted correctly."""
-    tables, archived = state.tables, state.of(Archive).class_of_each_task()
+    tables, archived = state.tables, state.of(Archive).task_classes()
     failed = [task for task in tables.listing if is_dead_letter(task)]
     if list(tables.dead) != sorted(failed, key=by_sort_key):
         yield "the dead letters do not match the failed tasks in order"
