@@ -170,14 +170,12 @@ class _ProgressNotice:
     def __init__(self, request: web.Request, node: aiohttp.ClientWebSocketResponse) -> None:
         self._request = request
         self._transfers = Transfers()
-        self._notified_at = (
-            0.0  # The value of `Transfers.seconds` when the client was last notified.
-        )
+        self._notified_at = 0.0  # `Transfers.seconds` when the client was last notified.
         assert isinstance(node, ClientSocket)
         node.on_data = self._on_data
 
     def _on_data(self) -> None:
-        self._transfers.go_on()
+        self._transfers.note_data()
         if self._transfers.seconds >= self._notified_at + PONG_SECONDS and self._request.transport:
             self._notified_at = self._transfers.seconds
             self._request.transport.write(PACKED_ARRIVING)
