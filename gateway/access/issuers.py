@@ -34,9 +34,7 @@ _FIELDS = (
 _PROXY = re.compile(r"https?://([^\s/?#@]+@)?([\w.-]+|\[[\da-fA-F:]+\])(:\d{1,5})?/?", re.ASCII)
 _SCOPE = "openid profile email"
 # The parameters of a login that the code flow sets itself.
-_FLOW_PARAMETERS = re.compile(
-    r"client_id|response_(type|mode)|redirect_uri|state|nonce|code_challenge.*"
-)
+_RESERVED = re.compile(r"client_id|response_(type|mode)|redirect_uri|state|nonce|code_challenge.*")
 
 
 class Rule(NamedTuple):
@@ -257,7 +255,7 @@ def _read_login(table: Mapping[str, Any], folder: Path) -> Login | None:
     with within("login_parameters"):
         for name in parameters:
             _text(parameters, name)
-            if _FLOW_PARAMETERS.fullmatch(name):
+            if _RESERVED.fullmatch(name):
                 raise ConfigurationError(f"{name} cannot be changed")
         if "openid" not in parameters.get("scope", _SCOPE).split():
             raise ConfigurationError("scope: must contain openid")

@@ -148,7 +148,7 @@ class Polls:
             raise NoQuorum("the worker's previous lease request could not be closed in time")
         if repeated := await self._earlier_leases(worker_id, request.request_id, seconds):
             return await self._read_fitting(worker_id, repeated)
-        if unseen := await self._unlisted_leases(worker_id, request, seconds):
+        if unseen := await self._unlisted(worker_id, request, seconds):
             return await self._read_fitting(worker_id, unseen)
         poll = await self._next_poll(worker_id, request.slots, seconds)
         with self._notifier.worker_leasing(worker_id) as wakeup:
@@ -257,7 +257,7 @@ class Polls:
         leases = tuple(lease for lease in result.value if lease.token in last.tokens)
         return Committed(leases, result.index, result.term) if leases else None
 
-    async def _unlisted_leases(
+    async def _unlisted(
         self, worker_id: str, request: PollRequest, seconds: float
     ) -> Granted | None:
         """Return the leases that the worker has but did not list in its request, or None."""

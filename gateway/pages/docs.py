@@ -97,7 +97,7 @@ def _format_operation(method: str, path: str, operation: Mapping[str, Any]) -> s
             (
                 param["name"],
                 param["in"],
-                _describe_type(param["schema"]),
+                _type_text(param["schema"]),
                 param.get("description", ""),
             )
             for param in operation["parameters"]
@@ -135,7 +135,7 @@ def _format_object(name: str, schema: Mapping[str, Any]) -> str:
         (
             field,
             "yes" if field in required else "",
-            _describe_type(spec),
+            _type_text(spec),
             spec.get("description", ""),
         )
         for field, spec in schema["properties"].items()
@@ -155,12 +155,12 @@ def _format_problems() -> str:
     return f'<div class="table"><table><tr><th>status<th>code<th>meaning</tr>{rows}</table></div>'
 
 
-def _describe_type(schema: Mapping[str, Any]) -> str:
+def _type_text(schema: Mapping[str, Any]) -> str:
     """Describe in a few words which values *schema* allows."""
     if "$ref" in schema:
         return _ref_name(schema)
     if "anyOf" in schema:
-        return " or ".join(_describe_type(option) for option in schema["anyOf"])
+        return " or ".join(_type_text(option) for option in schema["anyOf"])
     if "const" in schema:
         return json.dumps(schema["const"])
     if "enum" in schema:
@@ -169,7 +169,7 @@ def _describe_type(schema: Mapping[str, Any]) -> str:
     if kind == "string":
         kind = schema.get("format", kind)
     if kind == "array":
-        kind = f"list of {_describe_type(schema['items'])}"
+        kind = f"list of {_type_text(schema['items'])}"
     bounds = [schema.get(name) for name in _BOUNDS if name in schema]
     limits = f" ({' to '.join(f'{bound:,}' for bound in bounds)})" if bounds else ""
     default = f"; default: {json.dumps(schema['default'])}" if "default" in schema else ""
