@@ -81,9 +81,8 @@ def create_app(
     header, such as the public name of a reverse proxy. *reports* is the directory with the
     fault-injection reports that the dashboard lists. *authenticator* checks access tokens.
     """
-    app = web.Application(
-        middlewares=[_measure_duration, handle_errors], client_max_size=BODY_BYTES_MAX
-    )
+    middlewares = [_measure_duration, handle_errors]
+    app = web.Application(middlewares=middlewares, client_max_size=BODY_BYTES_MAX)
     state = app[_STATE] = _State(
         defaults=defaults,
         lease_seconds=lease_seconds,
@@ -186,8 +185,6 @@ def _path_pattern(path: str) -> str:
 
 
 def _route_handler(route: Route) -> HttpHandler:
-    """The aiohttp handler that authenticates a request and calls *route*."""
-
     async def handle(request: web.Request) -> web.StreamResponse:
         state = request.app[_STATE]
         service = state.service
@@ -222,9 +219,8 @@ def _negotiating_handler(respond_once: HttpHandler, stream_events: HttpHandler) 
 
     async def handle(request: web.Request) -> web.StreamResponse:
         header = header_of(request)
-        prefers_events = weight(header, EVENT_STREAM) > max(
-            weight(header, media) for media in Format
-        )
+        other_weight = max(weight(header, media) for media in Format)
+        prefers_events = weight(header, EVENT_STREAM) > other_weight
         return await (stream_events if prefers_events else respond_once)(request)
 
     return handle

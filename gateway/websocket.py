@@ -87,11 +87,7 @@ class ServedConnection:
 
     async def serve(self) -> None:
         """Read messages and answer their calls until either side closes."""
-        with (
-            arriving(self._request) as counted,
-            _token_changed() as changed,
-            self._pushing_leader(),
-        ):
+        with arriving(self._request) as counted, _token_changed() as changed, self._push_leader():
             listeners = self._service.replica.slow_write_listeners
             listeners[self._show_progress] = None
             try:
@@ -105,7 +101,7 @@ class ServedConnection:
             self._request.transport.write(frames.PACKED_ARRIVING)
 
     @contextmanager
-    def _pushing_leader(self) -> Iterator[None]:
+    def _push_leader(self) -> Iterator[None]:
         """If the peer has asked for it, send the leader now and after each change."""
         if frames.WATCH_LEADER not in self._request.headers:
             yield

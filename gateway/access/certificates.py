@@ -58,9 +58,8 @@ def _chain(name: bytes, by_name: Mapping[bytes, _Certificate]) -> list[_Certific
 
 def _read(path: Path) -> list[_Certificate]:
     try:
-        certificates = [
-            _parse(base64.b64decode(block)) for block in _PEM.findall(path.read_bytes())
-        ]
+        blocks = _PEM.findall(path.read_bytes())
+        certificates = [_parse(base64.b64decode(block)) for block in blocks]
     except (OSError, ValueError, IndexError):
         return []  # The file has changed since OpenSSL accepted it.
     return [certificate for certificate in certificates if certificate is not None]

@@ -39,17 +39,15 @@ class TokenRefused(Problem):
     def __init__(
         self, reason: str, cause: str = "", claims: Claims | None = None, *, name: str = ""
     ) -> None:
-        detail = (
-            f"no rule of the tokens file gives {name} a role" if name else f"the token {reason}"
-        )
+        text = f"no rule of the tokens file gives {name} a role" if name else f"the token {reason}"
         challenge = "Bearer" if name else f'{REALM}, error="invalid_token",'
         challenge += f' error_description="{reason}"'
         if cause:
-            detail += f": {cause}"
+            text += f": {cause}"
             challenge += f', error_cause="{quote(cause, safe=" ,:;/")[:_CAUSE_CHARACTERS_MAX]}"'
         super().__init__(
             "forbidden" if name else "unauthorized",
-            detail,
+            text,
             headers={"WWW-Authenticate": challenge},
             members={} if claims is None else {"claims": serialize_claims(claims)},
         )
@@ -167,9 +165,8 @@ def _scope_advice(issuer: Issuer, claims: Claims, *paths: tuple[str, ...]) -> st
         return ""
     requested = login.parameters["scope"].split()
     missing = (path[0] for path in paths if _describe_claim(claims, path[0], path[:1]) is None)
-    scopes = list(
-        dict.fromkeys([*requested, *(_SCOPES[name] for name in missing if name in _SCOPES)])
-    )
+    suggested = [_SCOPES[name] for name in missing if name in _SCOPES]
+    scopes = list(dict.fromkeys(requested + suggested))
     if len(scopes) == len(set(requested)):
         return ""
     return (
@@ -187,16 +184,11 @@ def _paths(when: Claims) -> Iterator[tuple[str, ...]]:
 
 def _describe_claims(claims: Claims, *paths: tuple[str, ...]) -> str:
     """Describe the claims at these paths, for a message."""
-    names = (
-        ".".join(format_claim(part) if "." in part else part for part in path) for path in paths
-    )
-    descriptions = {
-        name: _describe_claim(claims, name, path) for name, path in zip(names, paths, strict=True)
-    }
-    parts = list(filter(None, descriptions.values()))
-    if missing := " or ".join(
-        name for name, description in descriptions.items() if description is None
-    ):
+    names = (".".join(format_claim(key) if "." in key else key for key in path) for path in paths)
+    paths_by_name = zip(names, paths, strict=True)
+    texts = {name: _describe_claim(claims, name, path) for name, path in paths_by_name}
+    parts = list(filter(None, texts.values()))
+    if missing := " or ".join(name for name, text in texts.items() if text is None):
         parts.append(f"the token has no claim {missing} (it has {format_claim(sorted(claims))})")
     return "; ".join(parts)
 

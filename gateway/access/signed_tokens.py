@@ -61,7 +61,7 @@ class SignedTokens:
     def use(self, issuers: Sequence[Issuer]) -> None:
         """Replace the issuers. Keys stay known if their source stays, since it may be down."""
         old_by_name = {provider.issuer.name: provider for provider in self.providers}
-        old_by_source = {provider.issuer.source: provider for provider in self.providers}
+        old_keys = {provider.issuer.source: provider.keys for provider in self.providers}
         self._providers = {}
         for issuer in issuers:
             name = issuer.name
@@ -69,9 +69,7 @@ class SignedTokens:
                 provider = old_by_name.pop(name)
             else:
                 provider = Provider(issuer, self._check_all_again)
-                provider.keys = (
-                    old_by_source[issuer.source].keys if issuer.source in old_by_source else []
-                )
+                provider.keys = old_keys.get(issuer.source, [])
             provider.issuer = issuer
             self._providers[name] = provider
         for removed in old_by_name.values():
@@ -84,18 +82,15 @@ class SignedTokens:
         now_ms = wall_ms()
         if past := {expiry_ms for expiry_ms in self._expiries_ms if expiry_ms <= now_ms}:
             self._expiries_ms -= past
-            expired = [
-                token for token, caller in self.accepted.items() if caller.expires_ms in past
-            ]
-            for token in expired:
-                del self.accepted[token]
+            for token, caller in list(self.accepted.items()):
+                if caller.expires_ms in past:
+                    del self.accepted[token]
             self._on_change()
 
     async def close(self) -> None:
         """End the fetches in progress."""
-        fetching = [
-            provider.fetching for provider in self.providers if provider.fetching is not None
-        ]
+        fetches = (provider.fetching for provider in self.providers)
+        fetching = [task for task in fetches if task is not None]
         for task in fetching:
             task.cancel()
         await asyncio.gather(*fetching, return_exceptions=True)
@@ -111,7 +106,7 @@ class SignedTokens:
             return None
         header, claims = parts
         url = claims.get("iss")
-        providers = [provider for provider in self.providers if provider.issuer.source.url == url]
+        providers = self._providers_at(url)
         if not providers:
             raise TokenRefused(
                 "is from an issuer that the tokens file does not name",
@@ -134,9 +129,7 @@ class SignedTokens:
 
     async def refetch_keys(self, unknown: KeyUnknown) -> None:
         """Fetch the keys of the issuers that may have the *unknown* key."""
-        providers = (
-            provider for provider in self.providers if provider.issuer.source.url == unknown.url
-        )
+        providers = self._providers_at(unknown.url)
         await asyncio.gather(*(provider.refetch_keys() for provider in providers))
 
     def describe(self, caller: Caller) -> types.SignedToken | None:
@@ -222,6 +215,9 @@ class SignedTokens:
                 " another audience, or move it down"
             )
         return caller
+
+    def _providers_at(self, url: object) -> list[Provider]:
+        return [provider for provider in self.providers if provider.issuer.source.url == url]
 
     def _check_all_again(self) -> None:
         self.accepted.clear()

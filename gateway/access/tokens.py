@@ -19,14 +19,7 @@ from typing import Any, NamedTuple
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access import issuers
 from quorate.gateway.access.grants import FIELDS as GRANT_FIELDS
-from quorate.gateway.access.grants import (
-    Grant,
-    check_fields,
-    grant_of,
-    tables,
-    to_toml,
-    within,
-)
+from quorate.gateway.access.grants import Grant, check_fields, grant_of, tables, to_toml, within
 from quorate.gateway.access.roles import Role
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import Invalid

@@ -1,4 +1,4 @@
-"""Serializes leased tasks for their worker, and estimates their size."""
+"""Serializes leased tasks for long polls and pushes, and estimates their size."""
 
 from __future__ import annotations
 
@@ -29,24 +29,13 @@ def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
 
 # Copying this template is much faster than building so large a dict for each task. The deleted keys
 # are sent only if they have a value.
-_TEMPLATE = cast("types.LeasedTask", dict.fromkeys(types.LeasedTask.__annotations__))
-del (
-    _TEMPLATE["data_bytes"],
-    _TEMPLATE["batch"],
-    _TEMPLATE["other_code_was_cut_off"],
-    _TEMPLATE["origin_tenant"],
-)
-del (
-    _TEMPLATE["holds_units"],
-    _TEMPLATE["first_attempt"],
-    _TEMPLATE["baggage"],
-    _TEMPLATE["created_at"],
-)
+_EMPTY = cast("types.LeasedTask", dict.fromkeys(types.LeasedTask.__annotations__))
+del _EMPTY["data_bytes"], _EMPTY["batch"], _EMPTY["other_code_was_cut_off"], _EMPTY["origin_tenant"]
+del _EMPTY["holds_units"], _EMPTY["first_attempt"], _EMPTY["baggage"], _EMPTY["created_at"]
 
 
 def serialize_lease(lease: Lease) -> types.LeasedTask:
-    """The leased task as its worker gets it, by a long poll or by a push."""
-    task = _TEMPLATE.copy()
+    task = _EMPTY.copy()
     task["id"] = lease.task_id
     task["lease_token"] = lease.token
     task["attempt"] = lease.attempt

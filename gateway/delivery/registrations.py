@@ -109,14 +109,12 @@ class Registrations:
             return
         worker = self._replica.machine.answer(GetWorker(worker_id))
         for waiting in self._abilities:
-            supported = abilities._replace(
-                replay=min(abilities.replay, newest_replay(waiting.version))
-            )
+            replay = min(abilities.replay, newest_replay(waiting.version))
+            supported = abilities._replace(replay=replay)
             # This node may not know the worker yet.
             if worker is None or not supported.are_set_on(worker):
-                self._defer(
-                    waiting, worker_id, partial(self._abilities_command, worker_id, supported)
-                )
+                make = partial(self._abilities_command, worker_id, supported)
+                self._defer(waiting, worker_id, make)
 
     async def close(self) -> None:
         """Stop waiting for the cluster upgrade."""
@@ -139,12 +137,10 @@ class Registrations:
             command = replace(command, options=options)
         return command
 
-    def _options_command(
-        self, supported: TypeOptions, options: TypeOptions
-    ) -> SetTypeOptions | None:
-        """The command that stores the full *options*, unless other ones were stored meanwhile."""
-        is_replaced = supported not in self._replica.machine.answer(GetTypeOptions((options.type,)))
-        return None if is_replaced else SetTypeOptions((options.type,), (options,))
+    def _options_command(self, supported: TypeOptions, full: TypeOptions) -> SetTypeOptions | None:
+        """The command that stores the *full* options, unless other ones were stored meanwhile."""
+        is_replaced = supported not in self._replica.machine.answer(GetTypeOptions((full.type,)))
+        return None if is_replaced else SetTypeOptions((full.type,), (full,))
 
     def _abilities_command(self, worker_id: str, abilities: Abilities) -> Register | None:
         """The command that registers the worker again with *abilities*, if it still lacks them."""

@@ -289,10 +289,9 @@ class Sessions:
 
     def end(self, buffer: SendBuffer) -> None:
         """Withdraw the offers of a connection that has ended."""
-        for session in [
-            session for session in self._by_worker.values() if session.buffer is buffer
-        ]:
-            self._end(session)
+        for session in list(self._by_worker.values()):
+            if session.buffer is buffer:
+                self._end(session)
 
     async def close(self) -> None:
         """Wait until every withdrawal has succeeded, or its time is up."""

@@ -76,8 +76,8 @@ def page() -> str:
         '<p><a href="/">Dashboard</a>. For programs: <a href="/openapi.json">/openapi.json</a>.</p>'
         f'<nav aria-label="Contents">{links}<a href="#objects">Objects</a>'
         '<a href="#problems">Problems</a></nav>'
-        f"<h2>Endpoints</h2>{''.join(_format_operation(*entry) for entry in operations)}"
-        f'<h2 id="objects">Objects</h2>{"".join(_format_object(*entry) for entry in schemas.items())}'
+        f"<h2>Endpoints</h2>{''.join(_format_operation(*item) for item in operations)}"
+        f'<h2 id="objects">Objects</h2>{"".join(_format_object(*item) for item in schemas.items())}'
         f'<h2 id="problems">Problems</h2>{_format_problems()}</main></body></html>'
     )
 
@@ -110,10 +110,8 @@ def _format_operation(method: str, path: str, operation: Mapping[str, Any]) -> s
         need = "Body" if body["required"] else "Optional body"
         parts.append(f"<p>{need}: {name} as {media}. {escape(body['description'])}</p>")
     if operation.get("security"):
-        listed = [
-            role for requirement in operation["security"] for role in requirement.get("token", ())
-        ]
-        roles = " or ".join(listed)
+        requirements = operation["security"]
+        roles = " or ".join(role for entry in requirements for role in entry.get("token", ()))
         parts.append(f"<p>Role: {escape(roles)}.</p>")
     by_status = sorted(operation["responses"].items())
     responses = [(status, _format_response(response)) for status, response in by_status]

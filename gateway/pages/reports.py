@@ -111,12 +111,13 @@ def _summary(path: Path) -> Summary | None:
         summary = Summary(**fields) if isinstance(fields, dict) else None
     except (OSError, ValueError, TypeError, RecursionError):
         return None
-    return summary if summary is not None and _has_right_types(summary) else None
+    return summary if summary is not None and _has_right_types(*summary) else None
 
 
-def _has_right_types(summary: Summary) -> bool:
-    texts = (summary.name, summary.verdict, summary.finding, summary.ran_on)
-    times = (summary.began, summary.gap_seconds or 0)
+def _has_right_types(*values: object) -> bool:
+    """Whether the *values* of a `Summary`, which come from an untrusted file, are valid."""
+    *texts, began, gap_seconds = values
     return all(isinstance(text, str) for text in texts) and all(
-        isinstance(seconds, int | float) and 0 <= seconds < _TIME_MAX for seconds in times
+        isinstance(number, int | float) and 0 <= number < _TIME_MAX
+        for number in (began, gap_seconds or 0)
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from functools import partial
 from typing import Any, NamedTuple, cast
 
 from prometheus_client.core import GaugeMetricFamily, Metric
@@ -52,21 +53,19 @@ class _RatedProblem(NamedTuple):
 
 async def list_problems(counts: Counts, limit: int) -> types.WorkProblems:
     """The *limit* most serious problems of each kind, and the numbers of the others."""
-    judged = await time_slices.convert_all(
-        lambda problem: (problem.rank, problem), _rate_problems(counts)
-    )
-    kept, taken = [], Counter[str]()
+    rated = _rate_problems(counts)
+    ranked = await time_slices.convert_all(lambda problem: (problem.rank, problem), rated)
+    kept = []
+    taken = Counter[str]()
     omitted = Counter[tuple[types.WorkProblemKind, types.WorkProblemLevel]]()
-    for _, problem in sorted(judged, key=lambda pair: pair[0]):
+    for _, problem in sorted(ranked, key=lambda pair: pair[0]):
         taken[problem.kind] += 1
         if taken[problem.kind] <= limit:
             kept.append(problem)
         else:
             omitted[problem.kind, problem.level] += 1
     return {
-        "problems": await time_slices.convert_all(
-            lambda problem: _serialize_problem(problem, counts), kept
-        ),
+        "problems": await time_slices.convert_all(partial(_serialize_problem, counts), kept),
         "omitted": [
             {"kind": kind, "level": level, "count": count}
             for (kind, level), count in omitted.items()
@@ -129,8 +128,8 @@ def _level_of(kind: types.WorkProblemKind, tally: Tally, now_ms: int) -> types.W
     return KINDS[kind].level
 
 
-def _serialize_problem(judged: _RatedProblem, counts: Counts) -> types.WorkProblem:
-    kind, level, subject, tally = judged
+def _serialize_problem(counts: Counts, rated: _RatedProblem) -> types.WorkProblem:
+    kind, level, subject, tally = rated
     by_type = Counter({subject.type: tally.count}) if subject.type else tally.types
     since_ms = tally.since_ms
     problem: types.WorkProblem = {
@@ -173,9 +172,8 @@ def _serialize_problem(judged: _RatedProblem, counts: Counts) -> types.WorkProbl
 
 
 def _subject_of(problem: types.WorkProblem, name: str) -> str:
-    names = wording.format_names(
-        [entry["name"] for entry in problem["types"]], problem["type_count"]
-    )
+    type_names = [entry["name"] for entry in problem["types"]]
+    names = wording.format_names(type_names, problem["type_count"])
     where = wording.format_names(problem["queues"])
     plural = "s" if len(problem["queues"]) > 1 else ""
     place = f"the queue{plural} {where}" if where else ""
@@ -213,6 +211,5 @@ def _filter_of(kind: types.WorkProblemKind, subject: Subject) -> types.WorkFilte
         "worker": subject.worker_id,
         KINDS[kind].name_filter: subject.name,
     }
-    return cast(
-        "types.WorkFilter", {name: value for name, value in fields.items() if name and value}
-    )
+    present = {name: value for name, value in fields.items() if name and value}
+    return cast("types.WorkFilter", present)

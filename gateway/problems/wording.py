@@ -107,9 +107,8 @@ def _holders(obstacle: Obstacle, held: str) -> str:
         return "its workers are connected, but blocked or not asking for tasks"
     if not tasks:
         return f"tasks of other queues hold {held}"
-    names = format_names(
-        name for name, _ in Counter(task.spec.type for task in tasks).most_common()
-    )
+    by_type = Counter(task.spec.type for task in tasks)
+    names = format_names(name for name, _ in by_type.most_common())
     if len(tasks) == 1:
         return f"the task {tasks[0].id} of {names} holds {held}"
     return f"{len(tasks):,} running tasks of {names} hold {held}"

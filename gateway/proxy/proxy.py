@@ -157,9 +157,7 @@ class Proxy:
         route = route_of(request.method, request.rel_url.raw_path)
         if route is None or not route.roles:
             return None
-        headers = {
-            name: request.headers[name] for name in _ACCESS_HEADERS if name in request.headers
-        }
+        headers = {key: request.headers[key] for key in _ACCESS_HEADERS if key in request.headers}
         timeout = aiohttp.ClientTimeout(CONNECT_SECONDS)
         for upstream in self._upstreams.in_turn():
             with suppress(aiohttp.ClientError, TimeoutError):
@@ -186,10 +184,8 @@ class Proxy:
         until = clock.time() + PATIENCE_SECONDS
         while (response := await self._try_nodes(request, forwarded, until)) is None:
             if clock.time() > until:
-                no_response = Problem(
-                    "no_quorum", f"none of these nodes responds: {self._upstreams}"
-                )
-                raise forwarded.unknown or no_response
+                detail = f"none of these nodes responds: {self._upstreams}"
+                raise forwarded.unknown or Problem("no_quorum", detail)
             await asyncio.sleep(_PAUSE_SECONDS)
         return response
 

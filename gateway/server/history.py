@@ -220,9 +220,8 @@ class Recorder:
         cluster_ms = self._replica.cluster_now_ms()
         waiting = {queue.name: dict(queue.by_status)[TaskStatus.PENDING] for queue in queues}
         self.history.queues.add(now_ms - 1, waiting)
-        since_ms = [
-            queue.pending_since_ms for queue in queues if queue.pending_since_ms is not None
-        ]
+        pending_since = (queue.pending_since_ms for queue in queues)
+        since_ms = [time_ms for time_ms in pending_since if time_ms is not None]
         oldest_seconds = max(0, cluster_ms - min(since_ms, default=cluster_ms)) / 1000
         return Step(submitted, completed, failed, retrying, sum(waiting.values()), oldest_seconds)
 

@@ -94,9 +94,8 @@ class RecordedReads:
         section = self._replica.machine.state.of(Trail).by_action.get(read.action)
         records = () if section is None else section.by_caller.get(by, ())
         now_ms = wall_ms()
-        recent = takewhile(
-            lambda record: abs(now_ms - record.date_ms) < REPEAT_MS, reversed(records)
-        )
+        newest_first = reversed(records)
+        recent = takewhile(lambda record: abs(now_ms - record.date_ms) < REPEAT_MS, newest_first)
         return any((record.target, record.details) == read.subject for record in recent)
 
     def _write(self, by: str, read: Read, timeout_seconds: float) -> asyncio.Future[Any]:

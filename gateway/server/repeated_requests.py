@@ -31,9 +31,7 @@ DECIDING = frozenset({
 _UNSUITABLE = ("Expect", "Transfer-Encoding", "Upgrade")
 # Private attributes of aiohttp's `RequestHandler` that this module uses.
 _PRIVATE = ("_waiter", "_keepalive_timeout", "_next_keepalive_close_time")
-_STATUS_LINES = {
-    status.value: f"HTTP/1.1 {status.value} {status.phrase}\r\n" for status in HTTPStatus
-}
+_STATUS_LINES = {code.value: f"HTTP/1.1 {code.value} {code.phrase}\r\n" for code in HTTPStatus}
 
 # It gets the headers and the body, and must later call `respond` or the connection's `decline`.
 Shortcut = Callable[[Mapping[str, str], bytes], None]
@@ -160,11 +158,8 @@ def respond(responses: list[Response], *, is_last: bool) -> None:
     closing = "Connection: close\r\n" if is_last else ""
     end = f"Date: {rfc822_formatted_time()}\r\nServer: {SERVER_SOFTWARE}\r\n{closing}\r\n"
     packed = [
-        (
-            connection,
-            f"{_STATUS_LINES[status]}{lines}Content-Length: {len(body)}\r\n{end}".encode() + body,
-        )
-        for connection, status, lines, body in responses
+        (to, f"{_STATUS_LINES[status]}{lines}Content-Length: {len(body)}\r\n{end}".encode() + body)
+        for to, status, lines, body in responses
     ]
     for connection, response in packed:
         connection._send(response, is_last=is_last)

@@ -439,9 +439,8 @@ class Service:
         machine = self.replica.machine
         types = [new.spec.type for new in command.tasks]
         if machine.state.of(Maintenance).refuse_submission(types):
-            await self._read_unchecked(
-                GetEventSpan(), FRESH
-            )  # The operator may just have allowed it.
+            # Catch up, because the operator may just have allowed it.
+            await self._read_unchecked(GetEventSpan(), FRESH)
             if refused := machine.state.of(Maintenance).refuse_submission(types):
                 raise of_refusal(refused, {})
 

@@ -34,9 +34,8 @@ def summarize(found: Symptoms) -> types.Symptoms:
     symptoms: list[types.Symptom] = []
     for kind, level in LEVELS.items():
         if groups := _largest_first(found, kind):
-            largest = [_serialize_group(group, count) for group, count in groups if group.queue][
-                :GROUPS_MAX
-            ]
+            named = [_serialize_group(group, count) for group, count in groups if group.queue]
+            largest = named[:GROUPS_MAX]
             total = sum(count for _, count in groups)
             symptoms.append({"kind": kind, "level": level, "count": total, "groups": largest})
     return {"symptoms": symptoms, "unchecked": [kind for kind in LEVELS if kind in found.unchecked]}
