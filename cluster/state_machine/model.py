@@ -167,7 +167,7 @@ class Lease(NamedTuple):
     replay: int = FIRST_REPLAY  # The newest version by which the worker may replay.
     # The first token of its batch, and whether the worker has a later lease of that batch.
     batch: tuple[int, bool] | None = None
-    other_code_was_cut_off: bool = False  # See `Run`.
+    other_code_was_cut_off: bool = False  # See `TaskRun`.
     origin_tenant: str | None = None  # The task's tenant, or the one from which it is derived.
     holds_units: bool = False  # Whether the run counts against a named limit or a queue's limit.
     # Unless an earlier run has left a trace: the worker, and the times created, due and started.

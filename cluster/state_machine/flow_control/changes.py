@@ -16,10 +16,7 @@ from quorate.cluster.state_machine.flow_control.commands import (
 )
 from quorate.cluster.state_machine.model import PROCESSING
 from quorate.cluster.state_machine.owners.records import Owners, claim, described
-from quorate.cluster.state_machine.records.limit_registry import (
-    Limit,
-    tenant_limiter,
-)
+from quorate.cluster.state_machine.records.limit_registry import Limit, tenant_limiter
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.ready.sub_queues import (
@@ -31,10 +28,7 @@ from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 from quorate.cluster.state_machine.records.tasks import SharedSpec
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import FLOW_CONTROL_FROM, OWNERS_FROM
-from quorate.cluster.state_machine.scope import (
-    all_queues,
-    of_queue,
-)
+from quorate.cluster.state_machine.scope import all_queues, of_queue
 from quorate.cluster.state_machine.state import State
 
 LIMITS_MAX = 10_000  # The maximum number of limits.

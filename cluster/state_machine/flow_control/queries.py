@@ -13,10 +13,7 @@ from quorate.cluster.state_machine.queries import Query, Sees
 from quorate.cluster.state_machine.records.limit_registry import Limit
 from quorate.cluster.state_machine.records.settings import LimitSettings
 from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.scope import (
-    Hides,
-    no_queue,
-)
+from quorate.cluster.state_machine.scope import Hides, no_queue
 from quorate.cluster.state_machine.state import State
 
 UNKNOWN_LISTED_MS = 600_000  # How long an unknown limit is listed after its last task has started.

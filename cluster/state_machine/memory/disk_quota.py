@@ -1,7 +1,7 @@
 """The disk quota of tasks: how much is left, and what is evicted when it is used up.
 
-Like the memory, `DiskUse.room` is divided into `PARTS` equal parts, and each threshold is a number
-of these parts. `quota.py` explains the thresholds, and applies both limits.
+Like the memory, `DiskUse.capacity` is divided into `PARTS` equal parts, and each threshold is a
+number of these parts. `quota.py` explains the thresholds, and applies both limits.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _SNAPSHOTS: Final = 2
 
 
 def used(state: State) -> int:
-    """How much of `DiskUse.room` is in use."""
+    """How much of `DiskUse.capacity` is in use."""
     return stored_bytes(state) + _SNAPSHOTS * state.bytes_used
 
 

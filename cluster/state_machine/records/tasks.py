@@ -197,7 +197,7 @@ class SharedSpecs:
 @mypyc_attr(acyclic=True)
 @dataclass(slots=True, eq=False)
 class TaskRun:
-    """Data about a task's runs. Details are kept only for the newest run.
+    """A task's newest run on a worker, with the counts and the history of its earlier runs.
 
     The record is created when the task's status first changes. `deliveries` counts all leases of
     the task. `attempts` counts only the runs that failed.
@@ -303,7 +303,7 @@ def blank_task(
 
 
 def blank_run() -> TaskRun:
-    """Return the same as `Run()`. Unlike `Run.__init__`, this function can be compiled by mypyc."""
+    """Return the same as `TaskRun()`. Unlike that constructor, mypyc can compile this function."""
     run = TaskRun.__new__(TaskRun)
     run.worker_id = run.lease_token = run.accepted_token = run.late_token = run.timeout = None
     run.started_at_ms = run.finished_at_ms = run.retry_at_ms = run.leased_at_ms = None

@@ -38,7 +38,7 @@ class SavedKey(NamedTuple):
 
     task_id: str
     queue: str
-    digest: bytes  # `Remembered.body` or `Unique.digest`.
+    digest: bytes  # `KeyRecord.body` or `Unique.digest`.
     slot: str = ""
     tenant: str | None = None
     among: str = "unfinished"

@@ -55,8 +55,7 @@ def serve(state: State, task: Task, worker: Worker, batching: Batching) -> bool:
     state.units_left -= 1
     state.ready.remove(task)
     transitions.run_of(state, task).item = item_of(task)._replace(
-        until_ms=state.now.wall_ms + wait_ms,
-        is_per_tenant=batching.is_per_tenant,
+        until_ms=state.now.wall_ms + wait_ms, is_per_tenant=batching.is_per_tenant
     )
     state.ready.gathering.add(task)
     group = gathered(state, task, batching)

@@ -3,7 +3,7 @@
 It blames no task: `tasks/suspects.py` does.
 
 A suspect runs beside ordinary tasks, and competes with them for slots in the usual order. It needs
-a worker on which its own `Run.suspects_max`, and that of each suspect there, allow one more.
+a worker on which its own `TaskRun.suspects_max`, and that of each suspect there, allow one more.
 
 A task that was the only suspect on a lost worker is *on trial*, and its `suspects_max` is 0. It
 needs a worker without suspects. That worker is *reserved*: it gets no other tasks for

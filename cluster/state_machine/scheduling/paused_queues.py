@@ -6,9 +6,7 @@ from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scheduling.commands import PauseChanged, PauseQueue, ResumeQueue
-from quorate.cluster.state_machine.scope import (
-    of_queue,
-)
+from quorate.cluster.state_machine.scope import of_queue
 from quorate.cluster.state_machine.state import State
 
 # The number of paused queues is limited, because each takes memory even if it has no tasks.

@@ -28,13 +28,7 @@ from quorate.cluster.state_machine.records.settings import NO_SETTINGS, QueueSet
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.scope import (
-    Hides,
-    all_queues,
-    no_queue,
-    of_queue,
-    of_worker,
-)
+from quorate.cluster.state_machine.scope import Hides, all_queues, no_queue, of_queue, of_worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.cluster.state_machine.tasks import leases

@@ -17,16 +17,13 @@ from quorate.cluster.state_machine.tasks import leases
 
 def check(state: State) -> Iterator[str]:
     """Yield a message for each violated invariant."""
-    for rule in (
-        _check_roster,
-        _check_round_robin,
-        _check_slots,
-        _check_leases,
-        _check_groups,
-        _check_suspects,
-        _check_sessions,
-    ):
-        yield from rule(state)
+    yield from _check_roster(state)
+    yield from _check_round_robin(state)
+    yield from _check_slots(state)
+    yield from _check_leases(state)
+    yield from _check_groups(state)
+    yield from _check_suspects(state)
+    yield from _check_sessions(state)
     yield from _check_riders(state)
 
 

@@ -71,13 +71,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
     SuspendNode,
 )
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
-from quorate.cluster.state_machine.scope import (
-    ChoosesName,
-    Scope,
-    UsesQueue,
-    all_queues,
-    of_worker,
-)
+from quorate.cluster.state_machine.scope import ChoosesName, Scope, UsesQueue, all_queues, of_worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import newest_replay
 from quorate.cluster.state_machine.tasks import leases, overruns, suspects, transitions

@@ -215,13 +215,13 @@ def _for_limiter(state: State, spec: SharedSpec) -> Waiting | None:
         for limiter, units in state.flow.limiters_of(spec)
         if not limiter.admits(units, now_ms)
     ]
-    full = [each for each in closed if not each[0].has_room(each[1])]
+    full = [(limiter, units) for limiter, units in closed if not limiter.has_capacity(units)]
     for what in ("limit", "queue", "tenant"):
         for limiter, units in closed if what == "limit" else full:
             if limiter.key[0] == what:
                 reason = f"limit:{limiter.key[1]}" if what == "limit" else what
                 detail = _why_closed(limiter, units, now_ms)
-                if state.flow.overruns.by_token and not limiter.has_room(units):
+                if state.flow.overruns.by_token and not limiter.has_capacity(units):
                     detail += "; runs that have timed out count until their handlers have stopped"
                 return Waiting(reason, detail)
     for limiter, units in closed:
@@ -233,7 +233,7 @@ def _why_closed(limiter: Limiter, units: int, now_ms: int) -> str:
     what, name, tenant = limiter.key
     whose = f" of the tenant {tenant}" if tenant else ""
     subject = f"the limit {name}{whose}" if what == "limit" else f"the queue {name}"
-    if limiter.has_room(units):
+    if limiter.has_capacity(units):
         seconds = -(-(limiter.opens_ms() - now_ms) // 1_000)
         if what == "tenant":
             owner = f"the tenant {tenant}" if tenant else "the tasks without a tenant"

@@ -8,7 +8,7 @@ child processes. It stays one until a worker reports its result or failure, or r
 of a worker that was told to stop neither counts nor ends a series.
 
 Each further loss halves the number of suspects that may share a worker with the task
-(`Run.suspects_max`). A task that was the only suspect on a lost worker is *on trial*: its next runs
+(`suspects_max`). A task that was the only suspect on a lost worker is *on trial*: its next runs
 begin alone. It becomes a dead letter when it has lost `DELIVERIES_KILLED_MAX` workers that had no
 other task.
 

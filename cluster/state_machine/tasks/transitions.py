@@ -173,7 +173,7 @@ def timer_of(task: Task) -> int | None:
     """Compute the value that `task.timer` should have."""
     status = task.status
     if status is PROCESSING or status is BLOCKED or (status is FAILED and is_dead_letter(task)):
-        # Running tasks use `Run.timeout` instead of a timer. Dead letters do not expire.
+        # Running tasks use `TaskRun.timeout` instead of a timer. Dead letters do not expire.
         return None
     if status is PENDING:
         due_ms = task.expires_at_ms

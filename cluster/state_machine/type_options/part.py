@@ -3,14 +3,7 @@
 from __future__ import annotations
 
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, TypeOptions
-from quorate.cluster.state_machine.parts import (
-    Contents,
-    Loading,
-    Part,
-    Row,
-    Section,
-    batches,
-)
+from quorate.cluster.state_machine.parts import Contents, Loading, Part, Row, Section, batches
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.type_options.records import OptionsByType

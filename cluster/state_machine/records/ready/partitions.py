@@ -61,7 +61,7 @@ class Ready:
     def set_paused(self, queue: str, *, is_paused: bool) -> None:
         """Pause or resume a queue's partitions.
 
-        After a resume, the caller must call `WorkerGroups.look_again`.
+        After a resume, the caller must call `WorkerGroups.mark_groups`.
         """
         for partition in self.by_queue.get(queue, ()):
             partition.is_paused = is_paused

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 # Queue and required tags. For started work, the priority follows, and then True if it is urgent.
 # Snapshots have these keys, so those of released rules must stay as they are.
 PartitionKey = tuple[Any, ...]
-SuspectsKey = tuple[str, str | None, Limits, int]  # Type, tenant, limits and `Run.suspects_max`.
+SuspectsKey = tuple[str, str | None, Limits, int]  # Type, tenant, limits and `suspects_max`.
 
 by_order = attrgetter("order")
 

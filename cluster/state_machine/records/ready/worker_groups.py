@@ -5,6 +5,8 @@ have the same queues, types and tags. Its members with free slots are sorted by 
 of slots in use, in thousandths). Among equally loaded workers, the one that has waited longest for
 a task goes first. A group gets no tasks while its node is suspended. This module does not assign
 tasks: `scheduler.py` does.
+
+The `mark_…` methods note which groups and sub-queues the next scheduler pass must check.
 """
 
 from __future__ import annotations
@@ -145,7 +147,7 @@ class WorkerGroups:
         # The workers that are reserved to run a task alone, by worker number.
         self.reserved: dict[int, Worker] = {}
         # For each worker that was given suspects (tasks that may have crashed a worker): their
-        # lease tokens, each with the task's `Run.suspects_max`.
+        # lease tokens, each with the task's `TaskRun.suspects_max`.
         self.suspects_of: dict[int, dict[int, int]] = {}
         # The sub-queues that gained tasks and the worker groups that gained free slots since the
         # last scheduler pass.
@@ -308,7 +310,7 @@ class WorkerGroups:
             self.mark_partition(partition, ready)
 
     def mark_partition(self, partition: QueuePartition, ready: Ready) -> None:
-        """Like `mark_sub_queue` for a whole partition: check its sub-queues, or its groups if fewer."""
+        """Like `mark_sub_queue` for a partition: mark its sub-queues, or its groups if fewer."""
         if ready.version >= POOLS_FROM and len(partition.in_order) < len(partition.groups):
             for sub_queue in partition.sorted_sub_queues():
                 self.mark_sub_queue(sub_queue, ready)
