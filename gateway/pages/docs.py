@@ -94,12 +94,7 @@ def _format_operation(method: str, path: str, operation: Mapping[str, Any]) -> s
     parts = [f"{title}<p>{summary}</p>"]
     if operation["parameters"]:
         rows = [
-            (
-                param["name"],
-                param["in"],
-                _type_text(param["schema"]),
-                param.get("description", ""),
-            )
+            (param["name"], param["in"], _type_text(param["schema"]), param.get("description", ""))
             for param in operation["parameters"]
         ]
         parts.append(_table(("parameter", "in", "type", "description"), rows))
@@ -130,12 +125,7 @@ def _format_response(response: Mapping[str, Any]) -> str:
 def _format_object(name: str, schema: Mapping[str, Any]) -> str:
     required = schema.get("required", ())
     rows = [
-        (
-            field,
-            "yes" if field in required else "",
-            _type_text(spec),
-            spec.get("description", ""),
-        )
+        (field, "yes" if field in required else "", _type_text(spec), spec.get("description", ""))
         for field, spec in schema["properties"].items()
     ]
     title = f'<h3 id="object-{escape(name)}"><code>{escape(name)}</code></h3>'
