@@ -50,7 +50,7 @@ async def counted(
 ) -> Any:
     """Take all steps of a count, and return its `Census`."""
     ahead_ms = max(0, service.replica.cluster_now_ms() - service.replica.machine.cluster_time_ms)
-    step: Any = replace(query, ahead_ms=ahead_ms)
+    step: Any = replace(query, elapsed_ms=ahead_ms)
     answered = await next_step(service, step, 0, until)
     while not answered.value.is_done:
         answered = await next_step(

@@ -93,7 +93,7 @@ def skip_sections(stack: ExitStack, name: str) -> None:
         if found != name:
             original(self, number, found, *content)
 
-    wrap(stack, Loader, "_take_in", take_in)
+    wrap(stack, Loader, "_load_section", take_in)
 
 
 def constant(value: Any) -> Callable[[Any], Any]:

@@ -46,38 +46,26 @@ class BlockFilter:
         self.classes = dict.fromkeys(classes_of(state, task_filter))
         self.queues: dict[str, None] | None = None  # Those that the reader may see; None for all.
         if sees is not None:
-            self.queues = dict.fromkeys(
-                filter(sees, {task_class.queue: None for task_class in self.classes})
-            )
-            self.classes = {
-                task_class: None for task_class in self.classes if task_class.queue in self.queues
-            }
+            queues = {task_class.queue: None for task_class in self.classes}
+            self.queues = dict.fromkeys(filter(sees, queues))
+            self.classes = {cls: None for cls in self.classes if cls.queue in self.queues}
         self._state = state
+        self._created = task_filter.created_from_ms, task_filter.created_before_ms
+        self._finished = task_filter.finished_from_ms, task_filter.finished_before_ms
 
     def may_have(self, block: Block) -> bool:
         """False if no task of *block* matches, now or later."""
-        task_filter, indexed = self.task_filter, self._indexed
         return (
-            (indexed is None or block.number in indexed)
-            and _is_within(
-                block.created[::-1], task_filter.created_from_ms, task_filter.created_before_ms
-            )
-            and _is_within(
-                block.finished[::-1], task_filter.finished_from_ms, task_filter.finished_before_ms
-            )
+            (self._indexed is None or block.number in self._indexed)
+            and _is_within(block.created[::-1], self._created)
+            and _is_within(block.finished[::-1], self._finished)
             and not block.classes.keys().isdisjoint(self.classes.keys())
         )
 
     def covers(self, block: Block) -> bool:
-        """Whether all tasks of *block* are in the wanted periods."""
-        task_filter = self.task_filter
-        if not _is_within(
-            block.created, task_filter.created_from_ms, task_filter.created_before_ms
-        ):
-            return False
-        return _is_within(
-            block.finished, task_filter.finished_from_ms, task_filter.finished_before_ms
-        )
+        """Whether all tasks of *block* are in the filter's periods."""
+        is_created_within = _is_within(block.created, self._created)
+        return is_created_within and _is_within(block.finished, self._finished)
 
     def pages(self, first: int, sign: int) -> Iterable[PageBlocks]:
         """The pages from *first* on, upwards (1) or downwards (-1), that may have a match."""
@@ -114,6 +102,7 @@ class BlockFilter:
         return numbers if is_complete and len(numbers) <= COMMON_BLOCKS else None
 
 
-def _is_within(span: tuple[int, int], start: int | None, end: int | None) -> bool:
-    """Whether all of *span* is in a period. With its ends swapped, whether any of it is."""
+def _is_within(span: tuple[int, int], period: tuple[int | None, int | None]) -> bool:
+    """Whether all of *span* is in *period*. With its ends swapped, whether any of it is."""
+    start, end = period
     return (start is None or span[0] >= start) and (end is None or span[1] < end)

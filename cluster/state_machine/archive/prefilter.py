@@ -48,12 +48,8 @@ class Prefilter:
 
     def __init__(self, task_filter: TaskFilter, queues: Container[str] | None = None) -> None:
         """Rows of other *queues* are never chosen, so that no cursor reveals their content."""
-        values = [
-            *terms.of_filter(task_filter).values(),
-            task_filter.type,
-            task_filter.queue,
-            task_filter.status,
-        ]
+        fields = task_filter.type, task_filter.queue, task_filter.status
+        values = [*terms.of_filter(task_filter).values(), *fields]
         self._values = [msgspec.msgpack.encode(value) for value in values if value is not None]
         self._values += [part.encode() for part in _parts_of_errors(task_filter) if part]
         self._queues = queues
@@ -61,9 +57,8 @@ class Prefilter:
         self._needles: list[bytes] = []  # Content that matches has one of these, or the digits.
         self._digits: bytes | None = None
         if task_filter.arguments:
-            self._needles = Argument(
-                *max(task_filter.arguments, key=lambda pair: len(pair[1]))
-            ).needles
+            longest = max(task_filter.arguments, key=lambda pair: len(pair[1]))
+            self._needles = Argument(*longest).needles
         elif task_filter.text is not None:
             self._needles = payloads.literals(task_filter.text)
             if payloads.may_be_number(task_filter.text):
@@ -138,11 +133,8 @@ def _containing(contents: list[bytes], needles: list[bytes]) -> list[int]:
 
 def _with_packed_digits(contents: list[bytes], digits: bytes) -> list[int]:
     """The positions of the msgpack values whose JSON has *digits*; of all, if decoding fails."""
-    packed = [
-        content
-        for content in dict.fromkeys(contents)
-        if content >= _FIRST_OF_MSGPACK or len(content) == 1
-    ]
+    distinct = dict.fromkeys(contents)
+    packed = [content for content in distinct if content >= _FIRST_OF_MSGPACK or len(content) == 1]
     with suppress(ValueError, TypeError, RecursionError):
         as_text = list(map(_as_json, map(_decode, packed)))
         packed = [packed[at] for at in _containing(as_text, [digits])]

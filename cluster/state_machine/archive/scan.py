@@ -25,7 +25,7 @@ from quorate.cluster.state_machine.records import text_search
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS
 from quorate.cluster.state_machine.state import State
 
-# What costs one unit of `Look.examined`.
+# What costs one unit of `SearchStep.examined`.
 _BLOCK_BYTES_PER_UNIT: Final = 1_500
 _ITEMS_PER_UNIT: Final = 16  # Blocks of a page, or classes of a block.
 _READ_WORK: Final = 10  # The fixed cost of reading a block.
@@ -38,7 +38,7 @@ _Undecided = tuple[Stored, tuple[int, Block, int]]  # A body, and where its task
 
 
 class Step(NamedTuple):
-    """Like `Look`, with the block, the position and the content of a row instead of a task."""
+    """Like `SearchStep`, with a row's block, position and content instead of a task."""
 
     cursor: int
     work: int
@@ -56,11 +56,10 @@ class Scan:
         self._filter = block_filter
         self._accepts = accepts
         self._sign = sign
-        self._prefilter = Prefilter(block_filter.task_filter, block_filter.queues)
+        task_filter, queues = block_filter.task_filter, block_filter.queues
+        self._prefilter = Prefilter(task_filter, queues)
         self._factor = _UNPACKING_FACTOR if self._prefilter.unpacks else 1
-        self._key = search_cache.key_of(
-            "candidates", block_filter.task_filter, sorted(block_filter.queues or ())
-        )
+        self._key = search_cache.key_of("candidates", task_filter, sorted(queues or ()))
         self._cache_bytes_max = search_cache.bytes_max(state.memory_bytes_max)
         cached = state.search_cache.get(self._key)
         self._candidates = cached if isinstance(cached, Candidates) else Candidates()

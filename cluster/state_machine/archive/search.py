@@ -24,7 +24,7 @@ from quorate.cluster.state_machine.records.task_index import SearchStep, visible
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 
-# The costs of checking a summary, reading a block and unpacking a row: see `Look.examined`.
+# The costs of checking a summary, reading a block and unpacking a row: see `SearchStep.examined`.
 SUMMARY_WORK: Final = 1
 BLOCK_WORK: Final = 250
 ROW_WORK: Final = 10
@@ -112,11 +112,8 @@ class Search:
         steps = recent
         if self._classes:
             # A cursor must not pass a task of the other list that has the same position.
-            steps = iter(
-                heapq.merge(
-                    recent, archived, key=lambda step: (sign * step.cursor, step.task is None)
-                )
-            )
+            merged = heapq.merge(recent, archived, key=lambda s: (sign * s.cursor, s.task is None))
+            steps = iter(merged)
         return steps if self._lost_ranges is None else map(self._if_damaged, steps)
 
     def _if_damaged(self, step: SearchStep) -> SearchStep:
@@ -128,9 +125,8 @@ class Search:
     def _by_number(self, bound: int, sign: int) -> Iterator[SearchStep]:
         if self._lost_ranges is not None or not self._summaries_suffice():
             self.counted_until = 0
-        for cursor, work, row in Scan(self._state, self._block_filter, self._accepts, sign).after(
-            bound
-        ):
+        scan = Scan(self._state, self._block_filter, self._accepts, sign)
+        for cursor, work, row in scan.after(bound):
             if row is None:
                 yield SearchStep(cursor, work, None)
                 continue
@@ -178,16 +174,14 @@ class Search:
 
     def _summaries_suffice(self) -> bool:
         """Whether the filter asks only for classes and times."""
-        return not (
-            self._block_filter.terms or self._filter.reads_content or self._filter.reads_error
-        )
+        has_terms = bool(self._block_filter.terms)
+        return not (has_terms or self._filter.reads_content or self._filter.reads_error)
 
     def _tasks(self, found: list[tuple[int, int, bytes]]) -> list[Task]:
         """The tasks of these rows that match the simple filters. A missing row is empty."""
         by_task = {rows.unpack(row): (block, at, row) for block, at, row in found if row}
-        tasks = [
-            task for task in self._filter.select([*by_task]) if rows.class_of(task) in self._classes
-        ]
+        selected = self._filter.select([*by_task])
+        tasks = [task for task in selected if rows.class_of(task) in self._classes]
         newest_block = self._state.of(Archive).newest_block
         for task in tasks:
             self.rows[task.number] = Found(task.id, newest_block, (by_task[task],))

@@ -65,9 +65,8 @@ class BlockChange(NamedTuple):
     def of_plain(cls, values: tuple[Any, ...]) -> BlockChange:
         """Build the record from unpacked *values*."""
         change = cls(*values)
-        return change._replace(
-            rewritten=change.rewritten and PackedBlock.of_plain(change.rewritten)
-        )
+        rewritten = change.rewritten and PackedBlock.of_plain(change.rewritten)
+        return change._replace(rewritten=rewritten)
 
 
 @dataclass(frozen=True, slots=True)
@@ -352,19 +351,7 @@ def _emit_removed(
     state: State, task_id: str, task_class: TaskClass, schedule: str | None, why: str | None
 ) -> None:
     """Add the event for a task that was removed from the archive."""
-    now = state.now
+    now, queue, status = state.now, task_class.queue, task_class.status
     place = now.index, len(state.events), now.term, now.cluster_ms
-    task = (
-        "removed",
-        task_id,
-        task_class.queue,
-        task_class.status,
-        None,
-        None,
-        None,
-        why,
-        None,
-        schedule,
-        None,
-    )
-    state.events.append(Event._make((*place, *task)))
+    event = Event(*place, "removed", task_id, queue, status, error=why, schedule=schedule)
+    state.events.append(event)

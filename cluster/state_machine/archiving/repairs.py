@@ -1,8 +1,7 @@
 """Rebuilds the *lost* bodies of the archive (no member has them) from intact blocks.
 
 This works for a block's manifest and for a page of the index, and deletes no task. A block is also
-rewritten early if a deleted row may refer to a lost body, because backups are incomplete until
-then.
+rewritten early if a deleted row may refer to a lost body: until then, backups are incomplete.
 """
 
 from __future__ import annotations
@@ -132,10 +131,8 @@ def _terms(state: State, block: Block, index: int) -> list[str]:
     """At least the terms that sealing has put into this index for the rows that are left."""
     remaining = [row for at, row in enumerate(blocks.read(state, block).rows) if block.has(at)]
     if block.section == KEYS:
-        names, search_terms = (
-            [terms.KEY_PREFIX + lookups.key_of_row(row).slot for row in remaining],
-            [],
-        )
+        names = [terms.KEY_PREFIX + lookups.key_of_row(row).slot for row in remaining]
+        search_terms = []
     else:
         tasks = [rows.unpack(row) for row in remaining]
         names, search_terms = [task.id for task in tasks], terms.of_tasks(tasks)

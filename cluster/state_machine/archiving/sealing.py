@@ -78,10 +78,8 @@ def run_due(state: State) -> bool:
 
 def next_urgent_ms(state: State) -> int | None:
     """The current cluster time, if a block must be sealed before it is full."""
-    is_due = (
-        quota.is_memory_short(state) and _is_enabled(state) and _fullest_section(state) is not None
-    )
-    return state.now.cluster_ms if is_due else None
+    is_urgent = quota.is_memory_short(state) and _is_enabled(state)
+    return state.now.cluster_ms if is_urgent and _fullest_section(state) is not None else None
 
 
 def run_urgent(state: State) -> bool:
@@ -175,9 +173,8 @@ def _due_ms(state: State, task: Task) -> int:
     archive = state.of(Archive)
     ended_bytes = state.bytes_ended - archive.task_memory - state.of(Store).evictable.memory
     allowance = state.memory_bytes_max // HISTORY_DIVISOR - archive.task_memory
-    if ended_bytes > max(
-        allowance, state.memory_bytes_max // RECENT_DIVISOR
-    ) or quota.is_memory_short(state):
+    allowance = max(allowance, state.memory_bytes_max // RECENT_DIVISOR)
+    if ended_bytes > allowance or quota.is_memory_short(state):
         return state.now.wall_ms
     due_ms = blocks.finished_ms(task) + archive.settings.after_ms
     interval_ms = max(1, archive.settings.after_ms // _WAKEUPS)
@@ -245,10 +242,9 @@ def _has_unfinished_descendant(state: State, task: Task) -> bool:
     while parents:
         parent = parents.pop()
         steps = steps_of(parent)
-        ids = (
-            [] if steps is None else [*steps.former_children, *children_of(steps.by_name.values())]
-        )
-        for task_id in ids:
+        if steps is None:
+            continue
+        for task_id in [*steps.former_children, *children_of(steps.by_name.values())]:
             child = state.task(task_id)
             if child is not None and child.number > parent.number:
                 if not child.status.is_final:

@@ -86,9 +86,8 @@ class FinishErasure(Command[Noted]):
 )
 def finish_erasure(state: State, command: FinishErasure) -> Noted:
     """Change nothing if the erasure was cancelled or held meanwhile."""
-    operation = next(
-        (erasure for erasure in ready(state) if erasure.id == command.operation_id), None
-    )
+    matching = (erasure for erasure in ready(state) if erasure.id == command.operation_id)
+    operation = next(matching, None)
     if operation is None:
         return Noted(is_news=False)
     state.actor = operation.by
@@ -107,11 +106,8 @@ def ready(state: State) -> list[Operation]:
     """The erasures whose tasks and handlers have gone."""
     if not state.of(Maintenance).erasing:
         return []
-    return [
-        operation
-        for operation in state.of(Operations).open.values()
-        if _stage(state, operation) == "records"
-    ]
+    operations = state.of(Operations).open.values()
+    return [operation for operation in operations if _stage(state, operation) == "records"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,11 +177,8 @@ def _has_runs(state: State, tenant: str) -> bool:
 
 
 def _busy_workers(state: State, tenant: str) -> list[int]:
-    return [
-        overrun.worker
-        for overrun in state.flow.overruns.by_token.values()
-        if overrun.tenant == tenant
-    ]
+    overruns = state.flow.overruns.by_token.values()
+    return [overrun.worker for overrun in overruns if overrun.tenant == tenant]
 
 
 def _outdated_blocks(state: State, operation: Operation) -> Iterator[Block]:

@@ -52,9 +52,8 @@ def remove(state: State, tenant: str) -> bool:
 
 
 def _delete_schedules(state: State, tenant: str, deleted: dict[str, None]) -> Iterator[int]:
-    for schedule in [
-        schedule for schedule in state.of(Schedules) if schedule.definition.spec.tenant == tenant
-    ]:
+    schedules = state.of(Schedules)
+    for schedule in [item for item in schedules if item.definition.spec.tenant == tenant]:
         delete(state, DeleteSchedule(schedule.name))
         deleted[schedule.name] = None
         yield _CHANGE_WORK
@@ -106,10 +105,9 @@ def _forget_unique_periods(state: State, tenant: str) -> Iterator[int]:
 
     The scope of a period is a tenant only if its key has a queue.
     """
-    for period in [
-        period for period in state.of(UniqueTasks) if period.scope == tenant and period.key[0]
-    ]:
-        state.of(UniqueTasks).forget(period)
+    periods = state.of(UniqueTasks)
+    for period in [period for period in periods if period.scope == tenant and period.key[0]]:
+        periods.forget(period)
         state.bytes_used -= sizes.KEY_BYTES
         yield 1
 

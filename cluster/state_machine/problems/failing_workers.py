@@ -62,9 +62,8 @@ def count(view: Viewpoint, problems: Problems) -> Work:
             for worker_id, unknown in outcomes.get((queue, ""), {}).items():
                 completed = [event for event in unknown if event.kind == "completed"]
                 by_worker[worker_id] = sorted([*by_worker.get(worker_id, ()), *completed])
-            _add_failing(
-                view, problems, Subject(FAILING_WORKER, queue, type_), by_worker, is_busy=is_busy
-            )
+            subject = Subject(FAILING_WORKER, queue, type_)
+            _add_failing(view, problems, subject, by_worker, is_busy=is_busy)
         yield sum(map(len, by_worker.values()))
 
 
@@ -90,10 +89,8 @@ def _add_failing(
         )
         if is_alone and all(map(view.sees, worker.queues)):
             problem = Subject(FAILING_WORKER, subject.queue, "", worker.name, worker_id)
-            tally, since_ms = (
-                tally_of(problems, problem, Tally),
-                view.as_wall_ms(failures[0].time_ms),
-            )
+            tally = tally_of(problems, problem, Tally)
+            since_ms = view.as_wall_ms(failures[0].time_ms)
             tally.count += len(failures)
             tally.types[subject.type] = len(failures)
             tally.since_ms = min(tally.since_ms or since_ms, since_ms)

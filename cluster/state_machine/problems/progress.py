@@ -260,10 +260,9 @@ class Judge:
             obstacle = self._if_late(SLOTS, "", runs)
         else:  # The workers are blocked, or do not ask for tasks.
             flow = self._flows.get(spec.queue, Flow(0))
-            joined_ms = min(
-                [worker.started_at_ms for worker in workers], default=self._view.wall_ms
-            )
-            quiet_ms = self._view.wall_ms - max(due_ms, joined_ms, flow.last_active_ms)
+            now_ms = self._view.wall_ms
+            joined_ms = min([worker.started_at_ms for worker in workers], default=now_ms)
+            quiet_ms = now_ms - max(due_ms, joined_ms, flow.last_active_ms)
             obstacle = None
             if quiet_ms >= BOUND_MIN_MS:
                 obstacle = Obstacle(SLOTS, "", (), quiet_ms, BOUND_MIN_MS, has_runs=False)

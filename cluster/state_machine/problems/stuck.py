@@ -155,11 +155,8 @@ def _held_keys(view: Viewpoint, problems: Problems) -> Work:
 
 def _crashing_tasks(view: Viewpoint, problems: Problems) -> Work:
     state = view.state
-    busy = [
-        worker
-        for worker in state.tables.workers.values()
-        if worker.number in state.groups.suspects_of
-    ]
+    workers = state.tables.workers.values()
+    busy = [worker for worker in workers if worker.number in state.groups.suspects_of]
     tasks = [state.tables.tasks[task_id] for worker in busy for task_id in worker.leases.values()]
     tasks += [task for sub_queue in state.ready.suspects for task in sub_queue.tasks]
     for chunk in chunks(tasks):

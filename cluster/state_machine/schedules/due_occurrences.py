@@ -170,9 +170,7 @@ def _take(state: State, schedule: Schedule, occurrence_ms: int, now_ms: int) -> 
     Returns False if the queue or the memory quota is full.
     """
     overlap = schedule.definition.overlap
-    if _skip_if_refused(
-        state, schedule
-    ):  # First, so that no task is cancelled without a successor.
+    if _skip_if_refused(state, schedule):  # First, so that no task is cancelled in vain.
         return True
     if overlap is Overlap.ALLOW or not state.of(Schedules).is_busy(schedule.name):
         return _submit(state, schedule, occurrence_ms, now_ms)

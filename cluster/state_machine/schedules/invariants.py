@@ -54,18 +54,15 @@ def _collections(state: State) -> Iterator[str]:
     timed = [schedule for schedule in schedules if schedule.timer is not None]
     if list(schedules.timers) != sorted(timed, key=by_timer):
         yield "the timers do not match the schedules"
-    if schedules.unplanned != {
-        schedule.number: schedule for schedule in schedules if schedule.needs_occurrences
-    }:
+    unplanned = {schedule.number: schedule for schedule in schedules if schedule.needs_occurrences}
+    if schedules.unplanned != unplanned:
         yield "schedules.unplanned does not match the schedules that need more run times"
     paused = sum(schedule.is_paused for schedule in schedules)
     if schedules.paused != paused:
         yield f"{schedules.paused} schedules counted as paused, {paused} found"
     numbers = [schedule.number for schedule in schedules]
-    if (
-        len(dict.fromkeys(numbers)) != len(numbers)
-        or max(numbers, default=0) > schedules.newest_number
-    ):
+    has_duplicates = len(dict.fromkeys(numbers)) != len(numbers)
+    if has_duplicates or max(numbers, default=0) > schedules.newest_number:
         yield f"schedule numbers are not unique, or exceed newest_number: {numbers}"
 
 

@@ -112,9 +112,7 @@ def _start(state: State, query: ListCauses) -> Cursor:
     archive = state.of(Archive)
     if not query.of_children:
         return Cursor(list(state.tables.dead), [block.number for block in archive.dead])
-    has_any = any(
-        task_class.is_child and task_class.status is FAILED for task_class in archive.classes
-    )
+    has_any = any(cls.is_child and cls.status is FAILED for cls in archive.classes)
     others = [block.number for block in archive.blocks.values() if block.section > DEAD]
     return Cursor(list(state.tables.listing.failed_children.values()), others if has_any else ())
 
@@ -159,10 +157,9 @@ class _Step:
         self._by_line: dict[str, Cause] = {}
 
     def search(self, cursor: int) -> int | None:
-        state, criteria, found = self._state, self._filter, dict[Cause, list[Task]]()
-        search = Search(
-            state, criteria, sees=self._query.sees, among=self._blocks.classes.__contains__
-        )
+        state, criteria, classes = self._state, self._filter, self._blocks.classes
+        search = Search(state, criteria, sees=self._query.sees, among=classes.__contains__)
+        found: dict[Cause, list[Task]] = {}
         next_cursor = None
         for step in with_content(search.newest_first(cursor), criteria, state.read):
             self._group([step.task] if step.task else [], found)
@@ -230,9 +227,8 @@ class _Step:
         criteria, cached = self._filter, self._state.tables.listing.causes
         group, variant = criteria.error_group, criteria.error_variant
         self._work += len(tasks) * (1 + criteria.surcharge)
-        tasks = [
-            task for task in criteria.select(tasks) if task.spec.is_child == self._query.of_children
-        ]
+        tasks = criteria.select(tasks)
+        tasks = [task for task in tasks if task.spec.is_child == self._query.of_children]
         if self._query.of_children:  # See `kept_children.py`.
             tasks = [task for task in tasks if task.run is not None and task.run.is_kept]
         if criteria.error is not None:

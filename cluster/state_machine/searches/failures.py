@@ -135,9 +135,8 @@ def _children(
     state: State, task_filter: TaskFilter, bound: int, sees: Sees | None
 ) -> Iterator[SearchStep]:
     """Search the failed children that their parents keep: see `kept_children.py`."""
-    search = Search(
-        state, task_filter._replace(error=None), sees=sees, among=lambda of: of.is_child
-    )
+    any_error = task_filter._replace(error=None)
+    search = Search(state, any_error, sees=sees, among=lambda task_class: task_class.is_child)
     for step in search.newest_first(bound):
         is_kept = step.task is not None and _run_of(step.task).is_kept
         yield step if is_kept else step._replace(task=None)

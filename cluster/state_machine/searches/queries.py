@@ -163,9 +163,8 @@ def list_tasks(state: State, query: ListTasks) -> TaskPage:
     search = Search(state, task_filter, sees=query.sees)
     found: list[TaskView] = []
     examined = 0
-    for step in with_content(
-        _search_in_order(search, task_filter, query, bound), task_filter, state.read
-    ):
+    steps = _search_in_order(search, task_filter, query, bound)
+    for step in with_content(steps, task_filter, state.read):
         if step.task is not None and not _is_skipped(state, query, step.task):
             if len(found) >= query.limit:
                 return TaskPage(tuple(found), bound)
@@ -378,11 +377,9 @@ def _view_for_list(state: State, task: Task) -> TaskView:
         view = view._replace(result=None, has_lost_bodies=True)
     pairs = zip(run.exceptions, view.exceptions, strict=True)
     intact = tuple(copy for kept, copy in pairs if not payloads.is_lost(kept[2], copy[2]))
-    return (
-        view
-        if intact == view.exceptions
-        else view._replace(exceptions=intact, has_lost_bodies=True)
-    )
+    if intact != view.exceptions:
+        view = view._replace(exceptions=intact, has_lost_bodies=True)
+    return view
 
 
 def _exceptions(state: State, run: TaskRun) -> tuple[RaisedException, ...]:

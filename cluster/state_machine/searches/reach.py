@@ -36,9 +36,9 @@ from quorate.cluster.state_machine.tasks import (
     compensations,
     retries,
     step_retries,
-    steps,
 )
 from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.tasks.steps import STEPS_A_UNIT
 
 _TASK_WORK: Final = 5  # The costs of counting a task, and of searching its children.
 _PARENT_WORK: Final = 25
@@ -156,7 +156,7 @@ class _Count:
     @property
     def is_exhausted(self) -> bool:
         relatives = self._relatives
-        work = relatives.scanned // steps.STEPS_A_UNIT + BLOCK_WORK * len(relatives.archived)
+        work = relatives.scanned // STEPS_A_UNIT + BLOCK_WORK * len(relatives.archived)
         return self.examined + work >= EXAMINED_MAX
 
     def candidates(self, cursor: int) -> Iterator[SearchStep]:
@@ -213,10 +213,8 @@ class _Count:
             self.figures["skipped"] += not is_retryable
             return is_retryable
         line = ancestors.lineage(state, operation, child)
-        selected = iter(
-            [SearchStep(0, 0, task) for task in ancestors.selected(criteria, line[:-1])]
-        )
-        checked = list(with_content(selected, criteria, state.read))
+        selected = [SearchStep(0, 0, task) for task in ancestors.selected(criteria, line[:-1])]
+        checked = list(with_content(iter(selected), criteria, state.read))
         self.examined += len(line) * ancestors.ANCESTOR_COST
         self.examined += sum([step.examined + step.surcharge for step in checked])
         above = [step.task for step in checked if step.task]

@@ -158,9 +158,8 @@ def list_stranded(state: State, query: ListStranded) -> Stranded:
         if (task := visit.task) and task.run and BY_DEPENDENCY.matches(task.run.error):
             all_steps = (steps_of(task) or Steps(0)).by_name.values()
             ended = [step for step in all_steps if step.is_dependency and step.outcome is not None]
-            found += [
-                (task.id, step.task_id or "") for step in ended if step.status is not _COMPLETED
-            ]
+            failed = [step for step in ended if step.status is not _COMPLETED]
+            found += [(task.id, step.task_id or "") for step in failed]
             examined += len(all_steps)
         if examined >= EXAMINED_MAX:
             return Stranded(tuple(found), visit.cursor)
@@ -206,9 +205,8 @@ def _lists(steps: Steps, start: Step | None, retry: Retry, *, goes_on: bool) -> 
     if start is not None and retry.goes_forward:
         lost = dict.fromkeys(step_retries.unfinished_steps(steps, start))
     else:
-        lost = dict.fromkeys(
-            step_retries.lost_steps(steps, start, is_resume=True) if goes_on else ()
-        )
+        lost_steps = step_retries.lost_steps(steps, start, is_resume=True) if goes_on else ()
+        lost = dict.fromkeys(lost_steps)
     begun = dict(compensations.list_begun(steps))
     # A workflow that starts over does not come to its compensations again.
     repeats_them = start is None or start.compensates is not None

@@ -138,9 +138,8 @@ def _begin(state: State, task: Task, retry: Retry) -> RetryPreview:
     if isinstance(path, Refused):
         return RetryPreview(queue, refused=path)
     plain = retries.check(state, relatives, task, replace(retry, may_be_alone=False))
-    remembered = [
-        steps.anew for steps in map(steps_of, relatives.lineage(task)) if steps is not None
-    ]
+    lineage_steps = map(steps_of, relatives.lineage(task))
+    remembered = [steps.anew for steps in lineage_steps if steps is not None]
     anew = {id_: None for ids in (retry.anew, *remembered) for id_ in ids}
     steps, start = steps_of(task) or Steps(0), retries.start_of(task, retry)
     pending = tuple(_children(task, steps, start, anew, retry))[::-1]
@@ -159,15 +158,11 @@ def _begin(state: State, task: Task, retry: Retry) -> RetryPreview:
 
 
 def _last_compensation(steps: Steps) -> str | None:
-    candidates = (
-        step for step in reversed(steps.by_name.values()) if step.inputs or step.compensates
-    )
-    # A retry adds its traces at the end, although their steps came earlier.
-    last = next(
-        (step for step in candidates if step.compensates or not step.name.startswith(BEGUN_PREFIX)),
-        None,
-    )
-    return None if last is None or last.compensates in (None, CLEANUP) else last.name
+    for step in reversed(steps.by_name.values()):
+        # A retry adds its traces at the end, although their steps came earlier.
+        if step.compensates or (step.inputs and not step.name.startswith(BEGUN_PREFIX)):
+            return None if step.compensates in (None, CLEANUP) else step.name
+    return None
 
 
 def _below(

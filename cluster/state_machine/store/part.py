@@ -81,9 +81,7 @@ def _check(state: State) -> Iterator[str]:
 
 
 def _derived(store: Store) -> object:
-    buckets = [
-        (bucket.name, bucket.count, bucket.size, [*bucket.items]) for bucket in store.buckets
-    ]
+    buckets = [(b.name, b.count, b.size, [*b.items]) for b in store.buckets]
     return buckets, [*store.expiring], [*store.eviction_order], store.kept, store.evictable
 
 
