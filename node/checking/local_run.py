@@ -161,11 +161,11 @@ class _LocalReplay(Replay):
 
     def begin(self, wait: Wait) -> None:
         super().begin(wait)
-        self._shown_before[wait] = self.shown
+        self._shown_before[wait] = self.shown_position
 
     def release(self) -> None:
         run = self._run
-        run.made, run.shown = dict(self.matching.made_steps), self.shown
+        run.made, run.shown = dict(self.matching.made_steps), self.shown_position
         run.conflict = self.matching.conflict()
         run.unreached = self.matching.unreached if type(run.conflict) is GiveUp else None
         super().release()

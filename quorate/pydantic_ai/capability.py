@@ -333,7 +333,7 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
         decisions: dict[str, Any] = {}
         calls = [(part, call_of(ctx, part)) for part in requests.approvals]
         questions = [(part, call, approvals.saved_question(call)) for part, call in calls]
-        # Saved questions come first, in the order in which they were asked.
+        # Saved questions come first, in the order in which they were saved.
         questions.sort(key=lambda entry: steps.saved[entry[-1]].added if entry[-1] else math.inf)
         for part, call, question in questions:
             while call and question and call.next_kind == "result":

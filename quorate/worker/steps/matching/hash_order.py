@@ -24,7 +24,7 @@ _ITERATOR: type = type(iter({0}))
 
 
 def mistake_in(step: Single, searched: set[tuple[str, str]]) -> GiveUp | None:
-    """The error if *step* is the second in a loop over a set. Each loop is searched once."""
+    """The error if *step* is the second step of a loop over a set. Each loop is searched once."""
     loop = step.workflow.context.type, step.name
     if not (step.inputs and step.name.endswith("#2")) or loop in searched:
         return None
