@@ -100,10 +100,10 @@ def _purge_loses_interest(stack: ExitStack) -> None:
     def make(scans: Any) -> Any:
         purge = scans[OperationKind.PURGE]
 
-        def looks(state: State, operation: Operation) -> Iterator[tuple[int, Task | None]]:
-            return purge.looks(state, operation) if operation.done < _REACH else iter(())
+        def find(state: State, operation: Operation) -> Iterator[tuple[int, Task | None]]:
+            return purge.find(state, operation) if operation.done < _REACH else iter(())
 
-        return MappingProxyType({**scans, OperationKind.PURGE: purge._replace(looks=looks)})
+        return MappingProxyType({**scans, OperationKind.PURGE: purge._replace(find=find)})
 
     replace(stack, bulk_operations, "_SCANS", make)
 

@@ -45,10 +45,10 @@ def lineage(state: State, operation: Operation, task: Task) -> list[Task]:
     if operation.kind is OperationKind.DELETE:
         # A damaged compensation could not run.
         is_damaged = operation.filter is not None and operation.filter.is_damaged
-        do_matter = operation.descendants_in is not None and not is_damaged
+        includes_ancestors = operation.descendants_in is not None and not is_damaged
     else:
-        do_matter = operation.kind in (OperationKind.CANCEL, OperationKind.PURGE)
-    return family.lineage(state, task)[::-1] if do_matter else [task]
+        includes_ancestors = operation.kind in (OperationKind.CANCEL, OperationKind.PURGE)
+    return family.lineage(state, task)[::-1] if includes_ancestors else [task]
 
 
 def selected(filter_: TaskFilter, tasks: list[Task]) -> list[Task]:

@@ -198,11 +198,8 @@ def _targets(state: State, operation: Operation, command: ActOnFound) -> Iterato
         if task is None or task.number != number or not ancestors.selected(filter_, [task]):
             continue
         chain = ancestors.lineage(state, operation, task)
-        above = [
-            ancestor
-            for ancestor in ancestors.selected(filter_, chain[:-1])
-            if ancestor.number in numbers
-        ]
+        matching = ancestors.selected(filter_, chain[:-1])
+        above = [ancestor for ancestor in matching if ancestor.number in numbers]
         task = decide(state, operation, chain, above)
         if task is not None and chooses_first:
             chosen[task] = None

@@ -1,8 +1,8 @@
 """The commands that act on many tasks at once.
 
 Such a command may affect more tasks than one log entry can process. It starts a background
-*operation* and is answered at once. The work is spread over the command's own log entry and the
-following entries. The gateway supplies the operation's id.
+*operation* and gets its reply at once. The work is spread over the command's own log entry and
+the following entries. The gateway supplies the operation's id.
 """
 
 from __future__ import annotations

@@ -156,9 +156,9 @@ def _matching(
     """Those of *tasks* that match. None if the leader must first search their stored bodies."""
     selected = ancestors.selected(filter_.in_wall_time(state.calendar_offset_ms), tasks)
     results = [_searched(state, operation, SearchStep(0, 0, task), filter_) for task in selected]
-    return (
-        None if None in results else [result.task for result in results if result and result.task]
-    )
+    if None in results:
+        return None
+    return [result.task for result in results if result and result.task]
 
 
 def candidates(state: State, operation: Operation, filter_: TaskFilter) -> Iterator[SearchStep]:

@@ -77,13 +77,9 @@ def find_matches(state: State, _query: FindMatches) -> ReportMatches | None:
     without_text: list[int] = []
     searched: dict[Task, None] = {}
     examined = 0
-    for candidate in candidates(state, operation, filter_):
-        chain = (
-            [] if candidate.task is None else ancestors.lineage(state, operation, candidate.task)
-        )
-        examined += (
-            candidate.examined + candidate.surcharge + len(chain[1:]) * ancestors.ANCESTOR_COST
-        )
+    for step in candidates(state, operation, filter_):
+        chain = [] if step.task is None else ancestors.lineage(state, operation, step.task)
+        examined += step.examined + step.surcharge + len(chain[1:]) * ancestors.ANCESTOR_COST
         for task in chain:
             is_new = task not in searched and (filter_.arguments or not text_search.is_inline(task))
             if is_new and concerns(state, operation, task):

@@ -149,6 +149,7 @@ def _run(state: State, task: Task, steps: Steps, *, goes_on: bool) -> SavedRun:
     elif not status.is_final:
         status, error = TaskStatus.CANCELLED, DORMANT if goes_on else None
     result = run.result if status is COMPLETED else None
+    dormant_at = steps.ended if goes_on else steps.dormant_at
     return SavedRun(
         status,
         error,
@@ -163,9 +164,7 @@ def _run(state: State, task: Task, steps: Steps, *, goes_on: bool) -> SavedRun:
         run.other_code_was_cut_off,
         tuple((steps.signal_ids or {}).items()),
         **{name: getattr(steps, name) for name in OF_STEPS},
-    )._replace(
-        ended=steps.ended + steps.open, dormant_at=steps.ended if goes_on else steps.dormant_at
-    )
+    )._replace(ended=steps.ended + steps.open, dormant_at=dormant_at)
 
 
 def _step(state: State, task: Task, step: Step) -> SavedStep:

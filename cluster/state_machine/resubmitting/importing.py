@@ -125,9 +125,8 @@ def _forget_cancellations(state: State, changes: Resubmit) -> None:
     ids, workflows = {new.id: None for new in changes.tasks}, state.of(Workflows)
     for pending in workflows.cancellations:
         pending.children[:] = [child for child in pending.children if child not in ids]
-    workflows.cancellations = deque(
-        [pending for pending in workflows.cancellations if pending.children]
-    )
+    remaining = [pending for pending in workflows.cancellations if pending.children]
+    workflows.cancellations = deque(remaining)
 
 
 def _source_of(task: Task | None) -> int:
@@ -276,9 +275,8 @@ def _add_step(state: State, changes: Resubmit, task: Task, saved: SavedStep) -> 
         return
     step.status, step.finished_ms = StepStatus(saved.status), saved.finished_ms - offset_ms
     exception = saved.exception and state.store(saved.exception)
-    outcome = StepOutcome(
-        _result(state, changes, saved), saved.content_type, saved.error, exception
-    )
+    result = _result(state, changes, saved)
+    outcome = StepOutcome(result, saved.content_type, saved.error, exception)
     step.outcome = None if outcome == StepOutcome() else outcome
     if saved.failed_attempts is not None:
         step.attempts = Attempts(failed=saved.failed_attempts)

@@ -66,10 +66,8 @@ def _another_body(field: str | None) -> str:
 
 def _may_join(new: NewTask, known: Task) -> bool:
     """Whether the task of a key may have come from another submission, with another body."""
-    extras, known_extras = new.extras or NO_EXTRAS, known.extras or NO_EXTRAS
-    return (
-        extras.unique or extras.debounce or known_extras.unique or known_extras.debounce
-    ) is not None
+    extras, other = new.extras or NO_EXTRAS, known.extras or NO_EXTRAS
+    return (extras.unique or extras.debounce or other.unique or other.debounce) is not None
 
 
 def _difference(new: NewTask, known: Task | NewTask) -> str | None:

@@ -30,7 +30,7 @@ from quorate.cluster.state_machine.unique.records import UniqueKey
 
 
 def require_looked_up(state: State, new_tasks: Sequence[NewTask], visible: Patterns) -> None:
-    """Raise `NotLookedUp` unless all tasks and keys that *new_tasks* may refer to were looked up."""
+    """Raise `NotLookedUp` unless each task and key that *new_tasks* may refer to is known."""
     if not state.of(Archive).blocks:
         return
     names = []

@@ -68,10 +68,10 @@ def overrides_cancel(task: Task, from_step: str | None) -> bool:
     steps = steps_of(task)
     if steps is None or not has_failed_after_cancel(task):
         return False
+    if from_step is not None:
+        return True
     # A child is also cancelled when its parent fails, and must then go on.
-    return from_step is not None or (
-        not task.spec.is_child and step_retries.withdraws_cancel(steps)
-    )
+    return not task.spec.is_child and step_retries.withdraws_cancel(steps)
 
 
 def forward_obstacle(task: Task, start: Step) -> str | None:

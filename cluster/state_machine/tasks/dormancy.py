@@ -81,9 +81,8 @@ def _reopen_steps(state: State, task: Task, task_steps: Steps) -> dict[str, str]
     root = family.lineage(state, task)[-1]
     anew = dict.fromkeys(steps.of(state, root).anew)
     awaited = [step for step in task_steps.interrupted_steps() if step.is_dependency]
-    step_retries.discard_replaced(
-        state, task, task_steps, awaited + replaced_steps(task_steps, anew)
-    )
+    discarded = awaited + replaced_steps(task_steps, anew)
+    step_retries.discard_replaced(state, task, task_steps, discarded)
     for step in task_steps.interrupted_steps():
         if step.stake < ERASURE_AT_STAKE:
             step.stake = NO_STAKE

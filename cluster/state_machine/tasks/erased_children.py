@@ -48,9 +48,8 @@ def _raise_stake(state: State, parent: Task, child: Task, stake: int) -> None:
             step.fate = DETACHED
     elif earlier is not None:
         if earlier.task_id == child.id:
-            step_retries.set_resumable(
-                state, parent, parent_steps, name, earlier._replace(stake=stake)
-            )
+            earlier = earlier._replace(stake=stake)
+            step_retries.set_resumable(state, parent, parent_steps, name, earlier)
     elif not (
         name in parent_steps.by_name
         or parent_steps.restarts

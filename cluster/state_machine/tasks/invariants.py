@@ -170,11 +170,8 @@ def _overruns(state: State) -> Iterator[str]:
         of_queue = [overrun for overrun in overruns if overrun.spec.queue_record is queue]
         locked = {overrun.key: overrun.task_id for overrun in of_queue if overrun.key is not None}
         retries = {overrun.task_id: None for overrun in of_queue if overrun.holds_retry}
-        if (queue.overruns, queue.overrun_keys, queue.overrun_tasks) != (
-            len(of_queue),
-            locked,
-            retries,
-        ):
+        expected = len(of_queue), locked, retries
+        if (queue.overruns, queue.overrun_keys, queue.overrun_tasks) != expected:
             yield f"queue {queue.name} does not match its overruns"
     if any(number not in state.sessions for number in state.flow.overruns.by_worker):
         yield "a worker without a session has overruns"
@@ -187,9 +184,7 @@ def _dead(state: State) -> Iterator[str]:
     if list(tables.dead) != sorted(failed, key=by_sort_key):
         yield "the dead letters do not match the failed tasks in order"
     pairs = Counter((task.spec.queue, task.spec.type) for task in failed)
-    pairs.update(
-        (task_class.queue, task_class.type) for task_class in archived if task_class.is_dead
-    )
+    pairs.update((class_.queue, class_.type) for class_ in archived if class_.is_dead)
     for (queue, type_), number in pairs.items():
         counted = tables.dead.count(queue=queue, type_=type_)
         if counted != number:

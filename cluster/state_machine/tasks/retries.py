@@ -184,7 +184,8 @@ def _suggestion(task: Task, name: str) -> str:
         return ", and no other steps"
     if first in task_steps.by_name:
         return f"; give the name with the number of its use, such as {first!r}"
-    return f"; its first steps are {', '.join([repr(known) for known in list(task_steps.by_name)[:5]])}"
+    names = list(task_steps.by_name)[:5]
+    return f"; its first steps are {', '.join([repr(known) for known in names])}"
 
 
 def is_retryable(state: State, task: Task) -> bool:

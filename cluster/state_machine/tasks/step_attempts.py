@@ -93,7 +93,5 @@ def may_have_missed_changes(run: TaskRun) -> bool:
 
 
 def _begun(task_steps: Steps, run: TaskRun) -> list[Step]:
-    token = run.lease_token
-    return [
-        step for step in task_steps.open_steps() if (step.attempts or NO_ATTEMPTS).token == token
-    ]
+    token, still_open = run.lease_token, task_steps.open_steps()
+    return [step for step in still_open if (step.attempts or NO_ATTEMPTS).token == token]

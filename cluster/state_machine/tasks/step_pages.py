@@ -127,7 +127,8 @@ def _view(state: State, step: Step) -> StepView:
         None if step.finished_ms is None else step.finished_ms + offset_ms,
         step.code_version,
         payloads.large_size(outcome.result),
-        # A `begun:` trace has its digest only for `warn_of_kept_key`. A worker must not check it.
+        # A `begun:` trace has its digest only for `warn_of_kept_key`. If a worker got the digest,
+        # it would require the path of a patch to match it.
         None if step.outcome is None and step.name.startswith(BEGUN_PREFIX) else step.inputs,
         step.compensates,
         attempts.failed,

@@ -77,9 +77,8 @@ def discard(state: State, task: Task, task_steps: Steps, start: Step | None) -> 
 
     Returns the dependencies to wait for again: see `dependencies.begin`.
     """
-    if (
-        start is not None and task_steps.is_resume and task_steps.keeps_keys
-    ):  # See `Retry.goes_forward`.
+    goes_forward = task_steps.is_resume and task_steps.keeps_keys  # See `Retry.goes_forward`.
+    if start is not None and goes_forward:
         lost = _give_up_compensations(state, task, task_steps, start)
         start = None
     else:
@@ -212,9 +211,8 @@ def note_anew(state: State, task: Task, task_steps: Steps, ids: tuple[str, ...])
 
 def note_visible(state: State, task: Task, task_steps: Steps, visible: Patterns) -> None:
     """Set the queues in which the retry may resume or replace children."""
-    steps.grow(
-        state, task, task_steps, sizes.names_bytes(visible) - sizes.names_bytes(task_steps.visible)
-    )
+    size = sizes.names_bytes(visible) - sizes.names_bytes(task_steps.visible)
+    steps.grow(state, task, task_steps, size)
     task_steps.visible = visible
 
 
@@ -225,9 +223,8 @@ def options_of(state: State, lineage: list[Task]) -> Steps:
 
 def completed_work(candidates: Iterable[Step]) -> int:
     """How many of these steps are completed functions or children, which could have an effect."""
-    return len(
-        [step for step in candidates if step.status is StepStatus.COMPLETED and is_work(step)]
-    )
+    completed = [step for step in candidates if step.status is StepStatus.COMPLETED]
+    return len([step for step in completed if is_work(step)])
 
 
 def is_work(step: Step) -> bool:
@@ -266,9 +263,8 @@ def stake_of(child: Task) -> int:
         return ID_AT_STAKE if child.run is not None and child.run.deliveries else NO_STAKE
     if task_steps.restarts or task_steps.resumed_at is not None:
         return STEPS_AT_STAKE
-    return max(
-        [ID_AT_STAKE, *[_stake_in(child, task_steps, step) for step in task_steps.by_name.values()]]
-    )
+    stakes = [_stake_in(child, task_steps, step) for step in task_steps.by_name.values()]
+    return max([ID_AT_STAKE, *stakes])
 
 
 def needs_new_key(task: Task, step: Step, *, keeps_keys: bool) -> bool:
@@ -307,18 +303,16 @@ def _spare_cancel(lost: list[Step]) -> list[Step]:
 def _horizon_of(task_steps: Steps, start: Step | None) -> int:
     cancel = task_steps.by_name.get(CANCEL)
     if start is not None and cancel is not None and cancel.added >= start.added:
-        return min(
-            task_steps.horizon, cancel.position
-        )  # What the request has cancelled goes with it.
+        # The steps that the request has cancelled are lost together with it.
+        return min(task_steps.horizon, cancel.position)
     return task_steps.horizon
 
 
 def _give_up_compensations(state: State, task: Task, task_steps: Steps, start: Step) -> list[Step]:
     """Discard the compensations without a trace. Return the other `unfinished_steps`."""
     lost = unfinished_steps(task_steps, start)
-    if (
-        lost and task_steps.seen is not None
-    ):  # The handler must not seem to have come past the failure.
+    if lost and task_steps.seen is not None:
+        # The handler must not seem to have come past the failure.
         task_steps.seen = min(task_steps.seen, _last_position(task_steps, before=lost[0].added))
     compensations = [step for step in lost if step.compensates not in (None, CLEANUP)]
     discard_replaced(state, task, task_steps, compensations)
@@ -388,9 +382,8 @@ def _discard(
             lost.append(begun)
     is_third_replay = task.spec.plain.replay >= THIRD_REPLAY
     if is_third_replay and start is not None and start.name.startswith(PATCH_PREFIX):
-        task_steps.seen = (
-            None  # The patch is asked anew. No step may stand before it to retry from.
-        )
+        # The patch is decided anew. There may be no earlier step from which the user could retry.
+        task_steps.seen = None
     elif task.spec.plain.replay != FIRST_REPLAY:
         task_steps.seen = _seen_after(state, task_steps, lost, start)
     if lost:
@@ -475,10 +468,9 @@ def _warn_of_undone_steps(state: State, task: Task, task_steps: Steps, start: St
             f"the steps up to {last_kept!r}: if one of these was undone, it does not run again"
         )
         warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
-    later = [
-        step for step in _work_of(task_steps) if step.added >= start.added and step.is_uncertain
-    ]
-    if unknown := [step.name for step in later if step.status is not StepStatus.COMPLETED]:
+    later = [step for step in _work_of(task_steps) if step.added >= start.added]
+    uncertain = [step for step in later if step.is_uncertain]
+    if unknown := [step.name for step in uncertain if step.status is not StepStatus.COMPLETED]:
         text = (
             f"the step {unknown[0]!r} may have had its effect, and the retry from {start.name!r} "
             "runs it again with a new step_key: make sure that the first effect is undone"
@@ -537,9 +529,8 @@ def _keep_beginning(state: State, task: Task, task_steps: Steps, lost: Step) -> 
     if name not in task_steps.by_name:
         step = Step(name, StepKind.FUNCTION, state.now.wall_ms)
         step.compensates = None if lost.compensates == CLEANUP else lost.compensates
-        has_key = lost.kind is StepKind.FUNCTION and _may_have_had_effect(
-            state, task, task_steps, lost
-        )
+        is_function = lost.kind is StepKind.FUNCTION
+        has_key = is_function and _may_have_had_effect(state, task, task_steps, lost)
         if has_key and state.machine_version >= KEPT_KEYS_FROM:
             step.inputs = lost.inputs
         steps.add_ended(state, task, step, StepStatus.COMPLETED, None)

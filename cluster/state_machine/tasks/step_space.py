@@ -43,11 +43,8 @@ def of_outcome(state: State, outcome: StepOutcome) -> int:
 def disk_for_copies(state: State) -> int:
     """How far the results of children and dependencies may fill the disk quota."""
     capacity = state.disk.capacity
-    return (
-        capacity - capacity // RESERVE_PARTS
-        if state.machine_version >= STEP_SPACE_FROM
-        else capacity
-    )
+    reserve = capacity // RESERVE_PARTS if state.machine_version >= STEP_SPACE_FROM else 0
+    return capacity - reserve
 
 
 def disk_parts(state: State, task: Task) -> int:

@@ -317,10 +317,8 @@ def _count(state: State, task: Task, steps: Steps, step: Step, sign: int) -> Non
 
 def _recount(state: State, task: Task, steps: Steps) -> None:
     state.disk.count_task(task, -1)
-    steps.open = steps.failed = steps.cancelled = steps.children = steps.size = steps.weight = (
-        steps.stored
-    ) = 0
-    steps.children_open = steps.children_failed = steps.children_cancelled = 0
+    steps.open = steps.failed = steps.cancelled = steps.size = steps.weight = steps.stored = 0
+    steps.children = steps.children_open = steps.children_failed = steps.children_cancelled = 0
     for step in steps.by_name.values():
         steps.count(step, 1)
         steps.stored += disk_use.step_bytes(step)

@@ -60,7 +60,6 @@ def is_unexpected(state: State, task: Task, task_steps: Steps, name: str) -> boo
         return False
     if task_steps.next_signal(name) in task_steps.wait.lists:
         return False
-    previous = task_steps.by_name.get(
-        signal_step(name, (task_steps.signal_counts or {}).get(name, 0))
-    )
+    count = (task_steps.signal_counts or {}).get(name, 0)
+    previous = task_steps.by_name.get(signal_step(name, count))
     return previous is None or previous.position <= (task_steps.seen or 0)

@@ -156,12 +156,10 @@ def _plan_children(
 def _save(
     state: State, task: Task, command: AddSteps, new_steps: list[NewStep], resumed: dict[str, Task]
 ) -> Accepted | Refused | None:
-    """Add *new_steps* and return None. If they are refused or make the task fail, return the reply."""
+    """Add *new_steps*. Return a reply only if they are refused or make the task fail."""
     child_tasks = [command.tasks[new.task] for new in new_steps if new.task is not None]
-    allowed = [
-        new for new in child_tasks if new.spec.type not in state.of(Maintenance).refused_types
-    ]
-    if refused := _refusal(state, task, command, new_steps, allowed):
+    added = [new for new in child_tasks if new.spec.type not in state.of(Maintenance).refused_types]
+    if refused := _refusal(state, task, command, new_steps, added):
         return refused
     if child_tasks and command.proposed_ids and state.machine_version >= CHILD_IDS_FROM:
         named = children.with_proposed_ids(state, command.tasks, command.proposed_ids)

@@ -41,9 +41,8 @@ def _counts(task: Task, steps: Steps) -> Iterator[str]:
         expected.count(step, 1)
         changes[step.added] = changes[step.changed] = step
     counted = attrgetter("open", "failed", "cancelled", "children", "shared", "size", "weight")
-    is_right = (
-        counted(steps) == counted(expected) and steps.child_counts() == expected.child_counts()
-    )
+    is_right = counted(steps) == counted(expected)
+    is_right = is_right and steps.child_counts() == expected.child_counts()
     if not is_right or steps.memory != sizes.steps_bytes(steps):
         yield f"task {task.id}: the counts of its steps are wrong"
     if changes != dict(enumerate(steps.changes, start=1)):
@@ -80,9 +79,8 @@ def _open_steps(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]
                 continue
             other_id = step.task_id or task.id
             other = state.task(other_id)
-            if (other is None or other.status.is_final) and step.order > order_max_by_task.get(
-                other_id, -1
-            ):
+            has_ended = other is None or other.status.is_final
+            if has_ended and step.order > order_max_by_task.get(other_id, -1):
                 yield f"task {task.id}: step {step.name} is open, but task {other_id} has ended"
     if indexed != expected:
         yield "the indexes of sleeps and dependants do not match the open steps"

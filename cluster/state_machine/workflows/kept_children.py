@@ -205,9 +205,7 @@ def _release(state: State, child: Task, release: Release) -> None:
 
 def _dump(state: State) -> Contents:
     released = state.of(KeptChildren).released
-    rows = (
-        release if release.until_ms else (release.child, release.parent) for release in released
-    )
+    rows = (item if item.until_ms else (item.child, item.parent) for item in released)
     return batches((DEFAULT_NAMESPACE, *row) for row in rows)
 
 

@@ -12,6 +12,7 @@ A child's *stake* says what would be lost by such a replacement: see `records/st
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from quorate.cluster.frozen_texts import BY_DEPENDENCY
@@ -128,11 +129,7 @@ NO_PLAN: Final = Plan({}, [], [])
 
 
 def plan(
-    state: State,
-    task: Task,
-    task_steps: Steps,
-    new_steps: list[NewStep],
-    tasks: tuple[NewTask, ...],
+    state: State, task: Task, task_steps: Steps, new_steps: list[NewStep], tasks: Sequence[NewTask]
 ) -> Plan | Refused:
     """Decide about the children that *new_steps* add again. This changes nothing.
 
@@ -140,7 +137,7 @@ def plan(
         NotLookedUp: the archive may have some of them.
     """
     lineage = family.lineage(state, task)
-    resumable = task_steps.resumable or {}
+    resumable, visible = task_steps.resumable or {}, task_steps.visible
     anew = {id_: None for ancestor in lineage for id_ in steps.of(state, ancestor).anew}
     keeps_keys = step_retries.options_of(state, lineage).keeps_keys
     candidates = [
@@ -148,7 +145,7 @@ def plan(
         for new in new_steps
         if new.task is not None and new.name in resumable and resumable[new.name].stake != ERASED
         # A retry that may use only some queues must also check the children that start anew.
-        if task_steps.visible or not _starts_anew(resumable[new.name], anew)
+        if visible or not _starts_anew(resumable[new.name], anew)
     ]
     if len(candidates) > RESUMED_MAX:
         return _too_many("children", len(candidates), RESUMED_MAX)
@@ -162,11 +159,9 @@ def plan(
         if child is not None and (child.extras or NO_EXTRAS).parent != task.id:
             child = None  # Another task has reused the id.
         may_be_replaced = earlier.stake < STEPS_AT_STAKE and not keeps_keys
-        if task_steps.visible and not matches(
-            task_steps.visible, _queue_of(state, child, submitted)
-        ):
+        if visible and not matches(visible, _queue_of(state, child, submitted)):
             result.stops.append(Stop(new, earlier.task_id, _HIDDEN))
-        elif (task_steps.visible and not earlier.stake) or _starts_anew(earlier, anew):
+        elif (visible and not earlier.stake) or _starts_anew(earlier, anew):
             continue
         elif may_be_replaced and (child is None or not _is_alike(child, earlier, new, submitted)):
             result.replaced.append(new.name)
@@ -176,9 +171,8 @@ def plan(
         elif earlier.stop is not None:
             result.stops.append(Stop(new, *earlier.stop))
         elif change := _difference(child, earlier, new, submitted):
-            result.stops.append(
-                Stop(new, child.id, _with_anew_advice(state, child, earlier.stake, change))
-            )
+            reason = _with_anew_advice(state, child, earlier.stake, change)
+            result.stops.append(Stop(new, child.id, reason))
         else:
             result.resumed[new.name] = child
     if result.stops and state.machine_version < CHILD_RETRIES_FROM:
@@ -218,9 +212,8 @@ def stop(state: State, task: Task, stops: list[Stop]) -> None:
     if others := [step.name for step in task_steps.open_steps() if step.kind is StepKind.TASK]:
         warning_texts.keep(state, task, (_warning(stops) if shows_all else error,))
         if shows_all:
-            for (
-                stopped
-            ) in stops:  # They stay in `Steps.resumable`, so the next run does not see them.
+            # They stay in `Steps.resumable`, so the next run does not see them.
+            for stopped in stops:
                 _add_stopped_step(state, task, task_steps, stopped)
         cancellation.let_overrun(state, task)
         run = transitions.run_of(state, task)
@@ -311,10 +304,8 @@ def _with_anew_advice(state: State, child: Task | None, stake: int, reason: str)
     cause = f"({child.spec.type}, {child.status}) {reason}"
     if child_steps.is_withdrawn:
         cause += "; it was not its parent that cancelled it, so it may not be meant to run"
-        if (
-            CANCEL in child_steps.by_name
-            and child_steps.by_name[CANCEL].position <= child_steps.horizon
-        ):
+        cancel = child_steps.by_name.get(CANCEL)
+        if cancel is not None and cancel.position <= child_steps.horizon:
             cause += ". To go on without it, retry it by its id: it stays cancelled"
         return cause
     count = step_retries.completed_work(child_steps.by_name.values())
@@ -345,13 +336,7 @@ def _difference(child: Task, earlier: Resumable, new: NewStep, submitted: NewTas
 
 
 def _refusal(state: State, resumed: list[Task]) -> Refused | None:
-    count = sum(
-        [
-            len(child_steps.by_name)
-            for child_steps in map(steps_of, resumed)
-            if child_steps is not None
-        ]
-    )
+    count = sum([len(record.by_name) for record in map(steps_of, resumed) if record is not None])
     if count > STEPS_MAX and len(resumed) > 1:
         return _too_many("steps of children", count, STEPS_MAX)
     archived = [child for child in resumed if state.task(child.id) is None]
@@ -373,18 +358,15 @@ def _has_compensated(child: Task) -> bool:
     child_steps = steps_of(child)
     if child_steps is None or child_steps.resumed_at is None:
         return False
-    newer = [
-        step.name for step in child_steps.by_name.values() if step.position > child_steps.resumed_at
-    ]
+    all_steps = child_steps.by_name.values()
+    newer = [step.name for step in all_steps if step.position > child_steps.resumed_at]
     if not all(name.startswith((TIMER_PREFIX, PATCH_PREFIX)) for name in newer):
         return False
     if CANCEL in child_steps.by_name:
         return True
     if child.status is not FAILED:
         return False
-    has_compensation = any(
-        step.compensates not in (None, CLEANUP) for step in child_steps.by_name.values()
-    )
+    has_compensation = any(step.compensates not in (None, CLEANUP) for step in all_steps)
     return child_steps.failed > 0 or has_compensation
 
 

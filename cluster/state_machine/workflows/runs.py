@@ -123,11 +123,9 @@ def suspend(state: State, command: Suspend) -> Accepted | Refused:
     transitions.move(state, task, BLOCKED)
     state.emit_event(BLOCKED, task, worker_id, run.attempts + 1)
     _note_reader(state, task, task_steps, worker_id or "", command.cursor)
-    if (
-        task_steps.cancel_token == command.lease_token
-        and task_steps.horizon < task_steps.by_name[CANCEL].position
-    ):
-        # The task was cancelled during this run, and the handler has not reacted to that yet.
+    is_cancelled_in_run = task_steps.cancel_token == command.lease_token
+    if is_cancelled_in_run and task_steps.horizon < task_steps.by_name[CANCEL].position:
+        # The handler has not reacted to the cancellation yet.
         cancellation.wait_for_children(state, task)
     else:
         steps.block(state, task, command.until)
@@ -162,9 +160,8 @@ def restart(state: State, command: Restart) -> Accepted | Refused:
         quota.change_spec(state, task, with_steps(task.spec.plain, replay))
     advance(state, task, run)
     worker_id = outcomes.end_run(state, task, run)
-    if (
-        task_steps.has_restarted_cancelled
-    ):  # Otherwise a loop that never waits could not be cancelled.
+    if task_steps.has_restarted_cancelled:
+        # Without this, a loop that restarts and never waits could not be cancelled.
         transitions.finish(state, task, TaskStatus.CANCELLED, worker_id)
         return Accepted(task.id, task.status)
     task_steps.has_restarted_cancelled = run.cancel_requested
@@ -206,9 +203,8 @@ def _note_reader(
         epoch, change = cursor
         if epoch == task_steps.epoch and 0 < change <= len(task_steps.changes):
             readers = [*readers[1 - READERS_MAX :], (worker_id, change)]
-    steps.grow(
-        state, task, task_steps, sizes.READER_BYTES * (len(readers) - len(task_steps.readers))
-    )
+    added = len(readers) - len(task_steps.readers)
+    steps.grow(state, task, task_steps, sizes.READER_BYTES * added)
     task_steps.readers = tuple(readers)
 
 

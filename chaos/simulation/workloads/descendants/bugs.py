@@ -34,11 +34,11 @@ def _children_first(original: Any, line: Any, _matching: Any, is_meant: Any) -> 
 # Deletions.
 
 skip_bug(deleting, "requested", "children-left-behind", "a deletion takes the descendants")
-skip_bug(deleting, "doom", "late-children-stay", "an unfinished child follows when it has ended")
+skip_bug(deleting, "defer", "late-children-stay", "an unfinished child follows when it has ended")
 skip_bug(deleting, "needs_search", "archived-children-stay", "archived children follow too")
 
 
-@bug_in(deleting, "doom", "children-cut-off", "a child may compensate before it is deleted")
+@bug_in(deleting, "defer", "children-cut-off", "a child may compensate before it is deleted")
 def _children_cut_off(original: Any, state: Any, task: Any, deletion: Any) -> None:
     (original if task.status is PROCESSING else deleting.delete)(state, task, deletion)
 

@@ -34,7 +34,7 @@ field_bug(Retry, "children-always-alone", "a child runs alone on request", may_b
 field_bug(Retry, "hidden-children-resumed", "a retry keeps to its token's queues", visible=None)
 field_bug(ActOnTasks, "filters-renew-keys", "a retry by filters can keep keys", keeps_keys=False)
 field_bug(AddSteps, "child-ids-random", "a child gets the proposed id", proposed_ids=())
-skip_bug(compensations, "against_forward", "undone-goes-forward", "what was undone starts over")
+skip_bug(compensations, "forward_obstacle", "undone-goes-forward", "what was undone starts over")
 
 
 @bug_in(step_retries, "_counted_children", "child-ids-reused", "a new child has a new id")

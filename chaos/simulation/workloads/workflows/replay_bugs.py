@@ -50,7 +50,12 @@ def _inputs_lost(original: Any, state: Any, new: Any) -> Any:
 field_bug(AddSteps, "step-timeouts-ignored", "a function may have its own timeout", untimed_ms=0)
 field_bug(Fail, "steps-not-blamed", "a function fails its step, not its task", step=None)
 field_bug(Fail, "crashes-fail-tasks", "a crash counts against functions", has_crashed=False)
-skip_bug(step_attempts, "has_news", "hung-runs-delay-news", "news during a run skips the backoff")
+skip_bug(
+    step_attempts,
+    "may_have_missed_changes",
+    "hung-runs-delay-news",
+    "news during a run skips the backoff",
+)
 
 
 @bug_in(step_attempts, "cut_off", "timeouts-fail-tasks", "a timeout counts against functions")

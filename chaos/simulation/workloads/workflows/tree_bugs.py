@@ -135,6 +135,6 @@ def _uncertain_keys_change(original: Any, task: Any, step: Any, **kwargs: Any) -
     return needs
 
 
-@bug_in(step_retries, "_last_shown", "later-ends-seen", "a retry counts no later end as seen")
+@bug_in(step_retries, "_last_seen", "later-ends-seen", "a retry counts no later end as seen")
 def _later_ends_seen(_original: Any, record: Any, _lost: Any, last_added: int) -> int:
     return step_retries._last_position(record, before=last_added)
