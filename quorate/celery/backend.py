@@ -96,9 +96,8 @@ class Backend(KeyValueStoreBackend):
             seconds = self.prepare_expires(self.app.conf.get("result_failure_expires"))
         key = self.get_key_for_task(task_id)
         is_success = state == states.SUCCESS
-        put = self._prepare_put(
-            key, self.encode(meta), seconds, final=is_success, linger=is_success
-        )
+        value = self.encode(meta)
+        put = self._prepare_put(key, value, seconds, final=is_success, linger=is_success)
         if state == states.REVOKED and request is None:  # It may be one of thousands.
             send_soon(self._link, put)
         else:
@@ -188,9 +187,9 @@ class Backend(KeyValueStoreBackend):
     def apply_chord(self, header_result_args: Any, _body: object, **_: object) -> None:
         """Save the structure of a header with nested groups. A generator must stay unread."""
         group_id, members = header_result_args
-        if not isinstance(members, _regen) and any(
-            isinstance(member, GroupResult) for member in members
-        ):
+        if isinstance(members, _regen):
+            return
+        if any(isinstance(member, GroupResult) for member in members):
             saved = self.encode({"result": self.app.GroupResult(group_id, members).as_tuple()})
             key = self.get_key_for_group(group_id)
             self._write(self._prepare_put(key, saved, self._chord(group_id).ttl, evictable=False))
@@ -213,15 +212,12 @@ class Backend(KeyValueStoreBackend):
         restore = partial(self.restore_group, request.group, cache=False)
         header = retrying(restore, self._retry_policy)
         try:
-            body.delay(
-                self._ordered_results(outcomes) if header is None else self._join_header(header)
-            )
+            body.delay(self._ordered_results(outcomes) if header is None else self._join(header))
         except Exception as error:
             log.exception("chord %s has failed", request.group)
             is_chord_error = isinstance(error, exceptions.ChordError)
-            self.chord_error_from_stack(
-                body, error if is_chord_error else _chord_error("Join error:", error)
-            )
+            failure = error if is_chord_error else _chord_error("Join error:", error)
+            self.chord_error_from_stack(body, failure)
         self._write(chord.delete)
         if header is not None:
             self.save_group(request.group, header)  # From now on, it expires like a result.
@@ -238,7 +234,7 @@ class Backend(KeyValueStoreBackend):
                 raise _chord_error(f"Dependency {task_id} raised", self.exception_to_python(result))
         return [result for *_, result in members]
 
-    def _join_header(self, header: Any) -> object:
+    def _join(self, header: Any) -> object:
         with allow_join_result():
             return header.join_native(timeout=self.app.conf.result_chord_join_timeout)
 

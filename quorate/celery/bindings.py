@@ -90,11 +90,8 @@ class Bindings:
     async def matching(self, exchange: str, routing_key: str) -> list[Binding]:
         prefix = valid_name(f"{exchange}::")[:_PREFIX_CHARACTERS_MAX]
         bindings = [Binding(*entry.value) async for entry in self._bucket.entries(prefix)]
-        return [
-            binding
-            for binding in bindings
-            if binding.exchange == exchange and binding.matches(routing_key)
-        ]
+        of_exchange = (binding for binding in bindings if binding.exchange == exchange)
+        return [binding for binding in of_exchange if binding.matches(routing_key)]
 
     async def _renew(self, key: str, binding: Binding) -> None:
         while True:

@@ -95,10 +95,9 @@ def open_pipeline() -> Pipeline | None:
     """The pipeline of the present call on many tasks, if there is one."""
     pipeline = _pipeline.get()
     # A write with a timeout of its own (`seconds`) is not pipelined.
-    is_open = (
-        pipeline and pipeline.is_open and not call_options.get().seconds and forks.allows_threads()
-    )
-    return pipeline if is_open else None
+    if pipeline and pipeline.is_open and not call_options.get().seconds and forks.allows_threads():
+        return pipeline
+    return None
 
 
 def send_soon(link: Link, send: Send) -> None:

@@ -51,9 +51,8 @@ def broker_timeouts(connection: Any) -> Timeouts:
 
 def backend_timeouts(settings: Any) -> Timeouts:
     connect = settings.get("redis_socket_connect_timeout")
-    return Timeouts(
-        _shortest(settings.get("redis_socket_timeout")), float(connect or CONNECT_SECONDS)
-    )
+    seconds = _shortest(settings.get("redis_socket_timeout"))
+    return Timeouts(seconds, float(connect or CONNECT_SECONDS))
 
 
 class Watchdog:

@@ -87,9 +87,8 @@ class _Reporting(Request):
 
     delivery: Delivery
     _is_requeued = _is_revoking = False
-    _outcome_after_loss: Outcome | None = (
-        None  # Its process was lost, but Celery reports no failure.
-    )
+    # Set if the task's process was lost, but Celery reports no failure.
+    _outcome_after_loss: Outcome | None = None
 
     def execute_using_pool(self, pool: Any, **options: Any) -> Any:
         match self.delivery.obstacle:
@@ -169,9 +168,8 @@ class _Reporting(Request):
         finally:
             retried_task_id.reset(token)
         if is_retried:
-            self._outcome_after_loss = _outcome_of(
-                Retry(exc=exc, when=self.task.default_retry_delay)
-            )
+            retry = Retry(exc=exc, when=self.task.default_retry_delay)
+            self._outcome_after_loss = _outcome_of(retry)
         return is_retried
 
     def _success_was_stored(self) -> Any:

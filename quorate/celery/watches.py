@@ -46,8 +46,7 @@ class Watch:
             self.versions.update((entry.key, entry.version) for entry in entries)
             if reads_all:
                 self._all_at = now() + READ_ALL_SECONDS
-            self._next_at = now() + PAUSE_SECONDS_PER_KEY * min(
-                len(watched) - len(changed), WATCHED_MAX
-            )
+            unchanged = min(len(watched) - len(changed), WATCHED_MAX)
+            self._next_at = now() + PAUSE_SECONDS_PER_KEY * unchanged
             return changed
         return []

@@ -110,9 +110,8 @@ class SignalWaiter(ExternalEventWaiter):
             signal = _signal_for(name)
             return {"value": [signal, await ask(signal)]}
 
-        saved = await run_step(
-            valid_step_name(name), send_question, encrypt=self.encrypt, options={}
-        )
+        step_name = valid_step_name(name)
+        saved = await run_step(step_name, send_question, encrypt=self.encrypt, options={})
         signal, reply = saved["value"]
         if reply is None:
             hint = encrypted(Any) if self.encrypt else Any

@@ -34,17 +34,12 @@ class Arguments:
         self.overruled: list[str] = []  # Paths where the saved value replaced a validator's.
         self._raw = raw
         self._parameters = set(tool.parameters_json_schema.get("properties", ()))
-        self._sole_parameter = (
-            None  # A lone parameter whose fields the model sees as the parameters.
-        )
+        self._sole_parameter = None  # Set if the model sees its fields as the parameters.
         if len(validated) == 1 and self._parameters != validated.keys():
             ((name, value),) = validated.items()
             is_nested = isinstance(value, dict) and name in raw
-            if (
-                not is_nested
-                and not isinstance(value, list | tuple)
-                and _children(value) is not None
-            ):
+            is_sequence = isinstance(value, list | tuple)
+            if not is_nested and not is_sequence and _children(value) is not None:
                 self._sole_parameter = name
         self._root = validated[self._sole_parameter] if self._sole_parameter else validated
 
@@ -78,8 +73,9 @@ class Arguments:
                 for name, saved_child in saved_children.items():
                     key = keys[str(name)]
                     raw_child = raw_children.get(name, _ABSENT)
+                    child_path = f"{path}{name}."
                     restored[key] = self._restored(
-                        children[key], saved_child, raw_child, f"{path}{name}."
+                        children[key], saved_child, raw_child, child_path
                     )
                 return _replaced(value, restored)
             path += str(lost[0]) if lost else ""

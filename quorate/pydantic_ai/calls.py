@@ -28,9 +28,7 @@ executing: ContextVar[Call | None] = ContextVar("quorate.tool", default=None)
 
 def call_of(ctx: RunContext[Any], part: ToolCallPart) -> Call | None:
     """The `Call` for *part*. None outside a workflow, or if another tool has made the call."""
-    responses = (
-        message for message in reversed(ctx.messages) if isinstance(message, ModelResponse)
-    )
+    responses = (item for item in reversed(ctx.messages) if isinstance(item, ModelResponse))
     ids = [call.tool_call_id for call in next(responses, ModelResponse([])).tool_calls]
     if (run := run_of(ctx)) is None or part.tool_call_id not in ids:
         return None

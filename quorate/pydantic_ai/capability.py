@@ -250,9 +250,8 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
     ) -> Any:
         if (run := run_of(ctx)) is None or ctx.partial_output:
             return await handler(output)
-        return await OutputProcessor(run, self._backend, ctx, output_context, output).process(
-            handler
-        )
+        processor = OutputProcessor(run, self._backend, ctx, output_context, output)
+        return await processor.process(handler)
 
     async def wrap_tool_validate(
         self,
@@ -264,9 +263,9 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
         handler: hooks.WrapToolValidateHandler,
     ) -> ValidatedToolArgs:
         tracked = call_of(ctx, call)
-        return await (
-            handler(args) if tracked is None else tracked.validate(tool_def, args, handler)
-        )
+        if tracked is None:
+            return await handler(args)
+        return await tracked.validate(tool_def, args, handler)
 
     async def wrap_tool_execute(
         self,
@@ -337,9 +336,8 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
         questions.sort(key=lambda entry: steps.saved[entry[-1]].added if entry[-1] else math.inf)
         for part, call, question in questions:
             while call and question and call.next_kind == "result":
-                await steps.replay_saved(
-                    call.unreached[0]
-                )  # The former tool has asked for the approval.
+                # The tool of the earlier code has run, and has then asked for the approval.
+                await steps.replay_saved(call.unreached[0])
             if call and not question and call.has_begun:
                 decisions[part.tool_call_id] = True
             elif question or self._approvals:

@@ -64,9 +64,8 @@ class Clock:
         end = self._created + (self._deadline - self.start)
         if (saved := self._end()) is not None:
             end = min(end, datetime.fromtimestamp(saved, UTC))
-        return min(
-            end - datetime.now(UTC), self._outer._time_left() if self._outer else timedelta.max
-        )
+        left = end - datetime.now(UTC)
+        return min(left, self._outer._time_left()) if self._outer else left
 
 
 def _timed_out() -> RunTimedOut:

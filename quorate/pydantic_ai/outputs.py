@@ -37,9 +37,8 @@ class OutputProcessor:
     ) -> None:
         self._run, self._backend, self._ctx = run, backend, ctx
         self._output_context, self._output = output_context, output
-        self._key = (
-            TEXT if output_context.tool_call is None else output_context.tool_call.tool_call_id
-        )
+        call = output_context.tool_call
+        self._key = TEXT if call is None else call.tool_call_id
 
     async def process(self, handler: WrapOutputProcessHandler) -> Any:
         """Return the run's output, or raise a rejection, which makes the model try again."""
@@ -139,11 +138,8 @@ class OutputProcessor:
                 serialized = JSON_CODEC.dump(Any, result)
                 read = JSON_CODEC.load(hint, serialized)
                 if type(read) is type(result) and read == result:
-                    return {
-                        "type": kind,
-                        "result": serialized,
-                        "dropped": _dropped(hint, serialized),
-                    }
+                    dropped = _dropped(hint, serialized)
+                    return {"type": kind, "result": serialized, "dropped": dropped}
         return {}
 
     def _warn(self, reason: str) -> None:

@@ -54,12 +54,8 @@ def readings_of(response: ModelResponse, parameters: ModelRequestParameters) -> 
 def change_between(saved: Reading, current: Reading) -> Change:
     """A field that was added with a default is no change."""
     return Change(
-        dropped=[
-            path for path, default in current.items() if default is None and path not in saved
-        ],
-        defaults=[
-            path for path, default in saved.items() if default not in (None, current.get(path))
-        ],
+        dropped=[path for path, value in current.items() if value is None and path not in saved],
+        defaults=[path for path, value in saved.items() if value not in (None, current.get(path))],
     )
 
 
@@ -88,11 +84,8 @@ def _options(value: Any, schema: Any, definitions: Schema) -> Iterator[Schema]:
             yield from _options(value, variant, definitions)
     elif schema.get("type") == ("array" if isinstance(value, list) else "object"):
         fields = schema.get("properties", {}).items() if isinstance(value, dict) else ()
-        tags = {
-            name: field["const"]
-            for name, field in fields
-            if isinstance(field, dict) and "const" in field
-        }
+        schemas = {name: field for name, field in fields if isinstance(field, dict)}
+        tags = {name: field["const"] for name, field in schemas.items() if "const" in field}
         if all(value.get(name, tag) == tag for name, tag in tags.items()):
             yield schema
 

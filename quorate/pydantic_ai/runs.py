@@ -91,9 +91,7 @@ class DurableAgentRun:
 
         # The whole agent run, in this replay.
         self.has_timeout = False  # Whether it has a deadline, perhaps that of an outer agent.
-        self.interrupted_tools: set[str] = (
-            set()
-        )  # The interrupted tools that have steps or a child task.
+        self.interrupted_tools: set[str] = set()  # Only those with steps or a child task.
         self._has_failed = False  # Whether it has raised an error. A hook may still recover.
 
         # The next request to the model.
@@ -155,10 +153,8 @@ class DurableAgentRun:
     def saved_turn(self, turn: int) -> dict[str, Any]:
         """The saved result of the request of *turn*. It is empty if the turn is new."""
         if turn not in self._saved_turns:
-            saved = self.steps.saved
-            completed = [
-                name for name in self._request_steps(turn) if saved[name].status == "completed"
-            ]
+            names = self._request_steps(turn)
+            completed = [name for name in names if self.steps.saved[name].status == "completed"]
             self._saved_turns[turn] = self.steps.read(completed[-1]) if completed else {}
             self._saved_turns.pop(turn - _CACHED_TURNS, None)
         return self._saved_turns[turn]
@@ -210,7 +206,7 @@ class DurableAgentRun:
         self.calls = TurnCalls()
 
     def begin_turn(self, turn: int) -> None:
-        """Move on to *turn*. Stop the workflow if that would skip a saved call."""
+        """Move on to *turn*. Stop the replay if that would skip a saved call."""
         saved = self.steps.saved
         requests = self._request_steps(turn)
         if turn != self.turn and (previous := self._request_steps(self.turn)):
@@ -225,7 +221,7 @@ class DurableAgentRun:
         self.turn = turn
 
     def check_reading(self, key: str, *, with_defaults: bool = False) -> None:
-        """Stop the workflow if the current code reads the saved call *key* differently.
+        """Stop the replay if the current code reads the saved call *key* differently.
 
         A dropped field always counts, and a changed default only *with_defaults*.
         """
@@ -278,7 +274,7 @@ class DurableAgentRun:
             self.stop(name, f"is saved, but the agent {how}")
 
     def check_error(self, error: BaseException) -> None:
-        """Stop the workflow if an earlier replay got past the point where *error* is raised."""
+        """Stop the replay if an earlier replay got past the point where *error* is raised."""
         if isinstance(error, GiveUp | Retry) or not isinstance(error, Exception):
             return
         self._has_failed = True
@@ -312,9 +308,8 @@ class DurableAgentRun:
         # that no request has followed. Only the workflow's later steps show whether it has.
         is_legacy = self.is_legacy(self.turn) or self.is_legacy(self.turn - 1)
         has_unsent_facts = bool(self.next_facts) and not self._request_steps(self.turn)
-        may_have_ended = (
-            is_legacy and (self.has_timeout or has_unsent_facts) and not steps.was_retried
-        )
+        has_cause_to_end = self.has_timeout or has_unsent_facts
+        may_have_ended = is_legacy and has_cause_to_end and not steps.was_retried
         if self.is_past(self.turn) or (may_have_ended and steps.has_waited_for_signal()):
             return self.objection_to(name, "is new, but that turn of the agent is over")
         # The new step may start only when the replay has reached these saved steps.
@@ -322,11 +317,8 @@ class DurableAgentRun:
         required = steps.unreached(f"{self.scope}/{call}")
         is_retry = steps.was_retried and (steps.in_scope(self.scope) or steps.was_discarded(name))
         if not is_retry:
-            required += [
-                later
-                for later in steps.later_steps()
-                if may_have_ended or _MODEL_STEP.search(later)
-            ]
+            later = steps.later_steps()
+            required += later if may_have_ended else filter(_MODEL_STEP.search, later)
 
         def objection() -> tuple[str, str] | None:
             while required and steps.is_reached(required[-1]):

@@ -46,9 +46,7 @@ def task_tool(handler: Handler[..., Any], /, **options: Any) -> Tool[Any]:
             return await (await handler.asubmit(*args, **kwargs)).result()
         return await outcome_of(context.step(name, handler, *args, **kwargs))
 
-    hints = {
-        parameter: annotation.declared for parameter, annotation in handler.annotations.items()
-    }
+    hints = {key: annotation.declared for key, annotation in handler.annotations.items()}
     call.__annotations__ = {
         parameter: hint
         for parameter, hint in hints.items()

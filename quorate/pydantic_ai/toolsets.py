@@ -192,9 +192,7 @@ def _removed_tools(run: DurableAgentRun, turn: int) -> list[str]:
     # A legacy turn has no list of tools. A tool has existed if its call has a saved step.
     parts = saved["value"].get("response", saved["value"])["parts"]
     names = [part["tool_name"] for part in parts if part["part_kind"] == "tool-call"]
-    calls = (
-        Call(run, turn, place, ToolCallPart(name)) for place, name in enumerate(names, start=1)
-    )
+    calls = (Call(run, turn, place, ToolCallPart(name)) for place, name in enumerate(names, 1))
     made = (call for call in calls if call.part.tool_name in map(call.local_name, call.unreached))
     return [call.part.tool_name for call in made if call.part.tool_name not in run.tool_names]
 

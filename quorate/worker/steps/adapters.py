@@ -170,9 +170,8 @@ class Steps:
         with self._workflow.lock:
             if self._replay.phases.steps != "replaying":
                 return []
-            names = filter(
-                is_explicit_step, self._replay.journal.after(self._replay.shown_position)
-            )
+            later = self._replay.journal.after(self._replay.shown_position)
+            names = filter(is_explicit_step, later)
             return [name for name in names if not self.saved[name].compensates]
 
     def has_waited_for_signal(self) -> bool:

@@ -393,9 +393,7 @@ class All(Group):
             if not member.is_settled:
                 member.settle(replay)
         self.value = self.container(member.value for member in self._members)
-        self.error = next(
-            (member.error for member in self._members if member.error is not None), None
-        )
+        self.error = next((part.error for part in self._members if part.error is not None), None)
         self.is_settled = True
 
     def until(self) -> Until:

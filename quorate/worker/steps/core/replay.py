@@ -221,9 +221,7 @@ class Replay:
             return
         # 1. A branch is cancelled, so its wait is gone, but its function has not stopped yet.
         # 2. A compensation that started now could end before the effect that it must undo.
-        if wait.step.is_protected and any(
-            other not in self.waits for other in self.running.values()
-        ):
+        if wait.step.is_protected and any(old not in self.waits for old in self.running.values()):
             return
         if wait.is_held or (self._stopping and self._awaits_children(wait)):
             return
@@ -233,10 +231,9 @@ class Replay:
         wait.is_started = True
         self.phases.take("start")
         if not wait.continues:  # An earlier run may have saved a part of these steps.
+            singles = wait.step.singles()
             unstarted = (
-                single
-                for single in wait.step.singles()
-                if not (single.is_settled or single.is_started)
+                single for single in singles if not (single.is_settled or single.is_started)
             )
             wait.continues = any(single.name in self.saved for single in unstarted)
         for step in wait.step.unended():

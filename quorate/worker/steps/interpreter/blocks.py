@@ -42,9 +42,8 @@ class _Blocks:
         self._ends = {self._target_of(offset) for offset in self._starts}
         depths = defaultdict(set)
         for instruction in filter(_runs_other_code, instructions if self._ends else ()):
-            depths[instruction.positions and instruction.positions.lineno].add(
-                self.depth_at(instruction.offset)
-            )
+            line = instruction.positions and instruction.positions.lineno
+            depths[line].add(self.depth_at(instruction.offset))
         self._lines = {line for line, line_depths in depths.items() if len(line_depths) > 1}
 
     def cleans_up(self, frame: FrameType) -> bool:

@@ -267,9 +267,8 @@ def _is_default(kind: Any, name: str, value: Any) -> bool:
     if callable(field.default_factory):
         return True
     serializer = _Serializer(is_exact=True)
-    return type(value) is type(field.default) and serializer.text(value) == serializer.text(
-        field.default
-    )
+    has_same_type = type(value) is type(field.default)
+    return has_same_type and serializer.text(value) == serializer.text(field.default)
 
 
 def _fields_of(value: Any) -> dict[str, Any] | None:

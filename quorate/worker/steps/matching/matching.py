@@ -74,9 +74,8 @@ class Matching:
         self._former: dict[str, str] = {}  # From digests with added fields to the saved ones.
         self._keys: list[Key] = []  # Those of the saved digests.
         self._forms: dict[str, str] = {}  # Equal calls must keep one form of their digest.
-        self._mismatches: list[
-            tuple[Single, bool]
-        ] = []  # Unsaved steps, and saved ones that differ.
+        # The unsaved steps (False), and the saved ones whose inputs differ (True).
+        self._mismatches: list[tuple[Single, bool]] = []
         self._unexplained: set[str] = set()  # Steps whose inputs no added field has explained.
         self._uses: dict[tuple[str, str], int] = defaultdict(int)  # By name and exact digest.
 
@@ -155,9 +154,8 @@ class Matching:
     def is_behind(self, position: int) -> bool:
         """Whether an earlier run went on to an ordinary step that had not ended at *position*."""
         later = filter(is_explicit_step, self._journal.after(position))
-        return any(
-            name not in self.made_steps and not self._saved[name].compensates for name in later
-        )
+        made = self.made_steps
+        return any(name not in made and not self._saved[name].compensates for name in later)
 
     def compensating_children(self) -> list[str]:
         """The unfinished children of compensations that this run has not reached."""
@@ -178,10 +176,8 @@ class Matching:
 
     def first_unmade(self) -> str | None:
         """A saved step that this run has not made."""
-        names = (
-            name for name in self._saved if name not in self.made_steps and is_handler_step(name)
-        )
-        return next(names, None)
+        unmade = (name for name in self._saved if name not in self.made_steps)
+        return next(filter(is_handler_step, unmade), None)
 
     def missed_step(self) -> GiveUp | None:
         """The error for a run that had to come to each saved step, and has not."""

@@ -52,9 +52,8 @@ class Cancels:
         # 2. The timeout fires meanwhile, and turns the `CancelledError` into `TimeoutError`.
         # 3. A handler that catches that would go on as if nobody had cancelled the task.
         if self._replay.rules.keeps_cancel:
-            for timer in [
-                candidate for candidate in self._activity.timers if not candidate.is_sleep
-            ]:
+            timeouts = [timer for timer in self._activity.timers if not timer.is_sleep]
+            for timer in timeouts:
                 timer.cancel()
             if _is_in_group(root):
                 creators = self._activity.tasks
@@ -91,14 +90,8 @@ class Cancels:
         replay = self._replay
         requested = sorted(self.requested, key=lambda waiter: waiter.rank)
         self.requested = []
-        cancelled = [
-            waiter for waiter in requested if waiter in replay.waits and not self._spares(waiter)
-        ]
-        cut = (
-            waiter
-            for waiter in cancelled
-            if self._is_from_outside(waiter) and not waiter.is_cancelled
-        )
+        cancelled = [wait for wait in requested if wait in replay.waits and not self._spares(wait)]
+        cut = (wait for wait in cancelled if self._is_from_outside(wait) and not wait.is_cancelled)
         replay.warn_of_cut_compensations("the cancellation of its branch", cut)
         for waiter in cancelled:
             self.has_begun = True
@@ -134,9 +127,8 @@ class Cancels:
 
     def warn_of_cut_except(self, cause: str, task: Task) -> None:
         """Warn if *cause* ends an asyncio task that is in an `except` block, but at no step."""
-        user_frames = (
-            frame for frame in blocks.of_task(task) if not _module(frame).startswith("asyncio.")
-        )
+        frames = blocks.of_task(task)
+        user_frames = (frame for frame in frames if not _module(frame).startswith("asyncio."))
         if not _is_in_group(task) and (frame := blocks.handling(user_frames)):
             self._replay.backlog.warn(
                 f"{cause} has ended an except block of {frame.f_code.co_name}(), which did not wait"

@@ -419,9 +419,8 @@ class Engine:
             self.attempts.carry_out()
         # 1. The task is cancelled while a compensation runs in the handler's process.
         # 2. The cancellation waits for it, so the worker might kill the process as one that hangs.
-        if self.phases.cancellation == "cancelling" and any(
-            step.compensates for step in replay.running
-        ):
+        is_cancelling = self.phases.cancellation == "cancelling"
+        if is_cancelling and any(step.compensates for step in replay.running):
             self.link.tell("spare")
         self.saver.send(self._must_poll)
         # 1. A wait has ended, but its branch has not had a turn yet. It is in `woken`.
@@ -536,9 +535,8 @@ class Engine:
         # 1. The run ends while the handler awaits something that is no step, such as an event.
         # 2. Ending the waits may not reach it, so its asyncio task is cancelled too.
         # 3. A handler that waits for a step gets `CancelledError` there, and must not get two.
-        self._must_interrupt_root &= all(
-            wait.owner is not self.branches.root for wait in self.waiters()
-        )
+        root = self.branches.root
+        self._must_interrupt_root &= all(waiter.owner is not root for waiter in self.waiters())
         if self._must_interrupt_root:
             call_on(self.loop, self._interrupt_root)
         self._interrupt_all(ending)

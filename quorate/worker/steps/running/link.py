@@ -46,9 +46,7 @@ class RunLink:
     ) -> None:
         self.shared = worker.shared
         self.lease = lease
-        self.reports: dict[
-            ReportKind, Any
-        ] = {}  # The first value of each kind that the run has sent.
+        self.reports: dict[ReportKind, Any] = {}  # The first value of each kind.
         self._call = worker.call
         self._output = output
         self._stop: Callable[[StopReason], None] | None = stop

@@ -320,9 +320,8 @@ class AsyncioShell:
             return False
         self._failure = None
         waiters = self._engine.waiters()
-        branches = (self._engine.branches.alive() | {waiter.owner for waiter in waiters}) - {
-            self._root
-        }
+        branches = self._engine.branches.alive() | {waiter.owner for waiter in waiters}
+        branches.discard(self._root)
         if not branches or replay.failure is not None:
             return False
         # 1. A branch books a hotel, and later confirms it. Both steps are saved.
@@ -345,14 +344,12 @@ class AsyncioShell:
         replay = self.replay
         while generators.warnings:
             replay.backlog.warn(generators.warnings.pop())
-        if self._root_variables is not None and generators.close_left(
-            self._engine.context, self._root_variables
-        ):
+        variables = self._root_variables
+        if variables is not None and generators.close_left(self._engine.context, variables):
             return True
         if generators.closers:
-            held = generators.held(
-                (wait, cast("Task", wait.owner)) for wait in self._engine.waiters()
-            )
+            waiters = self._engine.waiters()
+            held = generators.held((waiter, cast("Task", waiter.owner)) for waiter in waiters)
             for wait in replay.waits:
                 replay.has_changes |= wait.is_held != (wait in held)
                 wait.is_held = wait in held
@@ -362,11 +359,8 @@ class AsyncioShell:
 
     def on_wait_cancelled(self, task: Task, future: asyncio.Future[Any]) -> None:
         with self._engine.lock:
-            if (
-                not future.cancelled()
-                or isinstance(future, DeferredCancelFuture)
-                or self.phases.lease == "ended"
-            ):
+            is_of_step = isinstance(future, DeferredCancelFuture)
+            if not future.cancelled() or is_of_step or self.phases.lease == "ended":
                 return
             if task in self._engine.branches.by_owner and not self._cancels.is_from_inside:
                 self._cancels.warn_of_cut_except("the cancellation of its branch", task)
