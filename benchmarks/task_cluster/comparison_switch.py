@@ -10,7 +10,7 @@ if __name__ == "__main__":
     from quorate.cluster.agreement.marks import Marks
     from quorate.cluster.agreement.watchdog import Watchdog
 
-    _others = {(Marks, "entry_applied"): lambda _self: None, (Watchdog, "look"): lambda _self: None}
+    _others = {(Marks, "entry_applied"): lambda _self: None, (Watchdog, "poll"): lambda _self: None}
 
     def _switch(_number: int, _frame: object) -> None:
         for (owner, name), other in _others.items():

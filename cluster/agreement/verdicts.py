@@ -33,11 +33,7 @@ class Report(NamedTuple):
 
 
 def parse_report(content: Any) -> Report:
-    """The inverse of `Report.serialize`.
-
-    Raises:
-        WireError: *content* is invalid.
-    """
+    """The inverse of `Report.serialize`. Raises `WireError` if *content* is invalid."""
     match content:
         case [list(marks), bool(is_out), int(wanted_index), *_]:
             return Report(dict(map(_parse_mark, marks)), is_out, wanted_index)
@@ -74,17 +70,14 @@ class Verdict:
 
     def against(self, node_id: str) -> Comparison | None:
         """The oldest comparison in which a majority contradicts *node_id*."""
-        return next(
-            (comparison for comparison in self._comparisons if comparison.outvotes(node_id)), None
-        )
+        lost = (comparison for comparison in self._comparisons if comparison.outvotes(node_id))
+        return next(lost, None)
 
     def confirms(self, node_id: str, index: int) -> bool:
         """Whether *node_id* is part of a majority that agrees on the entries up to *index*."""
         is_in_majority = any(
-            comparison.kind == RUNNING
-            and comparison.log_index >= index
-            and node_id in comparison.majority
-            for comparison in self._comparisons
+            kind == RUNNING and log_index >= index and node_id in majority
+            for kind, log_index, _, majority in self._comparisons
         )
         return is_in_majority and self.against(node_id) is None and self.dispute() is None
 
@@ -92,15 +85,11 @@ class Verdict:
         """A comparison in which members differ, and after which no majority has agreed."""
         open_by_kind: dict[str, Comparison] = {}
         for comparison in self._comparisons:
-            if comparison.majority:
-                open_by_kind.pop(comparison.kind, None)
-            elif (
-                len(
-                    {comparison.values[node] for node in self._members if node in comparison.values}
-                )
-                > 1
-            ):
-                open_by_kind.setdefault(comparison.kind, comparison)
+            kind, _, values, majority = comparison
+            if majority:
+                open_by_kind.pop(kind, None)
+            elif len({values[node] for node in self._members if node in values}) > 1:
+                open_by_kind.setdefault(kind, comparison)
         return next(iter(open_by_kind.values()), None)
 
 

@@ -113,11 +113,7 @@ class Watchdog:
         self._send(self._own_report())
 
     def message(self, peer: str, content: Any) -> None:
-        """Process the report of *peer*.
-
-        Raises:
-            WireError: it is invalid.
-        """
+        """Process the report of *peer*. Raises `WireError` if the report is invalid."""
         report = self._reports[peer] = parse_report(content)
         if report.is_out:
             self._engine.unfit.add(peer)

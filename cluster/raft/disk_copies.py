@@ -92,10 +92,8 @@ class DiskComparison(MemberTracking):
 
     def _holders(self) -> tuple[str, ...]:
         """The members that may have the entries that this disk has lost."""
-        former_end = self.memory.former_end
-        return tuple(
-            peer for peer in self._others() if self._peer_ends.get(peer, former_end) >= former_end
-        )
+        lost = self.memory.former_end
+        return tuple(peer for peer in self._others() if self._peer_ends.get(peer, lost) >= lost)
 
     # These methods record what this node knows of other members' disks.
 
@@ -237,6 +235,5 @@ class DiskComparison(MemberTracking):
                 "disk may once have held. The cluster continues with the newest remaining log",
                 index, term,
             )  # fmt: skip
-            self.memory.set_former_end(
-                max((self._peer_ends[peer] for peer in self._others()), default=NO_POSITION)
-            )
+            ends = (self._peer_ends[peer] for peer in self._others())
+            self.memory.set_former_end(max(ends, default=NO_POSITION))

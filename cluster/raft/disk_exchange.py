@@ -123,11 +123,7 @@ class DiskExchange:
             connection.write(pack_frame(Channel.DISKS, ["waits_for", waits]))
 
     def received(self, connection: PeerConnection, content: Any) -> None:
-        """Process a report.
-
-        Raises:
-            WireError: the message is invalid.
-        """
+        """Process a report or another message about disks. Raises `WireError` if it is invalid."""
         match content:
             case ["remembered", [int(term), int(index)], committed, list(rows), bool(is_starting)]:
                 held = parse_held(committed)

@@ -83,8 +83,7 @@ class Memory:
         self.incarnation = incarnation
         self.start = 0  # How many times a node has started with this disk.
         self.tokens: list[str] = []  # The random ids of recent startups, oldest first.
-        # If this disk has lost entries, the position at which its log once ended.
-        self.former_end: Position = NO_POSITION
+        self.former_end: Position = NO_POSITION  # Where the log ended before it lost entries.
         # Whether this disk is known to be an older copy, and some member has not reported since.
         self.is_unverified = False
         self.committed = Held()  # The newest entry that is known to be committed.
@@ -212,11 +211,7 @@ def save(storage: Storage, content: bytes) -> None:
 
 
 def parse_records(rows: Iterable[Any]) -> list[DiskRecord]:
-    """Validate records from a file or a peer.
-
-    Raises:
-        WireError: they are invalid.
-    """
+    """Parse records from a file or a peer. Raises `WireError` if a record is invalid."""
     return [_parse_record(row) for row in rows]
 
 
@@ -231,11 +226,7 @@ def _parse_record(row: Any) -> DiskRecord:
 
 
 def parse_held(row: Any) -> Held:
-    """Validate a `Held` from a file or a peer.
-
-    Raises:
-        WireError: it is invalid.
-    """
+    """Parse a `Held` from a file or a peer. Raises `WireError` if *row* is invalid."""
     match row:
         case [int(term), int(log_term), int(index)]:
             return Held(_number(term), _number(log_term), _number(index))

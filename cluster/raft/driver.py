@@ -72,11 +72,7 @@ class DriverHooks(Protocol):
         """The connection to *peer* broke; messages in flight are lost."""
 
     def peer_message(self, peer: str, channel: Channel, content: Any) -> None:
-        """Process a message that the peer sent with `tell`.
-
-        Raises:
-            WireError: the message is invalid.
-        """
+        """Process a message that *peer* sent with `tell`. Raises `WireError` if it is invalid."""
 
     def successor_met(self, cluster_id: str) -> None:
         """See `Receiver`."""
@@ -95,9 +91,7 @@ class LastContact(NamedTuple):
 class Driver:
     """Runs one member's Raft engine, and manages its log, connections and timers."""
 
-    _has_deferred_apply = (
-        False  # Whether the last `turn` left committed entries for the next to apply.
-    )
+    _has_deferred_apply = False  # Whether the last `turn` left committed entries to the next.
     _requested_at = -math.inf  # When this node last sent a request to another node.
     _postponed: Callable[[], None] | None = None  # See `postpones`.
 
@@ -420,9 +414,8 @@ class Driver:
         Applying holds the GIL, which would delay the log thread's write and thus the leader's
         commit. After the write, the follower applies the entries while the leader replies.
         """
-        return (
-            not self.engine.is_watched and self._loop.time() > self._requested_at + CLIENTS_SECONDS
-        )
+        clients_until = self._requested_at + CLIENTS_SECONDS
+        return not self.engine.is_watched and self._loop.time() > clients_until
 
     def _plan_batch(self) -> None:
         due_at = self.engine.next_batch_at
@@ -453,12 +446,11 @@ class Driver:
             return
         reach("driver.before_generation")
         self._is_writing = True
-        self.disk_speed.writing()
+        self.disk_speed.write_began()
         generation = self._log.seal()
         if generation.is_plain and self.engine.may_send_early:
-            self._send_now(
-                [(to, message) for to, message in outbox if message["type"] in EARLY_TYPES]
-            )
+            early = [(to, message) for to, message in outbox if message["type"] in EARLY_TYPES]
+            self._send_now(early)
             outbox = [(to, message) for to, message in outbox if message["type"] not in EARLY_TYPES]
             reach("driver.after_delivery_ahead")
         write = partial(self._log.write, generation)
@@ -476,7 +468,7 @@ class Driver:
             self.fail(StorageError(f"cannot write the log: {error}") if is_disk else error)
             return
         reach("driver.after_durable")
-        self._log.written(generation)
+        self._log.mark_durable(generation)
         self._is_writing = False
         try:
             self._send_now(outbox)
@@ -485,7 +477,7 @@ class Driver:
             self.fail(unsent)
             return
         reach("driver.after_durable_delivery")
-        self.disk_speed.written()
+        self.disk_speed.write_ended()
         if self._postponed is not None:
             append, self._postponed = self._postponed, None
             append()

@@ -166,11 +166,11 @@ class Elector(DiskComparison):
         return False
 
     def _process_deferred(self) -> None:
-        """Answer pre-vote requests that were deferred because the leader still seemed alive.
+        """Process pre-vote requests that were deferred because the leader still seemed alive.
 
         A peer may notice the leader's death and ask for a pre-vote while this node still considers
         the leader alive. The peer would ask again only after an election timeout. So this node
-        keeps the request for that long, and answers as soon as it no longer hears from the leader.
+        keeps the request for that long, and replies as soon as it no longer hears from the leader.
         """
         deferred, self._deferred = self._deferred, {}
         oldest = self.clock() - self.timing.election_min
@@ -253,7 +253,7 @@ class Elector(DiskComparison):
         return False
 
     def _reject_stale(self, peer: str) -> None:
-        """Tell *peer* that its term is outdated. pysyncobj would not answer (defect D12)."""
+        """Tell *peer* that its term is outdated. pysyncobj would not reply (defect D12)."""
         self.dispatch(peer, {"type": "stale_term"})
 
     def _continue_transfer(self, peer: str) -> None:

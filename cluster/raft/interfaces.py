@@ -56,7 +56,7 @@ class EngineHooks(Protocol):
     """Callbacks from the engine to its owner. They are called during `receive` or `tick`."""
 
     def send(self, peer: str, message: Message, *, is_urgent: bool) -> None:
-        """Send *message* to *peer* after the log is durable, or earlier if its type is in `EARLY_TYPES`.
+        """Send *message* to *peer* once the log is durable. `EARLY_TYPES` may be sent sooner.
 
         An urgent message does not depend on the log being durable, so it is sent at once.
         """

@@ -320,7 +320,7 @@ class Log:
         before = self.checksums.get(generation.segment) or Checksum()
         self.checksums[generation.segment] = before.extended(generation.frame)
 
-    def written(self, generation: Generation) -> None:
+    def mark_durable(self, generation: Generation) -> None:
         """Record, on the event loop, that *generation* is durable."""
         assert generation.number == self._generation, "log writes must not overlap"
         self.durable_index = self._sealed_index

@@ -189,10 +189,9 @@ class Replicator(Follower):
         """
         if self._transfer_to is not None or not progress.is_counted:
             return True
-        has_uncommitted = self.commit_index < self.log.last_index
-        return has_uncommitted and progress in self._roster.fastest(
-            self.configuration.votes_needed - 1
-        )
+        if self.commit_index >= self.log.last_index:
+            return False
+        return progress in self._roster.fastest(self.configuration.votes_needed - 1)
 
     def _replicate_to(self, peer: str, progress: PeerProgress) -> None:
         if progress.next_index <= self.log.sendable_after:
@@ -279,7 +278,7 @@ class Replicator(Follower):
         """Whether the engine can skip the tick after this acknowledgement.
 
         This is true of most acknowledgements: those of entries that are already committed, and
-        answers to empty appends.
+        those of empty appends.
         """
         if not self.is_leader:
             return True

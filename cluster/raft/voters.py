@@ -42,9 +42,7 @@ class MemberTracking(SyncObjAdapter):
 
     def connected_voters(self) -> list[str]:
         """The other members that are connected and whose votes count."""
-        return [
-            peer for peer, state in self._roster.items() if state.is_linked and state.is_counted
-        ]
+        return [id_ for id_, peer in self._roster.items() if peer.is_linked and peer.is_counted]
 
     def has_new_disk(self, member: Member) -> bool:
         """Whether *member* is known to run with another disk than the configuration names."""

@@ -82,8 +82,9 @@ class BodyReads:
                     logger.warning("a list or search skips %d unreadable bodies", len(skipped))
                 return result
             if unavailable := tuple([body for body in missing.bodies if body in unread]):
+                first = unavailable[0]
                 raise BodyUnavailable(
-                    f"body {unavailable[0].number} ({unavailable[0].size:,} bytes) could not be read from "
+                    f"body {first.number} ({first.size:,} bytes) could not be read from "
                     f"this node's disk, or from another node within {timeout_seconds:g} s",
                     unavailable,
                 )

@@ -106,12 +106,9 @@ class DiskQuotas:
     def _warn_if_too_small(self) -> None:
         measured = self._settings.disk_bytes_max
         replicated = self._machine.state.disk.quotas.get(self._engine.node_id)
-        if (
-            self._has_warned
-            or measured is None
-            or replicated is None
-            or measured >= _TOLERATED_SHARE * replicated
-        ):
+        if self._has_warned or measured is None or replicated is None:
+            return
+        if measured >= _TOLERATED_SHARE * replicated:
             return
         self._has_warned = True
         logger.warning(

@@ -2,7 +2,7 @@
 
 A write *lingers* only while submissions arrive in quick succession. But the next submission may
 depend on the delayed write, so the wait can time out. Each shared entry earns one credit, and each
-timeout costs `TIMEOUT_COST`. When the credit runs out, the node stops lingering for `PAUSE_SECONDS`.
+timeout costs `TIMEOUT_COST`. If the credit runs out, no write lingers for `PAUSE_SECONDS`.
 """
 
 from __future__ import annotations

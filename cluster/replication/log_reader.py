@@ -145,10 +145,8 @@ def _with_events(view: EntryView, events: Mapping[int, Sequence[Event]]) -> Entr
     if view.index not in events:
         return view
     entry_events = events[view.index]
-    return view._replace(
-        events=tuple(entry_events[:EVENTS_MAX]),
-        events_left_out=max(0, len(entry_events) - EVENTS_MAX),
-    )
+    left_out = max(0, len(entry_events) - EVENTS_MAX)
+    return view._replace(events=tuple(entry_events[:EVENTS_MAX]), events_left_out=left_out)
 
 
 def _truncate_commands(commands: Iterable[dict[str, Any]]) -> Iterable[dict[str, Any]]:

@@ -120,14 +120,10 @@ class MembershipChanges:
         disks.continue_without(node_id)
 
     def message(self, peer: str, content: list[Any]) -> None:
-        """Process a request or a reply from *peer*.
-
-        Raises:
-            WireError: it is invalid.
-        """
+        """Process a request or a reply from *peer*. Raises `WireError` if it is invalid."""
         match content:
             case ["steer", int(request), str(action), list(arguments)]:
-                self._run(self._serve_request(peer, request, action, arguments))
+                self._run(self._serve(peer, request, action, arguments))
             case ["steered", int(request), "done", str()]:
                 if (future := self._pending_future(request)) is not None:
                     future.set_result(None)
@@ -317,9 +313,7 @@ class MembershipChanges:
         finally:
             del self._pending[request]
 
-    async def _serve_request(
-        self, peer: str, request: int, action: str, arguments: list[Any]
-    ) -> None:
+    async def _serve(self, peer: str, request: int, action: str, arguments: list[Any]) -> None:
         problem: QuorateError | None = None
         engine = self._engine
         try:

@@ -51,9 +51,7 @@ class Priorities:
         self._offers: dict[str, _Offer] = {}
         self._fit_since: dict[str, float] = {}  # Only while this node leads.
         self._setbacks: list[tuple[str, float]] = []  # The member and the time of each setback.
-        self._last_leader: str | None = (
-            None  # The latest leader, or the target of this node's transfer.
-        )
+        self._last_leader: str | None = None  # After this node starts a transfer: its target.
         self._goal = 0  # The end of the log at the last check. A fit member has reached it.
         self._next_poll_at = 0.0
 

@@ -279,11 +279,7 @@ class Proposals:
         self._look_up(proposal, committed).add_done_callback(lambda _: self._ended([proposal]))
 
     def message(self, peer: str, content: list[Any]) -> None:
-        """Process a message from another node: a batch of commands, or the refusal of a batch.
-
-        Raises:
-            WireError: it is invalid.
-        """
+        """Process a peer's batch, or its refusal of one. Raises `WireError` if it is invalid."""
         match content:
             case ["propose", int(term), str(origin), int(number), list(commands)]:
                 self._sequencer.take(ForwardedBatch(peer, term, origin, number, commands))

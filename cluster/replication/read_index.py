@@ -150,7 +150,7 @@ class ReadIndex:
         """Process a request or a reply from *peer*.
 
         Raises:
-            WireError: it is invalid.
+            WireError: the message is invalid.
             Overloaded: too many requests of all peers together are waiting.
         """
         match content:

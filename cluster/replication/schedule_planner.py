@@ -24,11 +24,7 @@ from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules
 from quorate.cluster.state_machine.schedules.due_occurrences import CAUGHT_UP_MAX, ON_TIME_MS
 from quorate.cluster.state_machine.schedules.queries import ListUnplanned, ListZoned, Unplanned
-from quorate.cluster.state_machine.schedules.records import (
-    OCCURRENCES_MIN,
-    Schedules,
-    Timing,
-)
+from quorate.cluster.state_machine.schedules.records import OCCURRENCES_MIN, Schedules, Timing
 
 logger = logging.getLogger(__name__)
 

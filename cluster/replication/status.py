@@ -193,11 +193,9 @@ class View:
         return engine.is_formed and engine.leader_contact() < limit
 
     def _lost_majority(self) -> tuple[str, ...]:
-        configuration = self._engine.configuration
-        new = tuple(
-            member.id for member in configuration.members if self._engine.has_new_disk(member)
-        )
-        return new if len(configuration.members) - len(new) < configuration.votes_needed else ()
+        members = self._engine.configuration.members
+        new = tuple(member.id for member in members if self._engine.has_new_disk(member))
+        return new if len(members) - len(new) < self._engine.configuration.votes_needed else ()
 
     def _is_empty(self) -> bool:
         mesh = self._driver.mesh

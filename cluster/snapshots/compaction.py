@@ -174,9 +174,7 @@ class Snapshots:
         if self._machine.version >= STORED_FROM:
             self.eraser.poll(self._machine.state.of(Operations).erase_before)
         if not self._has_checked_bodies and self._engine.leader is not None:
-            self._has_checked_bodies = (
-                True  # The node has joined its peers, from which it can fetch.
-            )
+            self._has_checked_bodies = True  # The node can now fetch missing bodies from its peers.
             self.collect()
         if self._has_leftovers:
             self._has_leftovers = False
@@ -448,11 +446,7 @@ class Snapshots:
         self._receiver.poll()
 
     def message(self, peer: str, content: Any) -> None:
-        """Process a message about a transfer, about bodies, or about which node may snapshot next.
-
-        Raises:
-            WireError: it is invalid.
-        """
+        """Route a message on the snapshot channel. Raises `WireError` if it is invalid."""
         match content:
             case ["begin" | "resume" | "frame" | "end", *_]:
                 self._receiver.message(peer, content)

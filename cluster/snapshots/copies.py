@@ -64,9 +64,8 @@ class SnapshotCopy:
         async for part in self._with_bodies(remaining):
             yield part
         for number, manifests in live.archived.ranges.items():
-            loaded = live.carried | await self._load(
-                [m for m in manifests if m not in live.carried]
-            )
+            to_load = [manifest for manifest in manifests if manifest not in live.carried]
+            loaded = live.carried | await self._load(to_load)
             archived, _ = await self._bodies.on_thread(live.archived.in_range, number, loaded.get)
             archived = [stored for stored in archived if stored not in live.carried]
             yield frame(body_frames.pack_owed(len(archived)))

@@ -100,11 +100,12 @@ class LostEntries:
             await self._host.save(self._storage, name, self._frames)
             self._engine.memory.forget_committed()
         path = _absolute(self._storage.path(name))
+        option = "" if first_index is None else f" --from-index {first_index}"
         logger.error(
             "ACKNOWLEDGED TASKS ARE LOST: the leader lacks entry %d, which this node knows to be "
             "committed. Other nodes were started from older copies of their data directories. "
             "This node has saved its tasks. To submit them again, run: quorate resubmit %s%s",
-            committed.log_index, path, "" if first_index is None else f" --from-index {first_index}",
+            committed.log_index, path, option,
         )  # fmt: skip
 
     def _frames(self) -> Iterator[bytes]:

@@ -93,11 +93,7 @@ class SnapshotReceiver:
             self._abandon()
 
     def message(self, peer: str, content: list[Any]) -> None:
-        """Process a message from the sender.
-
-        Raises:
-            WireError: it is invalid.
-        """
+        """Process a message from the sender. Raises `WireError` if the message is invalid."""
         match content:
             case ["begin", int(number), int(term), int(log_index)]:
                 self._begin(peer, number, term, log_index)

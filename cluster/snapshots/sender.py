@@ -84,11 +84,7 @@ class SnapshotSender:
                 transfer.stop()
 
     def message(self, peer: str, content: list[Any]) -> None:
-        """Process a reply from the receiver.
-
-        Raises:
-            WireError: it is invalid.
-        """
+        """Process a reply from the receiver. Raises `WireError` if the reply is invalid."""
         transfer = self._transfers.get(peer)
         match content:
             case ["got", int(number), int(count)]:

@@ -51,11 +51,7 @@ class SnapshotTurns:
         self._note(peer, IDLE)
 
     def message(self, peer: str, content: list[Any]) -> None:
-        """Process a follower's report, or the leader's permission to start.
-
-        Raises:
-            WireError: it is invalid.
-        """
+        """Process a follower's stage or the leader's grant. Raises `WireError` if it is invalid."""
         match content:
             case ["stage", stage] if stage in (IDLE, WAITING, WRITING):
                 self._note(peer, stage)

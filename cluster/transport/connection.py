@@ -61,7 +61,7 @@ class Owner(Protocol):
     measured: Callable[[], Measured | None]  # This node's measurement of the cluster's wall time.
     uptime_ms: Callable[[], int]
 
-    def handshake(self) -> Handshake:
+    def new_handshake(self) -> Handshake:
         """The handshake that this node sends on a new connection."""
 
     def warn(self, text: str) -> None:
@@ -125,7 +125,7 @@ class PeerConnection(asyncio.Protocol):
         self._probed_at = -math.inf
         self._owner = owner
         self._dialled_peer = expects  # The peer that this node dialled; None if the peer dialled.
-        self._own_handshake = owner.handshake()
+        self._own_handshake = owner.new_handshake()
         self._reader = FrameReader()
         self._parts = FrameReader()  # For the frames that come in parts.
         self._parts.bytes_max = OVERSIZED_BYTES_MAX
@@ -230,7 +230,7 @@ class PeerConnection(asyncio.Protocol):
         await asyncio.shield(self._closed)
 
     def probe(self, *, claimant: str, wall_ms: int) -> None:
-        """Probe whether the peer is alive, because another process (*claimant*) claims its node id."""
+        """Probe whether the peer is alive, because the process *claimant* uses its node id."""
         self._claimant, self._probed_at = claimant, self._loop.time()
         self.ping(wall_ms=wall_ms, is_question=True)
 
@@ -385,10 +385,8 @@ class PeerConnection(asyncio.Protocol):
             return
         self._reader.bytes_max = OVERSIZED_BYTES_MAX
         self.peer = self.handshake.node_id
-        if (
-            min(self.handshake.machine_version, self._own_handshake.machine_version)
-            >= PACED_VERSION
-        ):
+        version = min(self.handshake.machine_version, self._own_handshake.machine_version)
+        if version >= PACED_VERSION:
             self._pacer = Pacer(self.write_urgent, self._loop.time)
         self._owner.authenticated(self)
 

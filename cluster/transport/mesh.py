@@ -42,9 +42,7 @@ HANDSHAKE_SECONDS = 5.0
 PROBE_TIMEOUT_SECONDS = 0.5
 PROBE_PAUSE_SECONDS = 5.0  # After a liveness probe, the process is not probed again for this long.
 WARNING_SECONDS = 30.0  # The same warning is logged at most once in this time.
-UNAUTHENTICATED_MAX = (
-    256  # The limit for unauthenticated connections. Above it, the oldest is closed.
-)
+UNAUTHENTICATED_MAX = 256  # Above this many unauthenticated connections, the oldest is closed.
 
 
 def split_address(address: str) -> tuple[str, int]:
@@ -156,7 +154,7 @@ class Mesh:
             if cluster_id and connection.handshake.cluster_id not in ("", cluster_id):
                 connection.abort()
 
-    def handshake(self) -> Handshake:
+    def new_handshake(self) -> Handshake:
         """The handshake that this node sends on a new connection."""
         return self._handshake._replace(cluster_id=self.cluster_id, nonce=self._nonce())
 
@@ -255,10 +253,10 @@ class Mesh:
             return
         reason = (
             f"{peer} is already running, with its gateway at {older.handshake.http}. A second "
-            f"process with this id, with its gateway at {connection.handshake.http}, is refused. If "
-            "the second process runs on a copy of the data directory, stop it, or give it its own "
-            "id and an empty data directory. If it is meant to replace the first process, stop the "
-            "first process before you start the second"
+            f"process with this id, with its gateway at {connection.handshake.http}, is refused. "
+            "If the second process runs on a copy of the data directory, stop it, or give it its "
+            "own id and an empty data directory. If it is meant to replace the first process, stop "
+            "the first process before you start the second"
         )
         logger.error("%s", reason)
         connection.write(pack_frame(Channel.DISKS, ["refused", reason]))
@@ -356,11 +354,7 @@ class Mesh:
         for host in hosts:
             try:
                 await asyncio.get_running_loop().create_connection(
-                    lambda: connection,
-                    host,
-                    port,
-                    ssl=tls,
-                    server_hostname=peer if tls else None,
+                    lambda: connection, host, port, ssl=tls, server_hostname=peer if tls else None
                 )
             except OSError:
                 if host == hosts[-1]:

@@ -73,7 +73,7 @@ async def test_those_who_gave_up_are_not_kept(node: Node) -> None:
         )
 
     assert node.waiters._waiting == []
-    assert node.waiters._given_up == 0
+    assert node.waiters._cancelled == 0
 
 
 async def test_those_who_gave_up_are_passed_over(node: Node) -> None:
@@ -85,7 +85,7 @@ async def test_those_who_gave_up_are_passed_over(node: Node) -> None:
     assert await asyncio.gather(*waiting[1:]) == [None, None]
     with pytest.raises(asyncio.CancelledError):
         await waiting[0]
-    assert (node.waiters._waiting, node.waiters._given_up) == ([], 0)
+    assert (node.waiters._waiting, node.waiters._cancelled) == ([], 0)
 
 
 async def test_only_so_many_may_wait(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:

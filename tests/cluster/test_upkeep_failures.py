@@ -41,8 +41,8 @@ def every_moment(name):
     ("owner", "name"),
     [
         (Upkeep, "_suspension"),
-        (Upgrade, "look"),
-        (DiskQuotas, "look"),
+        (Upgrade, "poll"),
+        (DiskQuotas, "poll"),
         (sequencer.Sequencer, "_plan_tick"),
         (schedule_planner.SchedulePlanner, "_begin_work"),
         (removals, "is_due"),

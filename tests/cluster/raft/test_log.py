@@ -44,7 +44,7 @@ def disk(tmp_path: Path) -> Iterator[Disk]:
 def sync(log: Log) -> None:
     generation = log.seal()
     log.write(generation)
-    log.written(generation)
+    log.mark_durable(generation)
 
 
 def fill(log: Log, start: int, stop: int, term: int = 1) -> None:
@@ -118,7 +118,7 @@ def test_a_truncation_during_a_write_does_not_make_the_new_tail_durable(disk: Di
     log.deleteEntriesFrom(2)
     log.add(b"new", 3, 2)
 
-    log.written(generation)
+    log.mark_durable(generation)
 
     assert log.durable_index == 2
 
