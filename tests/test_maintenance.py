@@ -113,8 +113,8 @@ BUGS = {
     ),
     "timeout": Bug(outcomes, "cut_off", lambda it: running(it, timeout_ms=50), cancel_and_delete),
     "lease": Bug(workers, "lose_delivery", running, cancel_and_delete),
-    "archive": Bug(removals, "_announce", archived, delete),
-    "archive-by-filter": Bug(removals, "_announce", archived, delete_by_filter),
+    "archive": Bug(removals, "_emit_removed", archived, delete),
+    "archive-by-filter": Bug(removals, "_emit_removed", archived, delete_by_filter),
     "schedule": Bug(due_occurrences, "submit", scheduled, lambda it: it.delete_schedule("culprit")),
 }
 

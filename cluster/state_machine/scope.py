@@ -147,6 +147,11 @@ def of_queue(request: _OfQueue) -> Scope:
     return (UsesQueue(request.queue),)
 
 
+def of_optional_queue(request: _OfQueue) -> Scope:
+    """Like `of_queue`, for a query that covers all visible queues if it names none."""
+    return () if request.queue is None else (UsesQueue(request.queue),)
+
+
 def of_bucket(request: _OfBucket) -> Scope:
     """The scope of a request that names a `bucket`. A token's queues are its buckets too."""
     return (UsesQueue(request.bucket),)

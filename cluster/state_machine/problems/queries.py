@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.queries import Query, Sees
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, key_of, tenant_of
 from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue, no_queue
+from quorate.cluster.state_machine.scope import Hides, no_queue, of_optional_queue
 from quorate.cluster.state_machine.searches.waiting import waiting
 from quorate.cluster.state_machine.state import State
 
@@ -84,11 +84,7 @@ class CountWaiting(Query[Census[Waits]]):
     sees: Sees | None = None
 
 
-def _scope(query: CountWaiting) -> Scope:
-    return () if query.queue is None else (UsesQueue(query.queue),)
-
-
-@answers(CountWaiting, scope=_scope, hides=Hides.RECORDS)
+@answers(CountWaiting, scope=of_optional_queue, hides=Hides.RECORDS)
 def count_waiting(state: State, query: CountWaiting) -> Census[Waits]:
     view = Viewpoint(state, query.elapsed_ms, query.sees)
     return next_step_of(query.cursor, view, Waits({}, {}), partial(_count_waiting, query.queue))

@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.records.steps import SUPERSEDED, Steps
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue
+from quorate.cluster.state_machine.scope import Hides, of_optional_queue
 from quorate.cluster.state_machine.searches.waiting import blocked_on, blocked_until_ms
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
@@ -92,11 +92,7 @@ class ListWaits(Query[Waits]):
     apart: tuple[str, ...] = ()  # As in `ListFailures`.
 
 
-def _scope(query: ListWaits) -> Scope:
-    return () if query.queue is None else (UsesQueue(query.queue),)
-
-
-@answers(ListWaits, scope=_scope, hides=Hides.RECORDS)
+@answers(ListWaits, scope=of_optional_queue, hides=Hides.RECORDS)
 def list_waits(state: State, query: ListWaits) -> Waits:
     """Group some blocked tasks, newest first. The cursor is a task number."""
     bound = state.newest_number + 1 if query.cursor is None else query.cursor

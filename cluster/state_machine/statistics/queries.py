@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.queries import Query, Sees
 from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue, all_queues
+from quorate.cluster.state_machine.scope import Hides, all_queues, of_optional_queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics.records import (
     OTHER,
@@ -52,11 +52,7 @@ class GetStatistics(Query[TableView]):
     sees: Sees | None = None
 
 
-def _scope(query: GetStatistics) -> Scope:
-    return () if query.queue is None else (UsesQueue(query.queue),)
-
-
-@answers(GetStatistics, scope=_scope, hides=Hides.RECORDS)
+@answers(GetStatistics, scope=of_optional_queue, hides=Hides.RECORDS)
 def get_statistics(state: State, query: GetStatistics) -> TableView:
     statistics = state.of(Statistics)
     table = statistics.tables[query.table]
