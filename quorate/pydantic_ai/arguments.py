@@ -73,10 +73,8 @@ class Arguments:
                 for name, saved_child in saved_children.items():
                     key = keys[str(name)]
                     raw_child = raw_children.get(name, _ABSENT)
-                    child_path = f"{path}{name}."
-                    restored[key] = self._restored(
-                        children[key], saved_child, raw_child, child_path
-                    )
+                    prefix = f"{path}{name}."
+                    restored[key] = self._restored(children[key], saved_child, raw_child, prefix)
                 return _replaced(value, restored)
             path += str(lost[0]) if lost else ""
         elif not isinstance(current, list | dict):

@@ -232,9 +232,7 @@ class Replay:
         self.phases.take("start")
         if not wait.continues:  # An earlier run may have saved a part of these steps.
             singles = wait.step.singles()
-            unstarted = (
-                single for single in singles if not (single.is_settled or single.is_started)
-            )
+            unstarted = (part for part in singles if not (part.is_settled or part.is_started))
             wait.continues = any(single.name in self.saved for single in unstarted)
         for step in wait.step.unended():
             wait.is_remote |= type(step) is not Single or step.kind != "function"
