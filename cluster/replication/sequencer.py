@@ -375,8 +375,9 @@ class Sequencer:
         self._driver.tell(batch.peer, ["refuse", batch.origin, batch.number, is_overloaded])
 
     def _is_overloaded(self, commands: Sequence[Command[Any]]) -> bool:
-        traffic = [COMMANDS[type(command)].traffic for command in commands]
-        is_submission = Traffic.SUBMISSION in traffic
+        is_submission = any(
+            COMMANDS[type(command)].traffic is Traffic.SUBMISSION for command in commands
+        )
         try:
             self.backlog.check(Traffic.SUBMISSION if is_submission else Traffic.UPKEEP)
         except Overloaded:
