@@ -42,7 +42,7 @@ def _load_limits(loading: Loading, *rows: Row) -> None:
 def _limit_rate_rows(state: State) -> Iterator[Row]:
     """The rate state of each limit, which determines when the next task may start."""
     for limit in state.flow.listing:
-        for tenant, free_from in _active_rates(state, limit.limiters):
+        for tenant, free_from in _busy_rates(state, limit.limiters):
             yield DEFAULT_NAMESPACE, limit.name, tenant, free_from
 
 
@@ -77,7 +77,7 @@ def _queue_rows(state: State, tables: Tables) -> Iterator[Row]:
         yield None, None, clock, 0, 0  # There is no queue whose row could store the clock.
     for queue in tables.queues:
         if clock or queue.settings != NO_SETTINGS:
-            rates = _active_rates(state, {} if queue.limiter is None else {None: queue.limiter})
+            rates = _busy_rates(state, {} if queue.limiter is None else {None: queue.limiter})
             free_from = sum(free_from for _, free_from in rates)
             yield queue.name, queue.settings, clock, queue.served, free_from
 
@@ -120,7 +120,7 @@ def _load_tenants(loading: Loading, *rows: Row) -> None:
 def _tenant_rate_rows(state: State, tables: Tables) -> Iterator[Row]:
     """The rate state of each tenant, which determines when its next task may start."""
     for queue in tables.queues:
-        for tenant, free_from in _active_rates(state, queue.tenant_limiters or {}):
+        for tenant, free_from in _busy_rates(state, queue.tenant_limiters or {}):
             yield queue.name, tenant, free_from
 
 
@@ -160,7 +160,7 @@ def _load_last_sort_keys(loading: Loading, *rows: Row) -> None:
         limiter.last_sort_key = sort_key
 
 
-def _active_rates(
+def _busy_rates(
     state: State, limiters: dict[str | None, Limiter]
 ) -> Iterator[tuple[str | None, int]]:
     """Yield `(tenant, free_from)` for each limiter whose rate is not idle.

@@ -52,12 +52,10 @@ class PauseSubject(NamedTuple):
         return PauseSubject(text.split(" ")[1], text.partition(" of the tenant ")[2] or None)
 
 
-def begin(
-    state: State, task: Task, name: str, duration_ms: int, step_limits: Limits
-) -> Refused | None:
+def begin(state: State, task: Task, name: str, duration_ms: int, of_step: Limits) -> Refused | None:
     """Pause a limit that *task* or its step uses. A pause that lasts longer is not shortened."""
     spec = task.spec
-    task_limits = dict(spec.limits + step_limits)
+    task_limits = dict(spec.limits + of_step)
     if name not in task_limits:
         used = ", ".join(task_limits) or "none"
         detail = f"task {task.id} cannot pause the limit {name}: its own limits are {used}"

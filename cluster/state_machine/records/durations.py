@@ -107,10 +107,8 @@ class DurationsByType:
 
     def rows(self) -> Iterator[DurationsRow]:
         """One record for each type, in the order in which the types first ran."""
-        for name, durations in self.by_type.items():
-            yield DurationsRow(
-                name, durations.failed_ever, durations.waited.plain, durations.ran.plain
-            )
+        for name, record in self.by_type.items():
+            yield DurationsRow(name, record.failed_ever, record.waited.plain, record.ran.plain)
 
     def stored(self) -> Iterator[tuple[Any, ...]]:
         """The rows for a snapshot. Older rules never set `seen`, and their rows lack it."""

@@ -92,9 +92,7 @@ class HiddenLists:
         self.findings = Findings()
         if not self._yielding and not self._others:
             return
-        ended = [
-            key for key, yielding in self._yielding.items() if not yielding.still_holds(self._state)
-        ]
+        ended = [key for key, group in self._yielding.items() if not group.still_holds(self._state)]
         if ended or self._others:
             # A lane that is shown may be ahead of the saver to which its whole sub-queue yields.
             ended += [key for key in self._yielding if key[1].siblings is None]

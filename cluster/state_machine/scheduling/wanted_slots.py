@@ -180,7 +180,7 @@ class _SlotCounter:
         for partition in self._visit(self._partitions):
             yield from self._visit(partition.suspects.values())
             sub_queues = chain.from_iterable(
-                by_limits.values() for by_limits in partition.limited.values()
+                of_type.values() for of_type in partition.limited.values()
             )
             for sub_queue in self._visit(sub_queues):
                 if sub_queue.limits:
