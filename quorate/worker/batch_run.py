@@ -22,8 +22,8 @@ from quorate.worker.runs.traces import span_of_item
 from quorate.worker.session.actions import Object
 
 # The fields of a lease that make one of `Rows`.
-_ITEM = ("id", "attempt", "lease_token", "tenant", "key", "parent", "meta")
-_ROW = ("data", "argument", "max_attempts", *_ITEM)
+_ITEM_FIELDS = ("id", "attempt", "lease_token", "tenant", "key", "parent", "meta")
+_ROW_FIELDS = ("data", "argument", "max_attempts", *_ITEM_FIELDS)
 
 
 class BatchRun:
@@ -39,8 +39,8 @@ class BatchRun:
         self._leases = {lease["lease_token"]: lease for lease in leases}  # Those without outcome.
         # These outcomes wait for the call, because the cluster takes any outcome for its end.
         self._left_out: dict[int, Outcome] = {}
-        self._cancelled = {each["lease_token"] for each in leases if each["cancel_requested"]}
-        self._wanted = set(self._leases) - self._cancelled  # Neither stopped nor left out.
+        self._cancelled = {lease["lease_token"] for lease in leases if lease["cancel_requested"]}
+        self._active_tokens = set(self._leases) - self._cancelled  # Neither stopped nor left out.
         self._new_run = new_run
         self._listener = listener
         self._large = large
@@ -51,10 +51,10 @@ class BatchRun:
 
     def stop(self, token: int, reason: StopReason) -> None:
         """Note that an item should stop. The handler is stopped only with the last one."""
-        self._wanted.discard(token)
+        self._active_tokens.discard(token)
         if reason == "cancelled":
             self._cancelled.add(token)
-        if self._wanted:
+        if self._active_tokens:
             return
         if self._run is None:
             self._work.cancel()
@@ -79,24 +79,24 @@ class BatchRun:
 
     async def _serve(self) -> None:
         await self._fetch_data()
-        leases = [lease for token, lease in self._leases.items() if token in self._wanted]
+        leases = [lease for token, lease in self._leases.items() if token in self._active_tokens]
         if not leases:
             return
         # The run itself is recorded in the trace of the first item.
         spans = [None, *map(span_of_item, leases[1:])]
-        whole = _lease_for_all(leases)
-        self._run = self._new_run(whole, self)
+        merged = _merge_leases(leases)
+        self._run = self._new_run(merged, self)
         # Otherwise, erasing the first item's tenant would delete what was submitted for others.
-        has_one_tenant = bool(whole["tenant"] or whole.get("origin_tenant"))
+        has_one_tenant = bool(merged["tenant"] or merged.get("origin_tenant"))
         self._run.context._is_origin = len(leases) == 1 or has_one_tenant
         self._run.start()
-        outcomes = _split(await self._ended, leases)
+        outcomes = _split_outcome(await self._ended, leases)
         for lease, outcome, span in zip(leases, outcomes, spans, strict=True):
             if span is not None:
                 failed = outcome if isinstance(outcome, Failed) and not outcome.is_snooze else None
                 span.end(failed.error if failed else None, failed.exception if failed else None)
             if isinstance(outcome, Completed) and outcome.size > PAYLOAD_BYTES_MAX:
-                self._finish(lease["lease_token"], await self._uploaded(lease, outcome))
+                self._finish(lease["lease_token"], await self._upload_result(lease, outcome))
             else:
                 self._finish(lease["lease_token"], outcome)
 
@@ -109,9 +109,9 @@ class BatchRun:
             except Exception as error:  # noqa: BLE001 - The other items go on.
                 reason = NotStarted(f"the data could not be fetched: {error}")
                 self._left_out[token] = failure(reason)
-                self._wanted.discard(token)
+                self._active_tokens.discard(token)
 
-    async def _uploaded(self, lease: Object, completed: Completed) -> Outcome:
+    async def _upload_result(self, lease: Object, completed: Completed) -> Outcome:
         try:
             return await self._large.upload_result(lease["id"], completed.result)
         except Exception as error:  # noqa: BLE001 - The other items go on.
@@ -120,7 +120,7 @@ class BatchRun:
     def _finish(self, token: int, outcome: Outcome) -> None:
         if self._leases.pop(token).get("steps") and outcome is STOPPED and token in self._cancelled:
             outcome = CANCELLED  # It began as a workflow, and this handler has nothing to undo.
-        self._wanted.discard(token)
+        self._active_tokens.discard(token)
         self._listener.on_outcome(token, outcome)
 
     def _on_end(self, work: asyncio.Task[None]) -> None:
@@ -130,30 +130,30 @@ class BatchRun:
             work.result()
 
 
-def _lease_for_all(leases: Sequence[Object]) -> Object:
+def _merge_leases(leases: Sequence[Object]) -> Object:
     """The lease of the first item, with the data of all, and without what they do not share."""
     first = leases[0]
-    rows = Rows([list(map(lease.get, _ROW)) for lease in leases])
-    whole = {**first, "data": rows, "argument": ALL_ARGUMENTS}
-    whole["parent"] = whole["steps"] = whole["progress"] = None
+    rows = Rows([list(map(lease.get, _ROW_FIELDS)) for lease in leases])
+    merged = {**first, "data": rows, "argument": ALL_ARGUMENTS}
+    merged["parent"] = merged["steps"] = merged["progress"] = None
     if len(leases) > 1:
-        whole["batch_size"] = len(leases)
-        whole["key"] = whole["scheduled_for"] = None
-        whole["max_attempts"] = max(first["max_attempts"], first["attempt"] + 1)
+        merged["batch_size"] = len(leases)
+        merged["key"] = merged["scheduled_for"] = None
+        merged["max_attempts"] = max(first["max_attempts"], first["attempt"] + 1)
         for name in ("tenant", "origin_tenant"):
             if any(lease.get(name) != first.get(name) for lease in leases):
-                whole[name] = None
+                merged[name] = None
         if any(lease["meta"] != first["meta"] for lease in leases):
-            whole["meta"] = {}
-    return whole
+            merged["meta"] = {}
+    return merged
 
 
-def _split(outcome: Outcome, leases: Sequence[Object]) -> list[Outcome]:
+def _split_outcome(outcome: Outcome, leases: Sequence[Object]) -> list[Outcome]:
     """The outcome of each item, from that of the run."""
     if isinstance(outcome, Completed):
         return [
-            Completed(*each) if isinstance(each, list) else judge_start(lease, Failed(**each))
-            for lease, each in zip(leases, outcome.result, strict=True)
+            Completed(*plain) if isinstance(plain, list) else judge_start(lease, Failed(**plain))
+            for lease, plain in zip(leases, outcome.result, strict=True)
         ]
     if isinstance(outcome, Failed) and len(leases) > 1:
         outcome = replace(outcome, cause={"batch": True})

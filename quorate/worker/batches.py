@@ -51,7 +51,7 @@ PlainOutcome = list[Any] | dict[str, Any]
 
 _ROWS = "*rows"  # The only argument of a batch. No parameter can have this name.
 _LISTS = (list, Sequence, Collection, Iterable)
-_OPEN = (Any, object, inspect.Parameter.empty)
+_UNTYPED = (Any, object, inspect.Parameter.empty)
 
 log = logging.getLogger(__name__)
 
@@ -75,9 +75,11 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
         """The annotated types of one item, and of its result as `return`."""
         if not self._evaluated:
             name = self.parameters[0].name
-            whole = annotations_of(self.name, self.function, self.parameters)
-            item = self._element(whole[name].declared, name)
-            result = _without_exceptions(self._element(whole["return"].declared, "its result"))
+            of_lists = annotations_of(self.name, self.function, self.parameters)
+            item = self._element_type(of_lists[name].declared, name)
+            result = _without_exceptions(
+                self._element_type(of_lists["return"].declared, "its result")
+            )
             self._evaluated.update(
                 {
                     name: Annotation(item, owner=f"an item of {self.name!r}"),
@@ -90,19 +92,19 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
 
     @cached_property
     def _has_no_results(self) -> bool:
-        whole = annotations_of(self.name, self.function, self.parameters)["return"]
-        return whole.hint in (None, NoneType, inspect.Parameter.empty)
+        returns = annotations_of(self.name, self.function, self.parameters)["return"]
+        return returns.hint in (None, NoneType, inspect.Parameter.empty)
 
     @property
     def result_type(self) -> ResultType:
         return of_annotation(self.returns)
 
-    def _written(self, name: str, value: Any) -> Any:
+    def _serialize_argument(self, name: str, value: Any) -> Any:
         # `Annotation` lets any value pass for one of JSON's types.
         hint = self.annotations[name].hint
         if isinstance(value, list) and (get_origin(hint) or hint) in (str, int, float, bool, dict):
             raise TypeError(f"a task of {self.name} takes one item, not a list: submit each item")
-        return super()._written(name, value)
+        return super()._serialize_argument(name, value)
 
     def bind(self, payload: Any, argument: str | None = None) -> dict[str, Any]:
         if isinstance(payload, Rows):
@@ -120,23 +122,25 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
         """
         name = self.parameters[0].name
         if _ROWS not in arguments:
-            context.items = (BatchItem(*[getattr(context, each) for each in BatchItem._fields]),)
-            return self._call_with(context, [self.read(arguments)[name]], self._only)
-        refused: list[PlainOutcome | None] = []
-        values, items, maxima = [], [], []
+            context.items = (BatchItem(*[getattr(context, name_) for name_ in BatchItem._fields]),)
+            return self._call_with(context, [self.read(arguments)[name]], self._single_result)
+        row_failures: list[PlainOutcome | None] = []
+        values, items, attempt_limits = [], [], []
         for data, argument, attempts_max, *fields in arguments[_ROWS]:
             item = BatchItem(*fields)
             try:
                 values.append(self.read(self.bind(data, argument))[name])
             except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
-                refused.append(self._failed(item, attempts_max, error))
+                row_failures.append(self._failed(item, attempts_max, error))
             else:
-                refused.append(None)
+                row_failures.append(None)
                 items.append(item)
-                maxima.append(attempts_max)
+                attempt_limits.append(attempts_max)
         context.items, context._source = tuple(items), _NO_STEPS
         context.on_emit = context.on_progress = context.on_checkpoint = _refuse
-        return self._call_with(context, values, partial(self._outcomes, items, maxima, refused))
+        return self._call_with(
+            context, values, partial(self._outcomes, items, attempt_limits, row_failures)
+        )
 
     def _call_with(
         self, context: Context, values: list[Any], finish: Callable[[Sequence[Any]], Any]
@@ -144,17 +148,17 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
         """Call the function, and pass its results to *finish*. If it is async, so is this."""
         if self.returns.is_encrypted:
             self._prepare_encryption()
-        count, given = len(values), (context,) if self.has_context else ()
+        count, context_args = len(values), (context,) if self.has_context else ()
         args, kwargs = self.reading.as_call({self.parameters[0].name: values})
-        returned: Any = self.function(*given, *args, **kwargs) if count else []
+        returned: Any = self.function(*context_args, *args, **kwargs) if count else []
 
-        async def later() -> Any:
-            return finish(self._results(await returned if count else returned, count))
+        async def finish_async() -> Any:
+            return finish(self._checked_results(await returned if count else returned, count))
 
-        is_later = self.is_async or isinstance(returned, CoroutineType)
-        return later() if is_later else finish(self._results(returned, count))
+        is_async = self.is_async or isinstance(returned, CoroutineType)
+        return finish_async() if is_async else finish(self._checked_results(returned, count))
 
-    def _results(self, returned: object, count: int) -> Sequence[Any]:
+    def _checked_results(self, returned: object, count: int) -> Sequence[Any]:
         if returned is None and self._has_no_results:
             return [None] * count
         rule = f"{self.name} must return a list with one result or exception for each item"
@@ -164,7 +168,7 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
             raise GiveUp(f"{rule}: it got {count}, and returned {len(returned)}")
         return returned
 
-    def _only(self, results: Sequence[Any]) -> Any:
+    def _single_result(self, results: Sequence[Any]) -> Any:
         if isinstance(results[0], BaseException):
             raise results[0]
         return (
@@ -176,12 +180,12 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
     def _outcomes(
         self,
         items: list[BatchItem],
-        maxima: list[int],
-        refused: list[PlainOutcome | None],
+        attempt_limits: list[int],
+        row_failures: list[PlainOutcome | None],
         results: Sequence[Any],
     ) -> list[PlainOutcome]:
-        outcomes = map(self._outcome, items, maxima, results)
-        return [each or next(outcomes) for each in refused]
+        outcomes = map(self._outcome, items, attempt_limits, results)
+        return [failed or next(outcomes) for failed in row_failures]
 
     def _outcome(self, item: BatchItem, attempts_max: int, result: Any) -> PlainOutcome:
         if isinstance(result, BaseException):
@@ -208,9 +212,9 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
             log_failure(log, what, failed.error, None, is_final=is_final)
         return asdict(failed)
 
-    def _element(self, hint: Any, what: str) -> Any:
+    def _element_type(self, hint: Any, what: str) -> Any:
         """The type of the elements of a list of the type *hint*."""
-        if hint in (*_OPEN, None, NoneType) or isinstance(hint, str):
+        if hint in (*_UNTYPED, None, NoneType) or isinstance(hint, str):
             return hint
         if (get_origin(hint) or hint) not in _LISTS:
             raise TypeError(
@@ -222,10 +226,10 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
 
 def _without_exceptions(hint: Any) -> Any:
     kinds = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
-    left = [
-        each for each in kinds if not (inspect.isclass(each) and issubclass(each, BaseException))
+    kept = [
+        kind for kind in kinds if not (inspect.isclass(kind) and issubclass(kind, BaseException))
     ]
-    return hint if len(left) == len(kinds) else Union[tuple(left) or None]  # noqa: UP007 - A value.
+    return hint if len(kept) == len(kinds) else Union[tuple(kept) or None]  # noqa: UP007 - A value.
 
 
 def _refuse(_value: object) -> NoReturn:
@@ -245,7 +249,7 @@ class _NoSteps:
 _NO_STEPS = _NoSteps()
 
 _Results = Sequence[R | BaseException]
-_Later = Coroutine[Any, Any, R]
+_Async = Coroutine[Any, Any, R]
 
 
 class BatchDecorator(Protocol):
@@ -261,12 +265,12 @@ class BatchDecorator(Protocol):
     ) -> BatchHandler[T, R, Callable[[Context, list[T]], _Results[R]]]: ...
     @overload
     def __call__(
-        self, function: Callable[[list[T]], _Later[_Results[R]]], /
-    ) -> BatchHandler[T, R, Callable[[list[T]], _Later[_Results[R]]]]: ...
+        self, function: Callable[[list[T]], _Async[_Results[R]]], /
+    ) -> BatchHandler[T, R, Callable[[list[T]], _Async[_Results[R]]]]: ...
     @overload
     def __call__(
-        self, function: Callable[[Context, list[T]], _Later[_Results[R]]], /
-    ) -> BatchHandler[T, R, Callable[[Context, list[T]], _Later[_Results[R]]]]: ...
+        self, function: Callable[[Context, list[T]], _Async[_Results[R]]], /
+    ) -> BatchHandler[T, R, Callable[[Context, list[T]], _Async[_Results[R]]]]: ...
     @overload
     def __call__(
         self, function: Callable[[list[T]], None], /
@@ -277,12 +281,12 @@ class BatchDecorator(Protocol):
     ) -> BatchHandler[T, None, Callable[[Context, list[T]], None]]: ...
     @overload
     def __call__(
-        self, function: Callable[[list[T]], _Later[None]], /
-    ) -> BatchHandler[T, None, Callable[[list[T]], _Later[None]]]: ...
+        self, function: Callable[[list[T]], _Async[None]], /
+    ) -> BatchHandler[T, None, Callable[[list[T]], _Async[None]]]: ...
     @overload
     def __call__(
-        self, function: Callable[[Context, list[T]], _Later[None]], /
-    ) -> BatchHandler[T, None, Callable[[Context, list[T]], _Later[None]]]: ...
+        self, function: Callable[[Context, list[T]], _Async[None]], /
+    ) -> BatchHandler[T, None, Callable[[Context, list[T]], _Async[None]]]: ...
 
 
 def batch_task(
@@ -326,9 +330,9 @@ def batch_task(
     """
     if not isinstance(name, str | None):
         raise TypeError("@batch_task needs parentheses: write @batch_task(size=100)")
-    own = ("size", "wait", "per_tenant", "process", "former_names", "require_encryption")
-    check_options("@batch_task", options, own)
-    batching = _batching(size, in_seconds(wait), per_tenant, in_seconds(options.get("ttl")))
+    batch_options = ("size", "wait", "per_tenant", "process", "former_names", "require_encryption")
+    check_options("@batch_task", options, batch_options)
+    batching = _checked_batching(size, in_seconds(wait), per_tenant, in_seconds(options.get("ttl")))
 
     def decorate(function: Callable[..., Any]) -> Any:
         type_ = default_name(function) if name is None else name
@@ -343,7 +347,7 @@ def batch_task(
             former_names=former_names,
             require_encryption=require_encryption,
         )
-        if [each.default for each in handler.parameters] != [inspect.Parameter.empty]:
+        if [parameter.default for parameter in handler.parameters] != [inspect.Parameter.empty]:
             raise TypeError(
                 f"the batch handler of {type_!r} must take one list without a default, optionally"
                 " after the context: put the values of an item into a dataclass"
@@ -353,14 +357,16 @@ def batch_task(
             (signature.return_annotation, "its result"),
         ):
             if inspect.isclass(hint):  # Other annotations are checked when they are evaluated.
-                handler._element(hint, what)
+                handler._element_type(hint, what)
         handler.batching = batching
         return handler
 
     return decorate
 
 
-def _batching(size: object, wait: object, per_tenant: object, ttl: object) -> dict[str, Any]:
+def _checked_batching(
+    size: object, wait: object, per_tenant: object, ttl: object
+) -> dict[str, Any]:
     if type(size) is not int or not 1 <= size <= BATCH_SIZE_MAX:
         raise ValueError(f"size must be an integer from 1 to {BATCH_SIZE_MAX:,}, not {size!r}")
     if not isinstance(wait, int | float) or not 0 <= wait <= BATCH_WAIT_SECONDS_MAX:

@@ -15,10 +15,10 @@ from quorate.client.errors import RequestRefused, WorkerUnknown
 from quorate.cluster.errors import NoQuorum, QuorateError, UnsupportedVersion
 from quorate.protocol import types
 
-ASK_SECONDS = 0.5
+POLL_SECONDS = 0.5
 PATIENCE_SECONDS = 30.0  # For this long, the cluster may be unreachable.
-_WORDS = {"behind_key": "behind a key", "over_limit": "over a limit"}
-_OF_OLDER_NODES = ("not_found", "upgrade_pending")
+_LABELS = {"behind_key": "behind a key", "over_limit": "over a limit"}
+_OLD_NODE_CODES = ("not_found", "upgrade_pending")
 
 
 async def until_done(
@@ -38,17 +38,17 @@ async def until_done(
     """
     async with Client(urls, patience_seconds=PATIENCE_SECONDS, **asdict(credentials)) as client:
         while True:
-            answer = await _ask(client, worker_id())
-            if answer and answer["in_maintenance"]:
+            work = await _fetch_work(client, worker_id())
+            if work and work["in_maintenance"]:
                 raise QuorateError(
                     "the burst has stopped: the cluster is in maintenance mode, and starts no tasks"
                 )
-            if answer and answer["remaining"] is not None and is_idle():
-                return _in_words(answer["remaining"])
-            await asyncio.sleep(ASK_SECONDS)
+            if work and work["remaining"] is not None and is_idle():
+                return _format_counts(work["remaining"])
+            await asyncio.sleep(POLL_SECONDS)
 
 
-async def _ask(client: Client, worker_id: str | None) -> types.WorkerWork | None:
+async def _fetch_work(client: Client, worker_id: str | None) -> types.WorkerWork | None:
     try:
         if worker_id is None:
             await client.call("readyz")  # The worker itself would try to connect for ever.
@@ -59,7 +59,7 @@ async def _ask(client: Client, worker_id: str | None) -> types.WorkerWork | None
     except NoQuorum as error:
         raise NoQuorum(f"the burst has stopped: the cluster is unreachable: {error}") from None
     except RequestRefused as error:
-        if error.code not in _OF_OLDER_NODES:
+        if error.code not in _OLD_NODE_CODES:
             raise
         raise UnsupportedVersion(
             "burst mode needs nodes that are newer than Quorate 0.7: upgrade the nodes"
@@ -67,6 +67,6 @@ async def _ask(client: Client, worker_id: str | None) -> types.WorkerWork | None
     return answer
 
 
-def _in_words(counts: Mapping[str, object]) -> str:
-    parts = [f"{count:,} {_WORDS.get(name, name)}" for name, count in counts.items() if count]
+def _format_counts(counts: Mapping[str, object]) -> str:
+    parts = [f"{count:,} {_LABELS.get(name, name)}" for name, count in counts.items() if count]
     return ", ".join(parts) or "none"

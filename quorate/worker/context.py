@@ -61,7 +61,7 @@ SECRETS_FIELD = "_quorate_secrets"  # Of a log record. The worker removes it bef
 
 log = logging.getLogger("quorate.task")
 # The context with which a test has called a handler. It is no run, so nothing derives from it.
-_of_test: ContextVar[Context | None] = ContextVar("quorate.of_test", default=None)
+_test_context: ContextVar[Context | None] = ContextVar("quorate.of_test", default=None)
 
 
 class GiveUp(Exception):
@@ -252,7 +252,7 @@ class Context:
     _source: WorkflowSource | None = field(default=None, repr=False, compare=False)
     _workflow: Workflow | None = field(default=None, repr=False, compare=False)
     # The warning for a map or a lock before any step.
-    _repeated: str | None = field(default=None, repr=False, compare=False)
+    _replay_warning: str | None = field(default=None, repr=False, compare=False)
     _secrets: RunSecrets | None = field(default=None, repr=False, compare=False)
     # See `Around` in steps/running/functions.py.
     _around_step: Callable[..., Any] | None = field(default=None, repr=False, compare=False)
@@ -283,7 +283,7 @@ class Context:
         With it, a library can use steps although its callers pass no context.
         """
         run = current_run.get()
-        return run if isinstance(run, Context) else _of_test.get()
+        return run if isinstance(run, Context) else _test_context.get()
 
     @property
     def is_cancelled(self) -> bool:
@@ -356,7 +356,7 @@ class Context:
         Raises:
             TypeError, ValueError, OverflowError: the value cannot be serialized, or exceeds 1 MiB.
         """
-        value = self._reported("progress", value)
+        value = self._prepare_report("progress", value)
         if engine := self._engine:
             engine.progress(value)
         elif not self.is_replaying:
@@ -376,7 +376,7 @@ class Context:
         Raises:
             TypeError, ValueError, OverflowError: the value cannot be serialized, or exceeds 1 MiB.
         """
-        value = self._reported("output", value)
+        value = self._prepare_report("output", value)
         (engine.emit if (engine := self._engine) else self.on_emit)(value)
 
     def checkpoint(self, value: Any) -> None:
@@ -392,9 +392,9 @@ class Context:
         Raises:
             TypeError, ValueError, OverflowError: the value cannot be serialized, or exceeds 1 MiB.
         """
-        self.on_checkpoint(self._reported("checkpoint", value))
+        self.on_checkpoint(self._prepare_report("checkpoint", value))
 
-    def _reported(self, kind: Report, value: Any) -> Any:
+    def _prepare_report(self, kind: Report, value: Any) -> Any:
         """What the cluster stores for *value*. A test gets the value itself, once it is checked."""
         secrets = self._secrets
         if kind in self._reports.annotations:
@@ -404,10 +404,10 @@ class Context:
             masking = secrets.reporting() if kind in self._reports.encrypted else secrets
             return masking.run(partial(self._reports.write, kind), value)
         if secrets is not None and secrets.has_values and value is not None:
-            self._warn_of_clear(kind, secrets)
+            self._warn_if_unencrypted(kind, secrets)
         return value
 
-    def _warn_of_clear(self, kind: Report, secrets: RunSecrets) -> None:
+    def _warn_if_unencrypted(self, kind: Report, secrets: RunSecrets) -> None:
         text = (
             f"the task has encrypted values, but its {kind} is stored in clear: declare"
             f" @task({kind}=Encrypted[…]), or a type without Encrypted if that is intended"
@@ -596,7 +596,7 @@ class Context:
         Args:
             checkpoint: what the workflow needs to continue, as in `checkpoint`.
         """
-        self._open_workflow().shell.restart(self._reported("checkpoint", checkpoint))
+        self._open_workflow().shell.restart(self._prepare_report("checkpoint", checkpoint))
 
     @property
     def step_key(self) -> str:
@@ -617,7 +617,7 @@ class Context:
 
     def _require_step(self, mistake: str) -> None:
         if self._workflow is None:  # Only a step would show that the handler is a workflow.
-            self._repeated = mistake
+            self._replay_warning = mistake
         elif not self._workflow.is_in_step:
             raise RuntimeError(mistake)
 
@@ -628,8 +628,8 @@ class Context:
                 if self._secrets is not None and (engine := self._engine):
                     for text in self._secrets.warnings:
                         engine.warn(text)
-                if self._repeated is not None and (engine := self._engine):
-                    engine.warn(self._repeated)
+                if self._replay_warning is not None and (engine := self._engine):
+                    engine.warn(self._replay_warning)
             elif self._workflow is None:
                 self._workflow = _bare_workflow(self, ())
             return self._workflow
@@ -639,29 +639,31 @@ def as_current(context: Context, call: Callable[[], Any]) -> Any:
     """Call a handler so that `Context.current` finds a test's *context*, also while it awaits."""
     if context._secrets is not None:  # It is that of a run.
         return call()
-    token = _of_test.set(context)
+    token = _test_context.set(context)
     try:
         result = call()
     finally:
-        _of_test.reset(token)
+        _test_context.reset(token)
     return _awaited_as_current(context, result) if inspect.iscoroutine(result) else result
 
 
 async def _awaited_as_current(context: Context, work: Awaitable[Any]) -> Any:
-    outer = _of_test.get()
-    _of_test.set(context)
+    outer = _test_context.get()
+    _test_context.set(context)
     try:
         return await work
     finally:
-        _of_test.set(outer)  # `reset` would fail if the garbage collector closes the coroutine.
+        _test_context.set(
+            outer
+        )  # `reset` would fail if the garbage collector closes the coroutine.
 
 
 def _show_public_arguments() -> None:
     """Leave the worker's fields, and the long annotations, out of `help(Context)`."""
     parameters = inspect.signature(Context.__init__).parameters
     public = [
-        each.replace(annotation=each.empty)
-        for name, each in parameters.items()
+        parameter.replace(annotation=parameter.empty)
+        for name, parameter in parameters.items()
         if not name.startswith("_")
     ]
     Context.__init__.__signature__ = inspect.Signature(public)  # type: ignore[attr-defined]

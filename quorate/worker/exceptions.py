@@ -28,7 +28,7 @@ ATTRIBUTE_CHARACTERS_MAX = 1_000
 ATTRIBUTES_MAX = 50
 NAME_CHARACTERS_MAX = 255
 # A traceback is cut to each of these numbers of innermost frames in turn, until it is small enough.
-_FRAMES = (50, 20, 8, 3, 1)
+_FRAME_LIMITS = (50, 20, 8, 3, 1)
 _PART_CHARACTERS_MAX = 2_000  # The limit for one frame, or for one exception's message.
 _LEVELS = 8  # In the message to the cluster, an attribute is nested at most this many levels deep.
 # The modules that call handlers.
@@ -90,10 +90,10 @@ def repr_of(value: object) -> str:
 
 def frames_of_handler(error: BaseException) -> TracebackType | None:
     """The part of the traceback that begins with the handler, without the frames of the worker."""
-    found = error.__traceback__
-    while found is not None and found.tb_frame.f_globals.get("__name__") in _CALLERS:
-        found = found.tb_next
-    return found
+    frames = error.__traceback__
+    while frames is not None and frames.tb_frame.f_globals.get("__name__") in _CALLERS:
+        frames = frames.tb_next
+    return frames
 
 
 def log_failure(
@@ -124,8 +124,8 @@ def _traceback(error: BaseException) -> str:
     """The traceback as Python prints it, with causes and groups. If too long, it is shortened."""
     frames = frames_of_handler(error)
     text = ""
-    for frames_max in _FRAMES:
-        text = encodable("".join(map(_shown, _parts(error, frames, frames_max))))
+    for frames_max in _FRAME_LIMITS:
+        text = encodable("".join(map(_format_part, _parts(error, frames, frames_max))))
         if len(text.encode()) <= TRACEBACK_BYTES_MAX:
             return text
     return shortened(text, TRACEBACK_BYTES_MAX)
@@ -144,7 +144,7 @@ def _parts(error: BaseException, frames: TracebackType | None, frames_max: int) 
         return [message]
 
 
-def _shown(part: str) -> str:
+def _format_part(part: str) -> str:
     part = scrubbed(part)
     if len(part) <= _PART_CHARACTERS_MAX:
         return part
@@ -156,21 +156,25 @@ def _attributes(error: BaseException) -> dict[str, Any]:
 
     A string that is the only argument is left out, because it is already the message.
     """
-    found: dict[str, Any] = {}
+    attributes: dict[str, Any] = {}
     bytes_left = ATTRIBUTES_BYTES_MAX
     with contextlib.suppress(Exception):  # The exception's `__getattribute__` may be broken.
-        for name, value in _members(error):
+        for name, value in _public_attributes(error):
             plain = _plain(value)
             bytes_left -= len(msgpack.packb((name, plain)))
-            if bytes_left < 0 or len(found) >= ATTRIBUTES_MAX:
-                return found
-            found[name] = plain
-        if not found and error.args and not (len(error.args) == 1 and type(error.args[0]) is str):
-            found["args"] = _plain(error.args)
-    return found
+            if bytes_left < 0 or len(attributes) >= ATTRIBUTES_MAX:
+                return attributes
+            attributes[name] = plain
+        if (
+            not attributes
+            and error.args
+            and not (len(error.args) == 1 and type(error.args[0]) is str)
+        ):
+            attributes["args"] = _plain(error.args)
+    return attributes
 
 
-def _members(error: BaseException) -> Iterator[tuple[str, Any]]:
+def _public_attributes(error: BaseException) -> Iterator[tuple[str, Any]]:
     """The public attributes that are set, including slot attributes such as `errno`."""
     slots = {
         name: getattr(error, name, None)

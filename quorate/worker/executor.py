@@ -87,7 +87,7 @@ class HandlerRun:
     _link: RunLink | None = None
     _thread: HandlerThread | None = None
     _activity: Activity | None = None
-    _killing: asyncio.TimerHandle | None = None
+    _kill_timer: asyncio.TimerHandle | None = None
     _is_killed = False
     _warning: Future[None] | None = None  # The call that gives the task its warnings.
 
@@ -145,7 +145,7 @@ class HandlerRun:
         enter = partial(entered, self._middleware, context)
         if handler.in_process or handler.is_async:
             work = on_loop(enter, self._call, context)
-            self._follow(self._loop.create_task(work, context=self._variables))
+            self._track(self._loop.create_task(work, context=self._variables))
             # Even a handler without a context may come to steps, through `Context.current`.
             if self._steps is not None and not handler.in_process:
                 uses = self._lease.get("steps") or self._steps.shared.uses_steps.get(handler.name)
@@ -164,7 +164,7 @@ class HandlerRun:
         self._thread = thread
         thread.name = f"{self._handler.name} {context.task_id}"
         future = self._loop.create_future()
-        self._follow(future)
+        self._track(future)
         thread.call(Job(self._variables, work, self._end_on_thread, future))
 
     def _end_on_thread(self, result: Any) -> bool:
@@ -177,7 +177,7 @@ class HandlerRun:
             return False
         if threads is None or thread is None or self._reporter.has_reported or self._warning:
             return False
-        if self.context.parent is not None and self._misfit_of(result) is not None:
+        if self.context.parent is not None and self._result_error(result) is not None:
             return False
         with threads.lock:
             if threads.is_closed or self._is_stopped or self._link is not None:
@@ -189,7 +189,7 @@ class HandlerRun:
             threads.on_completed(self.context.lease_token, result)
         return True
 
-    def _leave_thread(self, thread: HandlerThread, work: asyncio.Future[Any]) -> None:
+    def _release_thread(self, thread: HandlerThread, work: asyncio.Future[Any]) -> None:
         """A run that has raised or was stopped may have left anything half done on its thread."""
         self._thread = None
         is_clean = thread.is_as_new and not self._is_stopped and type(work.result()) is Completed
@@ -242,24 +242,28 @@ class HandlerRun:
         if reason != "cancelled" or not has_steps:
             self._stop(reason)
             return
-        self._linked().cancel()
-        is_news = self._killing is None and not self._lease.get("cancel_requested")
-        if self._handler.in_process and is_news and rules_of(self._lease).protects_compensations:
-            self._killing = self._loop.call_later(KILL_SECONDS, self._kill_unless_spared)
+        self._get_link().cancel()
+        is_new_request = self._kill_timer is None and not self._lease.get("cancel_requested")
+        if (
+            self._handler.in_process
+            and is_new_request
+            and rules_of(self._lease).protects_compensations
+        ):
+            self._kill_timer = self._loop.call_later(KILL_SECONDS, self._kill_unless_spared)
 
     def _kill_unless_spared(self) -> None:
         """Kill a process that hangs. The task's next run compensates."""
-        if not self._is_stopped and "spare" not in self._linked().reports:
+        if not self._is_stopped and "spare" not in self._get_link().reports:
             self._is_killed = True
             self._stop("cancelled")
 
     def drain(self) -> None:
         """Let a workflow save its running steps, and leave the others to another worker."""
-        self._linked().notify("drain")
+        self._get_link().notify("drain")
 
     def open_workflow(self, context: Context) -> Workflow:
         """Create the steps of the run, on any thread."""
-        link = self._linked()
+        link = self._get_link()
         root = self._work if isinstance(self._work, asyncio.Task) else self._thread
         engine = Engine(context, link.lease, root, link, link.shared)
         if isinstance(root, asyncio.Task) and self._orders_branches:
@@ -274,7 +278,7 @@ class HandlerRun:
             engine.notify("stop")
         return workflow
 
-    def _linked(self) -> RunLink:
+    def _get_link(self) -> RunLink:
         assert self._steps is not None, "only a worker runs handlers with steps"
         lease, handler = self._lease, self._handler
         if handler.in_process or handler.match_steps or handler.renamed_steps:
@@ -366,17 +370,17 @@ class HandlerRun:
             arguments,
             self._output,
             timeout_seconds=self._lease.get("timeout"),
-            link=None if self._steps is None else self._linked(),
+            link=None if self._steps is None else self._get_link(),
         )
 
-    def _follow(self, work: asyncio.Future[Any]) -> None:
+    def _track(self, work: asyncio.Future[Any]) -> None:
         self._work = work
         work.add_done_callback(self._on_end)
 
     def _on_end(self, work: asyncio.Future[Any]) -> None:
         outcome: Outcome
         if self._thread is not None:
-            self._leave_thread(self._thread, work)
+            self._release_thread(self._thread, work)
         if work.cancelled():
             outcome = STOPPED
         elif (error := work.exception()) is not None:
@@ -389,7 +393,7 @@ class HandlerRun:
             is_partial = self.context.cancelled.was_noticed and type(result) is not Suspended
             outcome = STOPPED if is_partial else result
             if self.context.parent is not None and isinstance(outcome, Completed):
-                outcome = self._for_parent(outcome)
+                outcome = self._check_child_result(outcome)
         if isinstance(outcome, Completed) and outcome.size > PAYLOAD_BYTES_MAX and self._large:
             self._work = self._large.upload_result(self.context.task_id, outcome.result)
             self._work.add_done_callback(self._on_uploaded)
@@ -411,8 +415,8 @@ class HandlerRun:
             self._activity = None
             if isinstance(outcome, Completed):
                 self._steps.shared.uses_steps.setdefault(self._handler.name, False)
-        if self._killing is not None:
-            self._killing.cancel()
+        if self._kill_timer is not None:
+            self._kill_timer.cancel()
             if self._is_killed and outcome is STOPPED:
                 outcome = Failed(STOPPED.error, is_returned=True)
         if self._link is not None:
@@ -444,12 +448,12 @@ class HandlerRun:
                 return
         self._listener.on_outcome(self.context.lease_token, outcome)
 
-    def _for_parent(self, completed: Completed) -> Outcome:
+    def _check_child_result(self, completed: Completed) -> Outcome:
         """Fail a child whose result does not fit its annotation. No replay could get past it."""
-        error = self._misfit_of(completed)
+        error = self._result_error(completed)
         return completed if error is None else self._failure(UnreportableError(error))
 
-    def _misfit_of(self, completed: Completed) -> Exception | None:
+    def _result_error(self, completed: Completed) -> Exception | None:
         try:
             self._handler.result_type.read(completed.result)
         except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
@@ -484,7 +488,7 @@ class HandlerRun:
         finishing = unfinished.finish(self.context)
         work = self._loop.create_task(finishing, context=self._variables)
         work.add_done_callback(lambda _work: unfinished.close(), context=self._variables)
-        self._follow(work)
+        self._track(work)
         if self._steps is not None:
             uses = self._lease.get("steps") or self._steps.shared.uses_steps.get(self._handler.name)
             if uses is not False:
@@ -511,12 +515,12 @@ class HandlerRun:
         elif not failed.started:
             log.warning("%s could not be started and is tried again: %s", task, failed.error)
         else:
-            passing = self._passing_failure(task, failed)
-            what = passing or f"{task} failed in attempt {self.context.attempt}"
+            retried = self._describe_retried(task, failed)
+            what = retried or f"{task} failed in attempt {self.context.attempt}"
             raised = None if failed.exception is None else error
-            log_failure(log, what, failed.error, raised, is_final=passing is None)
+            log_failure(log, what, failed.error, raised, is_final=retried is None)
 
-    def _passing_failure(self, task: str, failed: Failed) -> str | None:
+    def _describe_retried(self, task: str, failed: Failed) -> str | None:
         """What has failed, if that has another attempt."""
         context, cause = self.context, failed.cause or {}
         if size := self._lease.get("batch_size"):

@@ -145,7 +145,7 @@ class Handler(ManyItems[R], Generic[P, R]):
             Reading,
             signature,
             annotation_of=self._annotation_of,
-            write=self._written,
+            write=self._serialize_argument,
             wrapper=wrapper_signature(self.function),
         )
         self.reading = read(has_context=self.has_context)  # It holds where no call decides.
@@ -292,8 +292,8 @@ class Handler(ManyItems[R], Generic[P, R]):
         submission._implicit = self._implicit_options
         submission.argument = argument
         if self.takes_encrypted and has_envelope(data):
-            members = data if argument == ALL_ARGUMENTS else {argument: data}
-            submission.data, submission.argument = {**members, ARGUMENT: argument}, ALL_ARGUMENTS
+            fields = data if argument == ALL_ARGUMENTS else {argument: data}
+            submission.data, submission.argument = {**fields, ARGUMENT: argument}, ALL_ARGUMENTS
         submission.returns, submission.reports = self.returns, self.reports
         return submission
 
@@ -320,10 +320,12 @@ class Handler(ManyItems[R], Generic[P, R]):
         imported when `@task` runs.
         """
         if not self._evaluated:
-            found = annotations_for(self.name, self.function, self.widest.declared)
+            annotations = annotations_for(self.name, self.function, self.widest.declared)
             if self._ignores_result:
-                found["return"] = Annotation(NoneType, owner="an ignored result", is_result=True)
-            self._evaluated.update(found)
+                annotations["return"] = Annotation(
+                    NoneType, owner="an ignored result", is_result=True
+                )
+            self._evaluated.update(annotations)
         return self._evaluated
 
     @cached_property
@@ -420,15 +422,15 @@ class Handler(ManyItems[R], Generic[P, R]):
         if self._report_hints or context.last_checkpoint is not None:
             self._prepare_reports(context)
         reading = self.widest if self.open_parameter in arguments else self.reading
-        given: tuple[Context, ...] = ()
+        context_args: tuple[Context, ...] = ()
         if reading.has_context:
-            given = (context,)
+            context_args = (context,)
             if self._has_sets and (context._source is None or context._source.sorts_sets):
                 with_sorted_sets(converted)
         if reading.is_called_by_name:
-            return function(*given, **converted)
+            return function(*context_args, **converted)
         args, kwargs = reading.as_call(converted)
-        return function(*given, *args, **kwargs)
+        return function(*context_args, *args, **kwargs)
 
     def _prepare_reports(self, context: Context) -> None:
         context._reports = reports = self.reports
@@ -478,8 +480,8 @@ class Handler(ManyItems[R], Generic[P, R]):
 
     def _hint_at_mistake(self, args: tuple[object, ...], named: Mapping[str, object]) -> str:
         """Return a hint if the caller passed an option, or a value for the context's parameter."""
-        known = SubmitOptions.__annotations__.keys() - self.widest.names
-        if options := [name for name in named if name in known]:
+        option_names = SubmitOptions.__annotations__.keys() - self.widest.names
+        if options := [name for name in named if name in option_names]:
             example = f"{self.function.__name__}.using({options[0]}=…)"
             return f". {options[0]!r} is an option of the submission: submit `{example}` instead"
         first = next(iter(signature_of(self.function).parameters), None)
@@ -487,18 +489,18 @@ class Handler(ManyItems[R], Generic[P, R]):
         if self.widest.has_context and (is_one_more or first in named):
             return f". {first!r} gets the context: if it is for data, write @task(context=False)"
         unknown = named.keys() - self.widest.names
-        if meant := suggestion(unknown, self.widest.names):
-            return meant
-        if ours := our_options(unknown):
-            return f"{ours}. Set options with `{self.function.__name__}.using(…)`"
-        if meant := suggestion(unknown, known):
-            return f"{meant} Set options with `{self.function.__name__}.using(…)`"
+        if hint := suggestion(unknown, self.widest.names):
+            return hint
+        if equivalents := our_options(unknown):
+            return f"{equivalents}. Set options with `{self.function.__name__}.using(…)`"
+        if hint := suggestion(unknown, option_names):
+            return f"{hint} Set options with `{self.function.__name__}.using(…)`"
         return advice_for_decorated(self.function)
 
     def _annotation_of(self, name: str) -> Annotation:
         return self.annotations[name]
 
-    def _written(self, name: str, value: Any) -> Any:
+    def _serialize_argument(self, name: str, value: Any) -> Any:
         try:
             return self.annotations[name].write(value)
         except Misfit as error:

@@ -127,12 +127,12 @@ def middleware(function: Callable[[Context], Iterator[None]], /) -> RunMiddlewar
 
 def checked(items: Iterable[RunMiddleware]) -> tuple[RunMiddleware, ...]:
     """Return *items* without repetitions. Raises `TypeError` if one is not middleware."""
-    found = tuple(items)
-    for each in found:
-        if not isinstance(each, RunMiddleware):
-            raise TypeError(f"{each!r} is not middleware: decorate it with @middleware")
+    candidates = tuple(items)
+    for item in candidates:
+        if not isinstance(item, RunMiddleware):
+            raise TypeError(f"{item!r} is not middleware: decorate it with @middleware")
     # Scrubbers come first, so that they apply to what other middleware raises and logs.
-    return tuple(sorted(dict.fromkeys(found), key=lambda each: type(each) is not Scrubber))
+    return tuple(sorted(dict.fromkeys(candidates), key=lambda item: type(item) is not Scrubber))
 
 
 class _Around:

@@ -23,9 +23,9 @@ class OutcomeOptions:
     """Those of the task type *name*."""
 
     def __init__(self, name: str, retry_on: RetryOn | None, *, ignores_result: bool) -> None:
-        given: Any = BaseException if retry_on is None else retry_on
-        kinds = tuple(given) if isinstance(given, Collection) else (given,)
-        if not all(isinstance(each, type) and issubclass(each, BaseException) for each in kinds):
+        classes: Any = BaseException if retry_on is None else retry_on
+        kinds = tuple(classes) if isinstance(classes, Collection) else (classes,)
+        if not all(isinstance(kind, type) and issubclass(kind, BaseException) for kind in kinds):
             raise TypeError(
                 f"retry_on of {name!r} must be an exception class or a list of them, not"
                 f" {shown(retry_on)}"
@@ -42,7 +42,7 @@ class OutcomeOptions:
         except (Exception, SystemExit) as error:
             self._mark(error, context)
             raise
-        return self._kept(result, context)
+        return self._final_result(result, context)
 
     async def _awaited(self, work: Coroutine[Any, Any, Any], context: Context) -> Any:
         try:
@@ -52,21 +52,21 @@ class OutcomeOptions:
         except (Exception, SystemExit) as error:
             self._mark(error, context)
             raise
-        return self._kept(result, context)
+        return self._final_result(result, context)
 
-    def _kept(self, result: Any, context: Context) -> Any:
+    def _final_result(self, result: Any, context: Context) -> Any:
         if isinstance(result, CoroutineType):
             return self._awaited(result, context)
         return None if self._ignores_result else result
 
     def _mark(self, error: BaseException, context: Context) -> None:
         """A run that is being stopped may raise anything while it cleans up."""
-        vars(error)[_IS_UNLISTED] = context.cancelled.reason is None and not self._lists(error)
+        vars(error)[_IS_UNLISTED] = context.cancelled.reason is None and not self._is_listed(error)
 
-    def _lists(self, error: BaseException) -> bool:
+    def _is_listed(self, error: BaseException) -> bool:
         if isinstance(error, self._retried):
             return True
-        return isinstance(error, BaseExceptionGroup) and all(map(self._lists, error.exceptions))
+        return isinstance(error, BaseExceptionGroup) and all(map(self._is_listed, error.exceptions))
 
 
 def is_unlisted(error: BaseException) -> bool:

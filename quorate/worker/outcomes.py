@@ -145,16 +145,16 @@ def failure(error: BaseException, *, advises: bool = False) -> Failed:
     says how to retry a workflow whose failure is saved.
     """
     if isinstance(error, Retry):
-        return _chosen(error)
+        return _failure_from_retry(error)
     is_bare = isinstance(error, GiveUp | ProcessFailedError)
     message = message_of(error)
     text = message if is_bare else f"{type(error).__name__}: {message}"
     if isinstance(error, BaseExceptionGroup) and is_saved(error):
         text += f": {failure(error.exceptions[0]).error}"
     if isinstance(error, NotStarted):
-        return Failed(_bounded(text), started=False, is_returned=isinstance(error, GivenBack))
+        return Failed(_truncated(text), started=False, is_returned=isinstance(error, GivenBack))
     if isinstance(error, UnreportableError):
-        return Failed(_bounded(text), retry=False)
+        return Failed(_truncated(text), retry=False)
     # If the handler's process died, the worker itself raised *error*. Its traceback would say
     # nothing about the cause, so it is left out.
     is_own = isinstance(error, ProcessFailedError) and not isinstance(
@@ -165,23 +165,23 @@ def failure(error: BaseException, *, advises: bool = False) -> Failed:
     if is_unlisted(error) and not (is_final or is_interruption(error, is_certain=True)):
         is_final, text = True, text[: ERROR_CHARACTERS_MAX - len(_UNLISTED)] + _UNLISTED
     return Failed(
-        _bounded(text + advice_for(error) if advises and is_final else text),
+        _truncated(text + advice_for(error) if advises and is_final else text),
         retry=not is_final,
         interrupted=is_interruption(error),
         exception=None if is_own else describe(error),
     )
 
 
-def _chosen(retry: Retry) -> Failed:
+def _failure_from_retry(retry: Retry) -> Failed:
     reason, cause = message_of(retry), retry.__cause__
     if isinstance(cause, RaisedInProcess):  # The handler's process has written the whole error.
         return Failed(reason, exception=cause.description, choice=retry.choice)
     if not reason and cause is not None:
         reason = f"{type(cause).__name__}: {message_of(cause)}"
     if not retry.counts:
-        return Failed(_bounded(reason), choice=retry.choice)
+        return Failed(_truncated(reason), choice=retry.choice)
     text = ChosenRetry.message(reason)
-    return Failed(_bounded(text), exception=describe(retry), choice=retry.choice)
+    return Failed(_truncated(text), exception=describe(retry), choice=retry.choice)
 
 
 def fallback(outcome: Outcome | None, code: object) -> tuple[Failed, str] | None:
@@ -216,22 +216,22 @@ def is_interruption(error: BaseException, *, is_certain: bool = False) -> bool:
     A service manager may send the signal to all processes of the worker's service. Unless it
     *is_certain*, an exit status counts too that programs also use for their own errors.
     """
-    found, seen = [error], {id(error)}  # An exception may be its own cause.
-    for each in found:
-        match each:
+    chain, seen = [error], {id(error)}  # An exception may be its own cause.
+    for current in chain:
+        match current:
             case ProcessFailedError():
-                return each.interrupted
+                return current.interrupted
             case CalledProcessError():
-                is_likely = each.returncode == _AFTER_SIGNAL and not is_certain
-                return is_likely or is_stopped(each.returncode)
+                is_likely = current.returncode == _AFTER_SIGNAL and not is_certain
+                return is_likely or is_stopped(current.returncode)
             # This error does not say how the process ended, so assume a signal.
             case BrokenExecutor():
                 return True
-        members = each.exceptions if isinstance(each, BaseExceptionGroup) else ()
-        for other in (*members, each.__cause__ or each.__context__):
+        grouped = current.exceptions if isinstance(current, BaseExceptionGroup) else ()
+        for other in (*grouped, current.__cause__ or current.__context__):
             if other is not None and id(other) not in seen:
                 seen.add(id(other))
-                found.append(other)
+                chain.append(other)
     return False
 
 
@@ -240,5 +240,5 @@ def is_stopped(status: int) -> bool:
     return status in _STOPPED
 
 
-def _bounded(text: str) -> str:
+def _truncated(text: str) -> str:
     return encodable(text[:ERROR_CHARACTERS_MAX])

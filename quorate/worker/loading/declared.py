@@ -43,7 +43,7 @@ def load_schedules(module_names: Iterable[str]) -> dict[str, Stated]:
     """
     names = tuple(module_names)
     load_handlers(names)
-    return schedules_of(each for name in names for each in handlers_among(objects_of(name)))
+    return schedules_of(handler for name in names for handler in handlers_among(objects_of(name)))
 
 
 def load_objects(module_names: Iterable[str]) -> Modules:
@@ -61,22 +61,24 @@ def declared_in(modules: Modules) -> dict[Key, Declared]:
     Raises:
         ConfigurationError: there are two different declarations of one name.
     """
-    objects = {module: list(each) for module, each in modules.items()}
-    handlers = {module: handlers_among(each) for module, each in objects.items()}
-    every = [handler for each in handlers.values() for handler in each]
-    by_type(every)
-    schedules = schedules_of(every)
+    objects = {module: list(items) for module, items in modules.items()}
+    handlers = {module: handlers_among(items) for module, items in objects.items()}
+    all_handlers = [handler for group in handlers.values() for handler in group]
+    by_type(all_handlers)
+    schedules = schedules_of(all_handlers)
     values: dict[Key, Declaration | Stated] = {}
     owners: dict[Key, dict[str, None]] = {}
-    for module, each in objects.items():
-        for declaration in declarations_in(each):
+    for module, items in objects.items():
+        for declaration in declarations_in(items):
             key = Key("limit" if isinstance(declaration, Limit) else "queue", declaration.name)
             if (other := values.setdefault(key, declaration)) != declaration:
                 raise ConfigurationError(
                     f"the {key.kind} {key.name} is declared twice: {other} and {declaration}"
                 )
             owners.setdefault(key, {})[module] = None
-        for name in (schedule.name for one in handlers[module] for schedule in one.schedules):
+        for name in (
+            schedule.name for handler in handlers[module] for schedule in handler.schedules
+        ):
             values[Key("schedule", name)] = schedules[name]
             owners.setdefault(Key("schedule", name), {})[module] = None
     return {key: Declared(values[key], tuple(owners[key])) for key in sorted(values)}
@@ -84,7 +86,7 @@ def declared_in(modules: Modules) -> dict[Key, Declared]:
 
 def handlers_of(modules: Modules) -> dict[str, Handler[..., Any]]:
     """The handlers in the modules, by task type."""
-    return by_type([handler for each in modules.values() for handler in handlers_among(each)])
+    return by_type([handler for items in modules.values() for handler in handlers_among(items)])
 
 
 def type_options_in(modules: Modules) -> dict[str, dict[str, Any]]:
@@ -99,32 +101,32 @@ def limits_in(objects: Iterable[object]) -> list[Limit]:
     Raises:
         ConfigurationError: there are two different declarations of one name.
     """
-    found: dict[str, Limit] = {}
+    limits: dict[str, Limit] = {}
     for limit in declarations_in(list(objects)):
-        if isinstance(limit, Limit) and (other := found.setdefault(limit.name, limit)) != limit:
+        if isinstance(limit, Limit) and (other := limits.setdefault(limit.name, limit)) != limit:
             raise ConfigurationError(
                 f"the limit {limit.name} is declared twice: {other} and {limit}"
             )
-    return [found[name] for name in sorted(found)]
+    return [limits[name] for name in sorted(limits)]
 
 
 def declarations_in(objects: list[object]) -> Iterator[Declaration]:
     """The declarations among *objects*, and in the options and the modules of their handlers."""
     handlers = handlers_among(objects)
-    homes = dict.fromkeys(handler.function.__module__ for handler in handlers)
+    module_names = dict.fromkeys(handler.function.__module__ for handler in handlers)
     candidates = list(objects)
-    for home in homes:
-        candidates += getattr(sys.modules.get(home), "__dict__", {}).values()
+    for name in module_names:
+        candidates += getattr(sys.modules.get(name), "__dict__", {}).values()
     for handler in handlers:
         limits = handler.options.get("limits")
         candidates += [
             handler.options.get("queue"),
             *(limits if isinstance(limits, Iterable) else ()),
         ]
-    for each in chain.from_iterable(map(_contents, candidates)):
+    for value in chain.from_iterable(map(_contents, candidates)):
         # `isinstance` alone would evaluate lazy objects, such as Django's settings.
-        if issubclass(type(each), Declaration) and isinstance(each, Declaration):
-            yield each
+        if issubclass(type(value), Declaration) and isinstance(value, Declaration):
+            yield value
 
 
 def _contents(value: Any) -> list[object]:

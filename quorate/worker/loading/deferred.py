@@ -37,33 +37,33 @@ def deferred_resources(
     *homes* are those of the worker's handlers, and *queues* those that the user has chosen.
     """
     values = values_in(with_imported(names))
-    defined = [Home.of(each) for each in values if issubclass(type(each), Handler)]
-    unserved = {each.module for each in (*defined, *homes)} - _served(homes, queues)
+    defined = [Home.of(value) for value in values if issubclass(type(value), Handler)]
+    unserved = {home.module for home in (*defined, *homes)} - _served_modules(homes, queues)
     if not unserved:
         return set()
     needed = with_imported(names, without=unserved)
     deferred = _resources(values) - _resources(values_in(needed))
-    if any(each.is_async for each in deferred):
+    if any(resource.is_async for resource in deferred):
         # `context.get` cannot wait for these on the event loop.
-        deferred -= {each for each in _resources(_within_reach(needed, values)) if each.is_async}
+        deferred -= {r for r in _resources(_reachable_values(needed, values)) if r.is_async}
     return deferred
 
 
-def _served(homes: Collection[Home], queues: Collection[str] | None) -> set[str]:
+def _served_modules(homes: Collection[Home], queues: Collection[str] | None) -> set[str]:
     """The modules of the handlers for which the worker expects tasks."""
     served = {e.module for e in homes if queues is None or e.queue is None or e.queue in queues}
     # Otherwise the submitters must be choosing the queue.
-    return served or {each.module for each in homes}
+    return served or {home.module for home in homes}
 
 
-def _within_reach(needed: Collection[str], values: Iterable[Any]) -> list[object]:
+def _reachable_values(needed: Collection[str], values: Iterable[Any]) -> list[object]:
     """What the *needed* modules refer to, and all that their callees and the middleware have."""
     used = [value for name in needed for value in referred_to_by(name)]
-    functions = [each for each in used if type(each) is FunctionType]
-    functions += [each.function for each in values if issubclass(type(each), RunMiddleware)]
-    others = {each.__module__ for each in functions}.difference(needed)
+    functions = [value for value in used if type(value) is FunctionType]
+    functions += [value.function for value in values if issubclass(type(value), RunMiddleware)]
+    others = {function.__module__ for function in functions}.difference(needed)
     return [*used, *values_in(with_imported(others))]
 
 
 def _resources(values: Iterable[Any]) -> set[Resource[Any]]:
-    return {each for each in values if type(each) is Resource}
+    return {value for value in values if type(value) is Resource}

@@ -25,21 +25,21 @@ async def apply_encryption_rules(
         ConfigurationError: a handler cannot require encryption, or the cluster cannot.
         QuorateError: a request has failed.
     """
-    wanted = {name: _rule_of(name, h) for name, h in handlers.items() if h.require_encryption}
+    declared = {name: _rule_of(name, h) for name, h in handlers.items() if h.require_encryption}
     try:
-        stored = {each["type"]: each for each in (await client.call("encryption_rules"))["rules"]}
+        stored = {rule["type"]: rule for rule in (await client.call("encryption_rules"))["rules"]}
     except RequestRefused as error:
         if error.code not in _WITHOUT_RULES:
             raise
-        if not wanted:
+        if not declared:
             return []
         raise ConfigurationError(
-            f"require_encryption of {min(wanted)} needs a cluster that is upgraded to Quorate 0.5,"
+            f"require_encryption of {min(declared)} needs a cluster that is upgraded to Quorate 0.5,"
             f" and a token for all queues: {error}"
         ) from error
     changes = []
     for name in sorted(handlers):
-        if (rule := wanted.get(name)) != stored.get(name):
+        if (rule := declared.get(name)) != stored.get(name):
             if not dry_run:
                 await client.call("set_encryption_rule", rule or {"type": name, "clear": None})
             changed = "updated" if name in stored else "created"

@@ -36,19 +36,19 @@ def by_type(handlers: Iterable[Handler[..., Any]]) -> dict[str, Handler[..., Any
         ConfigurationError: two functions handle the same type.
         TypeError: an item is not a handler.
     """
-    found: dict[str, Handler[..., Any]] = {}
+    handler_by_type: dict[str, Handler[..., Any]] = {}
     for handler in handlers:
         if not isinstance(handler, Handler):
             raise TypeError(f"{handler!r} is not a handler: decorate it with @task")
         for name in (handler.name, *handler.former_names):
-            other = found.setdefault(name, handler).function
+            other = handler_by_type.setdefault(name, handler).function
             if not _is_same(other, handler.function):
                 raise ConfigurationError(
                     f"there are two handlers for the task type {name!r}:"
-                    f" {_place(other)} and {_place(handler.function)}. Give each its own type,"
+                    f" {_full_name(other)} and {_full_name(handler.function)}. Give each its own type,"
                     ' as in @task("name") or task("name")(function)'
                 )
-    return found
+    return handler_by_type
 
 
 def on_thread(handler: Handler[..., Any]) -> Handler[..., Any]:
@@ -66,7 +66,7 @@ def handlers_in(modules: Iterable[ModuleType | str]) -> dict[str, Handler[..., A
     Raises:
         ConfigurationError: two functions handle the same type.
     """
-    return by_type(each for module in modules for each in handlers_among(objects_of(module)))
+    return by_type(handler for module in modules for handler in handlers_among(objects_of(module)))
 
 
 def surroundings_in(
@@ -83,7 +83,7 @@ def surroundings_in(
     *handlers* that belong to its *queues*. *homes* stands for handlers that wrap other functions.
     """
     names = dict.fromkeys(
-        (*expanded(module_names), *(each.function.__module__ for each in handlers))
+        (*expanded(module_names), *(handler.function.__module__ for handler in handlers))
     )
     values = values_in(with_imported(names))
     resources = dict.fromkeys(
@@ -98,7 +98,7 @@ def surroundings_in(
     in_order = attrgetter("number")
     declared = [value for value in values_in(names) if type(value) in (Limit, Queue)]
     deferred = deferred_resources(names, [*map(Home.of, handlers), *homes], queues)
-    marked = [Deferred(e) if e in deferred else e for e in sorted(resources, key=in_order)]
+    marked = [Deferred(r) if r in deferred else r for r in sorted(resources, key=in_order)]
     return Surroundings(marked, sorted(middleware, key=in_order), declared)
 
 
@@ -110,10 +110,10 @@ def load_handlers(module_names: Iterable[str]) -> dict[str, Handler[..., Any]]:
             a handler.
     """
     objects = {name: objects_of(name) for name in module_names}
-    handlers = by_type(each for values in objects.values() for each in handlers_among(values))
+    handlers = by_type(handler for values in objects.values() for handler in handlers_among(values))
     for name, values in objects.items():
         if not handlers or not any(map(_is_for_worker, values)):
-            raise ConfigurationError(_without_handlers(name))
+            raise ConfigurationError(_no_handlers_message(name))
     return handlers
 
 
@@ -132,7 +132,7 @@ def objects_of(module: str | ModuleType) -> list[Any]:
 
 def handlers_among(values: Iterable[Any]) -> list[Handler[..., Any]]:
     """Those of *values* that are handlers. Lazy objects are not evaluated."""
-    return [each for each in values if issubclass(type(each), Handler)]
+    return [value for value in values if issubclass(type(value), Handler)]
 
 
 def queue_of(handler: Handler[..., Any]) -> str:
@@ -144,7 +144,7 @@ def _is_from_using(value: Any) -> bool:
     return issubclass(type(value), Handler) and value.options is not value._declared_options
 
 
-def _without_handlers(name: str) -> str:
+def _no_handlers_message(name: str) -> str:
     module = next(iter(load_modules(name).values()))
     where = getattr(module, "__file__", None) or "no file"
     message = f"module {name!r}, found in {where}, has no @task handler"
@@ -178,5 +178,5 @@ def _source(function: Callable[..., Any]) -> tuple[str, int] | None:
     return code.co_filename, code.co_firstlineno
 
 
-def _place(function: Callable[..., Any]) -> str:
+def _full_name(function: Callable[..., Any]) -> str:
     return f"{function.__module__}.{getattr(function, '__qualname__', function)}"

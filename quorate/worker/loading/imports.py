@@ -32,20 +32,20 @@ def with_imported(names: Iterable[str], *, without: Collection[str] = ()) -> lis
     `site-packages` nor a part of Python or Quorate. Other tests do not belong to it.
     The modules *without* are left out, with all that only they import.
     """
-    found = list(dict.fromkeys(names))
-    packages = {name.partition(".")[0] for name in found}
-    seen = {*found, *without}
-    found = [name for name in found if name not in without]
-    for importer in found:  # The list grows.
+    modules = list(dict.fromkeys(names))
+    packages = {name.partition(".")[0] for name in modules}
+    seen = {*modules, *without}
+    modules = [name for name in modules if name not in without]
+    for importer in modules:  # The list grows.
         module = sys.modules.get(importer)
-        if not _is_plain(module) or _is_ours(module):
+        if not _is_loaded(module) or _is_quorate(module):
             continue
         for name in _with_packages((importer, *_imported_by(module))):
             if name not in seen:
                 seen.add(name)
                 if _is_of_application(name, packages):
-                    found.append(name)
-    return found
+                    modules.append(name)
+    return modules
 
 
 def of_application(names: Iterable[str]) -> list[str]:
@@ -63,28 +63,30 @@ def values_in(module_names: Iterable[str]) -> list[Any]:
 def referred_to_by(name: str) -> list[object]:
     """The values that a module imports anywhere, or writes as attributes of modules: `db.pool`."""
     module = sys.modules.get(name)
-    if not _is_plain(module) or _is_ours(module):
+    if not _is_loaded(module) or _is_quorate(module):
         return []
-    places = (each.rpartition(".") for each in _imported_by(module))
-    imported = [(last, _member(sys.modules.get(parent), last)) for parent, _, last in places]
-    known = dict(imported) | vars(module)
+    places = (dotted.rpartition(".") for dotted in _imported_by(module))
+    imported = [
+        (last, _module_attribute(sys.modules.get(parent), last)) for parent, _, last in places
+    ]
+    namespace = dict(imported) | vars(module)
 
     def value_of(node: ast.AST) -> object:
         if isinstance(node, ast.Attribute):
-            return _member(value_of(node.value), node.attr)
-        return known.get(node.id) if isinstance(node, ast.Name) else None
+            return _module_attribute(value_of(node.value), node.attr)
+        return namespace.get(node.id) if isinstance(node, ast.Name) else None
 
-    attributes = (each for each in ast.walk(_tree_of(module)) if isinstance(each, ast.Attribute))
+    attributes = (node for node in ast.walk(_tree_of(module)) if isinstance(node, ast.Attribute))
     return [*(value for _, value in imported), *map(value_of, attributes)]
 
 
-def _member(module: object, name: str) -> object:
-    return vars(module).get(name) if _is_plain(module) else None
+def _module_attribute(module: object, name: str) -> object:
+    return vars(module).get(name) if _is_loaded(module) else None
 
 
 def _is_of_application(name: str, packages: set[str]) -> bool:
     module = sys.modules.get(name)
-    if not _is_plain(module) or _is_ours(module) or _is_test(name):
+    if not _is_loaded(module) or _is_quorate(module) or _is_test(name):
         return False
     if name.partition(".")[0] in packages:
         return True
@@ -95,12 +97,12 @@ def _is_of_application(name: str, packages: set[str]) -> bool:
     return _INSTALLED.isdisjoint(path.parts) and not path.is_relative_to(_standard_library())
 
 
-def _is_plain(module: object) -> TypeGuard[ModuleType]:
+def _is_loaded(module: object) -> TypeGuard[ModuleType]:
     """Whether this is a loaded module. Reading a lazy module's namespace would import it."""
     return issubclass(type(module), ModuleType) and "Lazy" not in type(module).__name__
 
 
-def _is_ours(module: ModuleType) -> bool:
+def _is_quorate(module: ModuleType) -> bool:
     return module.__name__.partition(".")[0] == "quorate"
 
 
@@ -125,7 +127,7 @@ def _imported_by(module: ModuleType) -> tuple[str, ...]:
     """The full names in the module's import statements. Some of them are not those of modules."""
     # A function such as `create_app` may have run. In a test's file, it would be another test.
     statements = _imports_in(_tree_of(module), in_functions=not _is_test(module.__name__))
-    return tuple(name for each in statements for name in _names_in(each, module.__package__))
+    return tuple(name for node in statements for name in _names_in(node, module.__package__))
 
 
 def _tree_of(module: ModuleType) -> ast.AST:
@@ -153,9 +155,9 @@ def _is_type_checking(test: ast.expr) -> bool:
 
 def _names_in(statement: ast.Import | ast.ImportFrom, package: str | None) -> list[str]:
     if isinstance(statement, ast.Import):
-        return [each.name for each in statement.names]
+        return [alias.name for alias in statement.names]
     try:
         base = resolve_name("." * statement.level + (statement.module or ""), package)
     except ImportError:  # A relative import outside a package.
         return []
-    return [f"{base}.{each.name}" for each in statement.names]
+    return [f"{base}.{alias.name}" for alias in statement.names]

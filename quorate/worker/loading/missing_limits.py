@@ -29,22 +29,22 @@ async def create_missing(
     """Create those of *limits* that do not exist. Waits for the cluster, and only logs refusals."""
     rarely = Rarely(log)
     async with Client(urls, patience_seconds=PATIENCE_SECONDS, **asdict(credentials)) as client:
-        left = list(limits)
-        while left:
+        pending = list(limits)
+        while pending:
             try:
-                await _create(client, left[0])
+                await _create(client, pending[0])
             except RequestRefused as error:
-                log.warning("cannot create the limit %s: %s", left[0].name, error)
+                log.warning("cannot create the limit %s: %s", pending[0].name, error)
             except QuorateError as error:
                 rarely.warn("cannot look up the declared limits, trying again", str(error))
                 await asyncio.sleep(PAUSE_SECONDS)
                 continue
-            del left[0]
+            del pending[0]
 
 
 async def _create(client: Client, limit: Limit) -> None:
     try:
-        found = await client.limit(limit.name)
+        stored = await client.limit(limit.name)
     except Forbidden:
         # This is the usual token of a worker. The nodes warn if the limit is missing.
         log.debug("the token may not look up the limit %s", limit.name)
@@ -52,13 +52,13 @@ async def _create(client: Client, limit: Limit) -> None:
     except LimitUnknown:
         body = {"name": limit.name, **limit.settings}
         try:
-            found = await client.call("set_limit", body | {"only_if_missing": True})
+            stored = await client.call("set_limit", body | {"only_if_missing": True})
         except RequestRefused as error:
             if not is_too_new(error, "only_if_missing"):
                 raise
-            found = await client.call("set_limit", body)
+            stored = await client.call("set_limit", body)
         log.info("created the limit %s", limit.name)
-    if not limit.matches(found):
+    if not limit.matches(stored):
         log.info(
             "the limit %s has other settings in the cluster than in the code;"
             " `quorate apply` sets those of the code",

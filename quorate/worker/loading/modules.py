@@ -50,7 +50,7 @@ def load_modules(name: str) -> dict[str, ModuleType]:
     """
     root = name.removesuffix(_ALL)
     if not all(root.split(".")):
-        raise ConfigurationError(_not_found(root))
+        raise ConfigurationError(_not_found_message(root))
     try:
         module = import_module(root)
     except ModuleNotFoundError as error:
@@ -58,8 +58,11 @@ def load_modules(name: str) -> dict[str, ModuleType]:
             if advice := _advice_for_src(error.name or ""):
                 error.add_note(advice)
             raise  # The module exists, but imports a missing module, which the traceback names.
-        raise ConfigurationError(_not_found(root)) from None
-    return {root: module, **dict(_below(root, module, name) if is_pattern(name) else ())}
+        raise ConfigurationError(_not_found_message(root)) from None
+    return {
+        root: module,
+        **dict(_import_submodules(root, module, name) if is_pattern(name) else ()),
+    }
 
 
 def import_module(name: str) -> ModuleType:
@@ -76,7 +79,9 @@ def import_module(name: str) -> ModuleType:
     return module
 
 
-def _below(name: str, package: ModuleType, pattern: str) -> Iterator[tuple[str, ModuleType]]:
+def _import_submodules(
+    name: str, package: ModuleType, pattern: str
+) -> Iterator[tuple[str, ModuleType]]:
     for child in _children_of(package):
         full_name = f"{name}.{child}"
         # The import would replace a variable of the package that has the module's name.
@@ -93,19 +98,19 @@ def _below(name: str, package: ModuleType, pattern: str) -> Iterator[tuple[str, 
             raise
         vars(package).update(kept)
         yield full_name, module
-        yield from _below(full_name, module, pattern)
+        yield from _import_submodules(full_name, module, pattern)
 
 
 def _children_of(package: ModuleType) -> list[str]:
     places = list(vars(package).get("__path__", ()))
-    names = {each.name for each in pkgutil.iter_modules(places)}
+    names = {module.name for module in pkgutil.iter_modules(places)}
     # `pkgutil` does not list the folders without `__init__.py`, which Python imports too.
-    entries = (each for place in places for each in Path(place).glob("*"))
-    names |= {each.name for each in entries if each.is_dir() and any(each.rglob("*.py"))}
+    entries = (path for place in places for path in Path(place).glob("*"))
+    names |= {path.name for path in entries if path.is_dir() and any(path.rglob("*.py"))}
     return sorted(name for name in names if name.isidentifier() and not _LEFT_OUT.fullmatch(name))
 
 
-def _not_found(name: str) -> str:
+def _not_found_message(name: str) -> str:
     advice = _advice_for_src(name) or "write its name as in an import statement"
     package = name.partition(".")[0]
     # A shell replaces `shop.*` by files such as `shop.db`.
@@ -122,4 +127,4 @@ def _advice_for_src(name: str) -> str | None:
 
 
 def _files_in(folder: Path) -> set[str]:
-    return {each.name for each in folder.glob("*")}
+    return {path.name for path in folder.glob("*")}

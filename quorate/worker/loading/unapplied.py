@@ -54,16 +54,20 @@ class Declarations:
     ) -> None:
         self._command = command
         self._lookups = {}
-        for each in declarations_in([*others, *handlers]):
-            if isinstance(each, Limit):
-                self._lookups[f"the limit {each.name}"] = partial(_of_limit, each)
-            elif each.settings:
-                self._lookups[f"the settings of the queue {each.name}"] = partial(_of_queue, each)
+        for item in declarations_in([*others, *handlers]):
+            if isinstance(item, Limit):
+                self._lookups[f"the limit {item.name}"] = partial(_check_limit, item)
+            elif item.settings:
+                self._lookups[f"the settings of the queue {item.name}"] = partial(
+                    _check_queue, item
+                )
         for handler in handlers:
-            for one in handler.schedules:
-                self._lookups[f"the schedule {one.name}"] = partial(_of_schedule, handler, one)
+            for plan in handler.schedules:
+                self._lookups[f"the schedule {plan.name}"] = partial(_check_schedule, handler, plan)
             if handler.require_encryption:
-                self._lookups[f"require_encryption of {handler.name}"] = partial(_of_rule, handler)
+                self._lookups[f"require_encryption of {handler.name}"] = partial(
+                    _check_rule, handler
+                )
 
     def __bool__(self) -> bool:
         return bool(self._lookups)
@@ -88,7 +92,7 @@ class Declarations:
                 log.log(level, message, listed(names), self._command)
 
 
-async def _of_limit(limit: Limit, client: Client) -> _State:
+async def _check_limit(limit: Limit, client: Client) -> _State:
     try:
         await client.limit(limit.name)
     except LimitUnknown:
@@ -96,14 +100,14 @@ async def _of_limit(limit: Limit, client: Client) -> _State:
     return _State.APPLIED  # `create_missing` has compared its settings.
 
 
-async def _of_queue(queue: Declaration, client: Client) -> _State:
+async def _check_queue(queue: Declaration, client: Client) -> _State:
     settings = (await client.queue(queue.name))["settings"]
     if queue.matches(settings):
         return _State.APPLIED
     return _State.MISSING if Queue(queue.name).matches(settings) else _State.DIFFERENT
 
 
-async def _of_schedule(
+async def _check_schedule(
     handler: Handler[..., Any], schedule: HandlerSchedule, client: Client
 ) -> _State:
     try:
@@ -116,17 +120,17 @@ async def _compare_schedule(
     handler: Handler[..., Any], schedule: HandlerSchedule, client: Client
 ) -> _State:
     try:
-        found = await client.schedule(schedule.name)
+        stored = await client.schedule(schedule.name)
     except RequestRefused as error:
         if error.code != "schedule_unknown":
             raise
         # A token for other queues gets that answer for every schedule, but is refused here.
         await client.queue(queue_of(handler))
         return _State.MISSING
-    is_same = times_of({**found}) == times_of(requested(schedule.options))
+    is_same = times_of({**stored}) == times_of(requested(schedule.options))
     return _State.APPLIED if is_same else _State.DIFFERENT
 
 
-async def _of_rule(handler: Handler[..., Any], client: Client) -> _State:
-    types = [each["type"] for each in (await client.call("encryption_rules"))["rules"]]
+async def _check_rule(handler: Handler[..., Any], client: Client) -> _State:
+    types = [rule["type"] for rule in (await client.call("encryption_rules"))["rules"]]
     return _State.APPLIED if handler.name in types else _State.MISSING

@@ -31,11 +31,11 @@ def load_overlooked(names: Sequence[str]) -> list[Handler[..., Any]]:
     defined: list[Handler[..., Any]] = []
     token = new_handlers.set(defined)
     try:
-        found = [each for name in names for each in handlers_among(objects_of(name))]
+        served = [handler for name in names for handler in handlers_among(objects_of(name))]
     finally:
         new_handlers.reset(token)
-    types = {type_ for each in found for type_ in (each.name, *each.former_names)}
-    return [each for each in defined if each.name not in types]
+    types = {type_ for handler in served for type_ in (handler.name, *handler.former_names)}
+    return [handler for handler in defined if handler.name not in types]
 
 
 def warn_of_overlooked(
@@ -86,27 +86,27 @@ def log_other_queues(
     served: Mapping[str, Handler[..., Any]], names: Sequence[str], queues: Sequence[str] | None
 ) -> None:
     """Say which queues of the modules' handlers the worker leaves out. That is often intended."""
-    own = queues_of(served) if queues is None else queues
-    handlers = (each for name in names for each in handlers_among(objects_of(name)))
-    if others := [each for each in handlers if queue_of(each) not in own]:
+    served_queues = queues_of(served) if queues is None else queues
+    handlers = (handler for name in names for handler in handlers_among(objects_of(name)))
+    if others := [handler for handler in handlers if queue_of(handler) not in served_queues]:
         log.info(
             "other workers must serve %s; this one would need --queues %s",
-            listed(f"{each.name} in the queue {queue_of(each)}" for each in others),
-            ",".join(sorted({*own, *map(queue_of, others)})),
+            listed(f"{other.name} in the queue {queue_of(other)}" for other in others),
+            ",".join(sorted({*served_queues, *map(queue_of, others)})),
         )
 
 
 def listed(names: Iterable[str]) -> str:
     """The first of *names* in alphabetical order, and how many more there are."""
-    every = sorted(set(names))
-    more = f" and {len(every) - NAMED_MAX} more" if len(every) > NAMED_MAX else ""
-    return ", ".join(every[:NAMED_MAX]) + more
+    unique = sorted(set(names))
+    more = f" and {len(unique) - NAMED_MAX} more" if len(unique) > NAMED_MAX else ""
+    return ", ".join(unique[:NAMED_MAX]) + more
 
 
 def _fix_in_command(modules: Collection[str]) -> str:
     fix = f"add {' '.join(sorted(modules))} to the command's modules"
     pattern = f"{min(modules).partition('.')[0]}.*"
-    if "." in max(modules) and all(covers(pattern, each) for each in modules):
+    if "." in max(modules) and all(covers(pattern, module) for module in modules):
         return f"{fix}, or name the whole package as '{pattern}'"
     return fix
 
@@ -114,19 +114,19 @@ def _fix_in_command(modules: Collection[str]) -> str:
 def _fix_in_module(handler: Handler[..., Any]) -> str:
     function = handler.function
     home, path = function.__module__, getattr(function, "__qualname__", "<unnamed>")
-    found: Any = sys.modules[home]
+    target: Any = sys.modules[home]
     for part in path.split("."):
-        found = inspect.getattr_static(found, part, None)
-    if found is None or found is getattr(function, "__func__", function):
+        target = inspect.getattr_static(target, part, None)
+    if target is None or target is getattr(function, "__func__", function):
         return f"assign the handler to a variable at the top level of {home}"
     if "." not in path:
-        if issubclass(type(found), Handler):
+        if issubclass(type(target), Handler):
             return (
                 f"another handler has replaced it as {home}.{path}, so give each its own variable"
             )
         return f"{home}.{path} is not the handler, so write @task above its other decorators"
     if type(function) is staticmethod or (
-        type(found) is staticmethod and found.__func__ is handler
+        type(target) is staticmethod and target.__func__ is handler
     ):
         return f"it is in a class, so add `{function.__name__} = {path}` at the top level of {home}"
     return f"it is in a class, so make it a function at the top level of {home}"

@@ -83,7 +83,7 @@ def main(descriptor: int, process_name: str, level: str) -> None:
         setup: ProcessSetup | None = next(messages, None)
         if setup is None:
             return
-        answers = ReplyReader(setup["answers"], replays=setup.get("replays", False))
+        replies = ReplyReader(setup["answers"], replays=setup.get("replays", False))
         lock = threading.Lock()
         with closing(ProcessResources(setup.get("replaced", ()))) as resources:
             for module, name, fields, arguments in messages:
@@ -94,7 +94,7 @@ def main(descriptor: int, process_name: str, level: str) -> None:
                 reporter = _Reporter(connection, lock, fields["lease_token"])
                 reporter.say("begun")
                 trace = fields.pop("trace", None)
-                context = reporter.context(fields, resources, answers)
+                context = reporter.context(fields, resources, replies)
                 # Set outside the run, because its failure is described after it.
                 context._secrets = RunSecrets()
                 run_secrets.set(context._secrets)
@@ -104,7 +104,7 @@ def main(descriptor: int, process_name: str, level: str) -> None:
                 inside = [reporter.send_variables] if setup.get("middleware") else []
                 outcome = _run((module, name), context, arguments, setup, around, inside)
                 is_clean = type(outcome) is Completed and not (context._workflow or context.items)
-                answers.link = None
+                replies.link = None
                 del context, arguments
                 if not is_clean:
                     GARBAGE.collect_if_grown()
@@ -116,8 +116,8 @@ def _prepare(place: Place, setup: ProcessSetup, resources: Mapping[Resource[Any]
     """Import a handler, and open the resources that its code names. Returns whether that worked."""
     # The run repeats what fails here, and reports the error.
     with suppress(BaseException):
-        for each in named_by(_load(place, setup)[0]):
-            _ = resources[each]
+        for resource in named_by(_load(place, setup)[0]):
+            _ = resources[resource]
         return True
     return False
 
@@ -143,12 +143,12 @@ class _Reporter:
         self._token = token
 
     def context(
-        self, fields: dict[str, Any], resources: Mapping[Resource[Any], Any], answers: ReplyReader
+        self, fields: dict[str, Any], resources: Mapping[Resource[Any], Any], replies: ReplyReader
     ) -> Context:
         """Create the run's context, which sends all that the handler reports to the worker."""
         scheduled_for = timestamps.as_datetime(fields.pop("scheduled_for"))
         fields["meta"] = RunMeta(fields["meta"])
-        link = ProcessLink(answers, fields.pop("lease", {}), partial(self._send, "steps"))
+        link = ProcessLink(replies, fields.pop("lease", {}), partial(self._send, "steps"))
         return Context(
             **fields,
             _source=link,
@@ -165,9 +165,9 @@ class _Reporter:
 
     def send_variables(self, _context: Context) -> None:
         """A middleware: send what the others have set, for the worker's log lines about the run."""
-        for each in portable():
+        for variable in portable():
             with suppress(OverflowError, TypeError, UnicodeError):  # msgpack has no such value.
-                self._send("variable", each)
+                self._send("variable", variable)
 
     def say(self, state: str, *details: object) -> None:
         """Say that the process is `ready` for a handler, or has `begun` a run."""
@@ -188,8 +188,8 @@ class _Reporter:
         details = (outcome.retry, outcome.interrupted, outcome.exception, outcome.choice)
         self._send(kind, outcome.error, *details)
 
-    def _emit(self, given: Any) -> None:
-        step, value = step_and_value(given)
+    def _emit(self, item: Any) -> None:
+        step, value = step_and_value(item)
         self._send("emit", [step, emitted(value)[0]])
 
     def _send(self, *message: Any) -> None:
@@ -209,11 +209,11 @@ def _run(
     """Run the handler. The program's middleware comes between *around* and *inside*."""
     try:
         # Import outside the run, so that later runs inherit the context variables that modules set.
-        handler, own = _load(place, setup)
+        handler, user_middleware = _load(place, setup)
         # Check again, because this process may have imported a newer version of the handler than
         # the worker did.
         handler.check(arguments)
-        middleware = (*around, flask_context.in_own_context, *own, *inside)
+        middleware = (*around, flask_context.in_own_context, *user_middleware, *inside)
         return contextvars.copy_context().run(_call, handler, context, arguments, middleware)
     except SystemExit as error:
         return failure(exited(error))
@@ -249,30 +249,32 @@ def _load(place: Place, setup: ProcessSetup) -> tuple[Handler[..., Any], list[Mi
         handler = _find(*place)  # First, because its module may set up what the others need.
         for module in setup.get("modules", ()):
             import_module(module)
-        own = [getattr(import_module(module), name) for module, name in setup.get("middleware", ())]
+        user_middleware = [
+            getattr(import_module(module), name) for module, name in setup.get("middleware", ())
+        ]
     except NotStarted:
         raise
     except (Exception, SystemExit) as error:
         reason = f"{type(error).__name__}: {message_of(error)}{_line_of(error)}"
         raise NotStarted(f"the handler's process cannot import its modules: {reason}") from error
-    return handler, own
+    return handler, user_middleware
 
 
 def _line_of(error: BaseException) -> str:
     """Where in a module's own code *error* was raised. A SyntaxError says so itself."""
-    frames = [each for each in traceback.extract_tb(error.__traceback__) if each.name == "<module>"]
+    frames = [f for f in traceback.extract_tb(error.__traceback__) if f.name == "<module>"]
     if not frames or isinstance(error, SyntaxError):
         return ""
     return f" ({frames[-1].filename}, line {frames[-1].lineno})"
 
 
 def _find(module: str, name: str) -> Handler[..., Any]:
-    found: Any = import_module(module)
+    target: Any = import_module(module)
     for part in name.split("."):
-        found = getattr(found, part, None)
-    if not isinstance(found, Handler):
+        target = getattr(target, part, None)
+    if not isinstance(target, Handler):
         raise NotStarted(f"{module}.{name} is not a @task handler that a process can import")
-    return found
+    return target
 
 
 if __name__ == "__main__":

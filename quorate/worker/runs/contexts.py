@@ -61,7 +61,7 @@ def context_of(
     context.items = ()
     context._is_origin = True
     context.signals = _NO_SIGNALS
-    context._workflow = context._around_step = context._returns = context._repeated = None
+    context._workflow = context._around_step = context._returns = context._replay_warning = None
     context._reports = UNDECLARED
     # Older nodes do not send the remaining fields.
     context.max_attempts = lease.get("max_attempts", _ATTEMPTS_MAX)
