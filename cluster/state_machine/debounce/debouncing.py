@@ -51,14 +51,13 @@ class Forecast:
         self.stored = 0  # The bytes by which the stored bodies will grow.
 
     def refusal(self, new: NewTask, existing: Task | NewTask | None) -> Refused | None:
-        """Why *new* is refused. *existing* is the earlier task with its id, which it must repeat."""
+        """Why *new* is refused. It must repeat *existing*, the earlier task with its id."""
         state, slot = self._state, slot_of(new)
         if (refused := _refusal(state, _options_of(new))) or existing is None:
             return refused
         newest = self._newest_rank(slot)
-        if slot_of(existing) == slot and (
-            newest is None or _rank_after(state, new, newest) is None
-        ):
+        is_same_key = slot_of(existing) == slot
+        if is_same_key and (newest is None or _rank_after(state, new, newest) is None):
             return None
         return Refused(Refusal.ID_CONFLICT, f"the id {new.id} is in use: use another id")
 
@@ -98,9 +97,7 @@ class Forecast:
 def earlier_ids(state: State, submissions: Sequence[NewTask]) -> list[str]:
     """The ids of the tasks, possibly archived, that outdated submissions get as their reply."""
     ids = []
-    debounced = [
-        new for new in submissions if new.extras is not None and new.extras.debounce is not None
-    ]
+    debounced = [new for new in submissions if (new.extras or NO_EXTRAS).debounce is not None]
     for new in state.of(OptionsByType).apply(tuple(debounced)):
         record = state.of(DebounceKeys).find(slot_of(new))
         if record is not None and _rank_after(state, new, record.rank) is None:

@@ -216,11 +216,8 @@ def limit_queue(state: State, queue: Queue) -> None:
 def recount_tenants(state: State) -> None:
     """Restore the tenants' limiters that version 3 may have lost: see `usage.reopen_postponed`."""
     flow = state.flow
-    task_lists = [
-        task_list
-        for partition in state.ready.partitions.values()
-        for task_list in partition.task_lists()
-    ]
+    partitions = state.ready.partitions.values()
+    task_lists = [task_list for partition in partitions for task_list in partition.task_lists()]
     referenced = [
         *flow.timers,
         *[limiter for task_list in task_lists for limiter, _ in task_list.limiters],

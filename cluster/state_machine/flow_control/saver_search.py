@@ -55,9 +55,8 @@ def saving_against(state: State, task: Task, findings: Findings | None = None) -
     if state.machine_version < ONE_ORDER_FROM:
         saving = _former_saving(state, task, findings.latest)
     else:
-        saving = _per_tenant_saving(state, task, findings.latest) or _shared_saving(
-            state, task, findings
-        )
+        saving = _per_tenant_saving(state, task, findings.latest)
+        saving = saving or _shared_saving(state, task, findings)
     findings.latest = saving or findings.latest
     return saving
 
@@ -85,9 +84,8 @@ def _per_tenant_saving(state: State, task: Task, latest: Saving | None) -> Savin
     for limiter, units in state.flow.limiters_of(task.spec):
         if limiter.siblings is not None:
             claim = Claim(task, limiter, units)
-            if saving := _known_saving(state, latest, claim) or _earliest(
-                _savings_at(state, claim)
-            ):
+            saving = _known_saving(state, latest, claim) or _earliest(_savings_at(state, claim))
+            if saving is not None:
                 return saving
     return None
 
@@ -96,9 +94,8 @@ def _shared_saving(state: State, task: Task, findings: Findings) -> Saving | Non
     for limiter, units in state.flow.limiters_of(task.spec):
         if limiter.siblings is None:
             claim = Claim(task, limiter, units)
-            if saving := _known_saving(state, findings.latest, claim) or _search(
-                state, claim, findings
-            ):
+            saving = _known_saving(state, findings.latest, claim) or _search(state, claim, findings)
+            if saving is not None:
                 return saving
     return None
 

@@ -117,15 +117,13 @@ def begin_opening(state: State) -> list[lines.LimitLine]:
         if state.machine_version < ONE_ORDER_FROM and None not in limiter.sorted_lines:
             # Earlier rules open the lines of queues with weights at once.
             _update(state, limiter, sorted(chain(*limiter.sorted_lines.values()), key=by_line_key))
-        to_open += [
-            lines.PlainLine(limiter, state.flow.now_ms, line_queue)
-            for line_queue in limiter.sorted_lines
-        ]
+        now_ms = state.flow.now_ms
+        to_open += [lines.PlainLine(limiter, now_ms, owner) for owner in limiter.sorted_lines]
         for queue in sorted(limiter.tenant_lines, key=_by_name):
             if len(limiter.tenant_lines[queue]) < lines.LINE_MIN:
                 _update(state, limiter, limiter.tenant_lines[queue])
             else:
-                to_open.append(lines.TenantLine(limiter, state.flow.now_ms, queue))
+                to_open.append(lines.TenantLine(limiter, now_ms, queue))
     return to_open
 
 

@@ -38,9 +38,8 @@ class Argument:
         self._suffix = f".{name}"
         self._values = [(type(value), value) for value in (text, *_parsed_values(text))]
         # Encoded data that matches contains at least one of these byte strings.
-        self.needles = list(
-            dict.fromkeys([n for _, value in self._values for n in _needles(value)])
-        )
+        needles = [needle for _, value in self._values for needle in _needles(value)]
+        self.needles = list(dict.fromkeys(needles))
 
     def may_be_in(self, content: bytes) -> bool:
         """False if no task with this data matches. This is quick."""

@@ -74,10 +74,8 @@ class Sources:
 
     def read(self, at: int, count: int) -> tuple[Source, ...]:
         """The sources of *count* kept values, from the index *at* on."""
-        sources = self.by_number
-        return tuple(
-            [sources.get(number, _FORGOTTEN) for number in self.of_values[at : at + count]]
-        )
+        numbers = self.of_values[at : at + count]
+        return tuple([self.by_number.get(number, _FORGOTTEN) for number in numbers])
 
     def unchanged_since(self, epoch: int) -> int:
         """How many values are the same as in an earlier *epoch*."""
@@ -102,11 +100,9 @@ class Sources:
     @property
     def plain(self) -> tuple[Any, ...]:
         """The fields, for a snapshot."""
-        rows = tuple(
-            [(at, self.firsts[at], *source.plain) for at, source in self.by_number.items()]
-        )
+        rows = [(at, self.firsts[at], *source.plain) for at, source in self.by_number.items()]
         numbers = self.emitted, self.settled, self.outdated_from, self.count
-        return self.epoch, self.cuts, numbers, rows, tuple(self.of_values)
+        return self.epoch, self.cuts, numbers, tuple(rows), tuple(self.of_values)
 
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> Sources:

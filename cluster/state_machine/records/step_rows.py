@@ -97,7 +97,6 @@ def of_row(row: tuple[Any, ...], intern: Callable[[Any], Any] = lambda value: va
 
 def put(steps: Steps, step: Step) -> None:
     """Add a loaded step."""
-    steps.by_name[step.name] = steps.changes[step.added - 1] = steps.changes[step.changed - 1] = (
-        step
-    )
+    steps.by_name[step.name] = step
+    steps.changes[step.added - 1] = steps.changes[step.changed - 1] = step
     steps.count(step, 1)

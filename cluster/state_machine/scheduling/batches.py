@@ -102,9 +102,9 @@ def lease(
             smaller = min(size, item_of(task).size_max)
             if len(tasks) >= smaller or payloads.size_of(task.payload) > bytes_left:
                 break
-            if not _may_ride(state, task, batching) or not (
-                is_suitable is None or is_suitable(state, task)
-            ):
+            if not _may_ride(state, task, batching):
+                break
+            if is_suitable is not None and not is_suitable(state, task):
                 break
             leases.grant(state, task, worker, is_rider=True)
             tasks.append(task)
@@ -112,13 +112,11 @@ def lease(
             bytes_left -= payloads.size_of(task.payload)
         if len(tasks) == size:
             break
-    without_failures = Item(token, len(tasks))
+    default = Item(token, len(tasks))  # The tasks without failed batches share this record.
     for member in tasks:
         item = item_of(member)
         transitions.run_of(state, member).item = (
-            Item(token, len(tasks), item.failures, item.size_max)
-            if item.failures
-            else without_failures
+            Item(token, len(tasks), item.failures, item.size_max) if item.failures else default
         )
         leases.count_item(state, member, worker, 1)
     leases.update_free_slots(state, worker)

@@ -195,9 +195,8 @@ class SetTypeOptions(Command[Noted]):
 
     def described(self) -> dict[str, Any]:
         """The fields for `/cluster/log`."""
-        return all_fields(self) | {
-            "options": [summarized(options._asdict()) for options in self.options]
-        }
+        options = [summarized(of_type._asdict()) for of_type in self.options]
+        return all_fields(self) | {"options": options}
 
 
 class PauseChanged(NamedTuple):

@@ -76,11 +76,8 @@ def _check_partitions(state: State) -> Iterator[str]:
             yield f"queue partition {key} is empty"
         if partition.count != len(partition.all_sub_queues()):
             yield f"queue partition {key} counts {partition.count} sub-queues, which is wrong"
-        ready = [
-            sub_queue
-            for sub_queue in _offered_sub_queues(partition)
-            if sub_queue.sort_key is not None
-        ]
+        offered = _offered_sub_queues(partition)
+        ready = [sub_queue for sub_queue in offered if sub_queue.sort_key is not None]
         if sorted(ready, key=by_order) != list(partition.in_order):
             yield f"queue partition {partition.key}: its order does not match its sub-queues"
         yield from _check_sub_queues(partition)
@@ -102,10 +99,7 @@ def _check_bundles(partition: QueuePartition) -> Iterator[str]:
     for type_, bundles in partition.bundles.items():
         name = f"a bundle of {type_} in {partition.key}"
         sub_queues = partition.limited[type_].values()
-        if any(
-            sub_queue.bundle is not bundles.by_key[bundles.key_of(sub_queue)]
-            for sub_queue in sub_queues
-        ):
+        if any(sub.bundle is not bundles.by_key[bundles.key_of(sub)] for sub in sub_queues):
             yield f"{name} lacks a member"
         for bundle in bundles.by_key.values():
             members = [sub_queue for sub_queue in sub_queues if sub_queue.bundle is bundle]
@@ -133,9 +127,8 @@ def _is_grouped_correctly(bundle: Bundle, members: list[LimitedSubQueue]) -> boo
     for tenant, bundled in bundle.by_tenant.items():
         tenant_lanes = [lane for lane in lanes if lane.tenant == tenant]
         loose = dict.fromkeys(lane for lane in tenant_lanes if lane.group is None)
-        if [lane.bundled_in for lane in tenant_lanes] != [
-            bundled
-        ] * bundled.size or bundled.loose != loose:
+        bundled_in = [lane.bundled_in for lane in tenant_lanes]
+        if bundled_in != [bundled] * bundled.size or bundled.loose != loose:
             return False
     return expected == {key: list(group.in_order) for key, group in bundle.groups.items()}
 
@@ -158,9 +151,8 @@ def _check_pools(partition: QueuePartition) -> Iterator[str]:
             yield f"queue partition {partition.key}: its teams do not match its worker groups"
         places = [place for ranking in (pool.teams, *teams) for place in ranking.places.values()]
         for place in places:
-            is_sorted = place in place.member.sorted_in and place.load_key == _lowest_load(
-                place.member
-            )
+            member = place.member
+            is_sorted = place in member.sorted_in and place.load_key == _lowest_load(member)
             if is_sorted == (place in place.ranking.changed):
                 yield f"queue partition {partition.key}: a pool has missed a change of load"
 
@@ -261,13 +253,9 @@ def _check_groups(state: State) -> Iterator[str]:
         if load_key is not None:
             available[group.profile].append(worker)
     for profile, group in state.groups.by_profile.items():
-        if (
-            group.profile != profile
-            or not group.members
-            or len(group.members) != member_counts[profile]
-        ):
-            count = len(group.members)
-            yield f"worker group {profile} has {count} members, expected {member_counts[profile]}"
+        count, expected = len(group.members), member_counts[profile]
+        if group.profile != profile or not count or count != expected:
+            yield f"worker group {profile} has {count} members, expected {expected}"
         blocked_slots = sum(member.blocked_slots for member in group.members.values())
         if state.groups.blocked_slots.get(group, 0) != blocked_slots:
             yield f"worker group {profile} has the wrong number of blocked slots"

@@ -53,9 +53,8 @@ def _check_queue(
             yield f"queue {name}: {number} tasks counted as {status}, expected {counted[status]}"
     if queue.size != counted.total():
         yield f"queue {name}: {queue.size} tasks counted, expected {counted.total()}"
-    if queue.workflows_waiting != sum(
-        task.spec.has_steps and task.status in WAITING for task in tasks
-    ):
+    workflows_waiting = sum(task.spec.has_steps and task.status in WAITING for task in tasks)
+    if queue.workflows_waiting != workflows_waiting:
         yield f"queue {name}: {queue.workflows_waiting} waiting tasks counted with steps"
     pending = [task for task in tasks if task.status is TaskStatus.PENDING]
     waiting = [task for level in queue.pending.values() for task in level]

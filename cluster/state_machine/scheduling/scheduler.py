@@ -202,10 +202,8 @@ def _may_wait_in_worker(state: State, task: Task, takes_timeouts: bool = False) 
     # suspected of crashing a worker, so a second crash would not be attributed to it.
     if run is not None and (run.late_token is not None or run.unstarted_by):
         return False
-    if (
-        task.expires_at_ms is not None
-        and task.expires_at_ms <= state.now.wall_ms + PREFETCH_EXPIRY_MS
-    ):
+    expires_at_ms = task.expires_at_ms
+    if expires_at_ms is not None and expires_at_ms <= state.now.wall_ms + PREFETCH_EXPIRY_MS:
         return False
     steps_size = 0 if run is None or run.steps is None else run.steps.size
     return payloads.size_of(task.payload) + steps_size <= PREFETCH_BYTES_MAX

@@ -42,9 +42,8 @@ def _check_round_robin(state: State) -> Iterator[str]:
     """A queue is served round robin exactly while an active worker asks for it."""
     tables = state.tables
     active = [worker for worker in tables.roster if worker.status is WorkerStatus.ACTIVE]
-    expected = Counter(
-        queue for worker in active if worker.is_round_robin for queue in worker.queues
-    )
+    asking = [worker for worker in active if worker.is_round_robin]
+    expected = Counter(queue for worker in asking for queue in worker.queues)
     if tables.queues.turns.round_robin != expected:
         yield "the queues that take turns do not match the workers"
 
@@ -98,9 +97,8 @@ def _check_riders(state: State) -> Iterator[str]:
         for task in tables.tasks.values()
         if task.status is TaskStatus.PROCESSING and task.run and (item := batch_of(task))
     )
-    by_worker = Counter[str | None](
-        {worker.id: worker.riders for worker in tables.workers.values()}
-    )
+    sessions = tables.workers.values()
+    by_worker = Counter[str | None]({worker.id: worker.riders for worker in sessions})
     by_queue = Counter({queue.name: queue.riders for queue in tables.queues})
     for (worker_id, queue, _), size in sizes.items():
         by_worker[worker_id] -= size - 1

@@ -113,11 +113,9 @@ class OptionsByType:
         inherit a `notify` to a hidden queue, nor the `meta` of options that name a hidden queue.
         """
         options = self._by_type.get(spec.type)
-        if (
-            options is None
-            or not (options.notify or options.meta)
-            or self.is_in_default_queue(spec)
-        ):
+        if options is None or not (options.notify or options.meta):
+            return None
+        if self.is_in_default_queue(spec):
             return None
         is_foreign = options.queue is not None and not matches(visible, options.queue)
         notify = options.notify

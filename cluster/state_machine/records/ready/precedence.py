@@ -47,9 +47,8 @@ def started_first(chosen: SubQueue, candidates: list[SubQueue]) -> SubQueue:
     ]
     if not others:
         return chosen
-    return min(
-        [other for other in others if _has_turn(other, candidates)], key=_by_stage, default=chosen
-    )
+    with_turn = [other for other in others if _has_turn(other, candidates)]
+    return min(with_turn, key=_by_stage, default=chosen)
 
 
 def _stage(sub_queue: SubQueue) -> int:

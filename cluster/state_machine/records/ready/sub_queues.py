@@ -484,9 +484,7 @@ class QueuePartition(Waiter):
 
     def all_bundles(self) -> list[Bundle]:
         """The bundles of all types."""
-        return [
-            sub_queue for bundles in self.bundles.values() for sub_queue in bundles.by_key.values()
-        ]
+        return [bundle for bundles in self.bundles.values() for bundle in bundles.by_key.values()]
 
     def limited_of(self, type_: str) -> Iterable[SubQueue]:
         """The sub-queues of a type in `limited`, or their bundles if they have any."""

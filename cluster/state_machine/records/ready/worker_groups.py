@@ -315,9 +315,8 @@ class WorkerGroups:
             for sub_queue in partition.sorted_sub_queues():
                 self.mark_sub_queue(sub_queue, ready)
         else:
-            self.mark_groups(
-                [group for group in partition.groups if group.available.first is not None]
-            )
+            with_slots = [group for group in partition.groups if group.available.first is not None]
+            self.mark_groups(with_slots)
 
     def wait_as_suspect(self, task: Task, ready: Ready) -> None:
         """Queue a suspect (a task whose worker was lost) separately, for `isolation.py`."""
