@@ -2,6 +2,7 @@
 
 It first plans every change and checks it, so a mistake in one declaration changes nothing. Each
 request can be repeated: a run that was interrupted is completed by the next one. It prints nothing.
+An *item* is a limit, a queue or a schedule, and its *owners* are the modules that declare it.
 """
 
 from __future__ import annotations
@@ -70,9 +71,9 @@ class _Step:
     change: str
     note: str | None = None
     body: Object | None = None  # The request that sets the item, without its owners.
-    claimed: set[str] = field(default_factory=set)
+    claimed: set[str] = field(default_factory=set)  # The owners to send with that request.
     pause: Object | None = None  # The request that pauses a schedule.
-    leaving: set[str] = field(default_factory=set)
+    leaving: set[str] = field(default_factory=set)  # The owners to remove from the item.
 
 
 async def applied(client: Client, modules: Modules, options: ApplyOptions) -> AsyncIterator[Change]:
@@ -107,9 +108,8 @@ async def apply_types(client: Client, modules: Modules, options: ApplyOptions) -
     """
     stated = type_options_in(modules)
     try:
-        reply = await client.call(
-            "set_type_options", {"options": stated, "dry_run": options.dry_run}
-        )
+        body = {"options": stated, "dry_run": options.dry_run}
+        reply = await client.call("set_type_options", body)
     except RequestRefused as error:
         if any(stated.values()):
             log.warning("the options of @task were not applied: %s", error)
@@ -133,9 +133,8 @@ async def _declare_types(client: Client, types: list[str], options: ApplyOptions
     named = {"application": options.application} if options.application else {}
     for other, shared in (await client.call("declare_types", body | named))["shared"].items():
         if other in former:
-            await client.call(
-                "declare_types", body | {"application": other, "types": [], "prune": True}
-            )
+            release: Object = {"application": other, "types": [], "prune": True}
+            await client.call("declare_types", body | release)
             continue
         log.warning(
             "the application %s has declared these task types too: %s. A type's name holds for the"
@@ -178,9 +177,10 @@ class _Plan:
         owners = {owner for key in existing for owner in self._owners(key)}
         self._ours = {owner for owner in owners if any(covers(name, owner) for name in named)}
         self._steps: dict[Key, _Step] = {}
-        self._schedules: dict[Key, Object] = {}  # The request for each that the modules declare.
+        self._schedules: dict[Key, Object] = {}  # The request for each declared schedule.
         handlers = handlers_of(modules).items()
-        self._new_names = {type_: each.name for type_, each in handlers if type_ != each.name}
+        # Maps each former name of a task type to the current name.
+        self._new_names = {old: handler.name for old, handler in handlers if old != handler.name}
 
     def declare(self, key: Key, declared: Declared, *, is_change: bool) -> None:
         """Plan for an item that the modules declare."""
@@ -197,11 +197,12 @@ class _Plan:
             change = "created" if is_change else "unchanged"
         elif is_change:
             change = "updated"
+        elif ours:
+            change = "unchanged"
         else:
-            change = "unchanged" if ours else "shared" if owners else "adopted"
-        step = self._steps[key] = _Step(
-            key, change, f"also declared in {others}" if others else None
-        )
+            change = "shared" if owners else "adopted"
+        note = f"also declared in {others}" if others else None
+        step = self._steps[key] = _Step(key, change, note)
         if is_change or (key in self.existing and not wanted <= owners):
             # A module that has passed the item on to another still has to allow the change.
             step.body, step.claimed = _body(key, declared.value), wanted | ours
@@ -225,8 +226,8 @@ class _Plan:
                 step.note = self._twin_note(step.key) or "no longer declared; --prune removes it"
             elif others:
                 step.change, step.note = "disowned", f"still declared in {others}"
-        # A renamed schedule goes before its successor comes, so that they never both submit a task.
-        # Limits and queues come before the schedules that use them, and go after them.
+        # A renamed schedule is deleted before its successor is set, so both never submit a task.
+        # Limits and queues are set before the schedules that use them, and deleted after them.
         steps = self._steps.values()
         return [
             *(step for step in steps if step.key.kind != "schedule"),
@@ -236,7 +237,7 @@ class _Plan:
         ]
 
     def _renamed(self, stale: list[_Step]) -> list[_Step]:
-        """Pair schedules that have gone with new ones that are like them, the most alike first."""
+        """Pair undeclared schedules with similar new ones, the most similar first."""
         pairs = [
             (likeness, old, self._steps[new])
             for old in stale
@@ -259,9 +260,9 @@ class _Plan:
     def _likeness(self, old_key: Key, new_key: Key) -> int:
         """How likely a declared schedule is an old one under another name; 0 if it is not.
 
-        A schedule is renamed with its `name`, and then keeps its task's type, or with its function,
-        and then keeps its times, its data and its queue. `former_names` leaves no doubt, so it also
-        counts if an earlier run has created the new schedule.
+        If its `name` was changed, a schedule keeps its task's type. If its function was renamed, it
+        keeps its times, data and queue. A match by `former_names` is certain, so it also counts if
+        an earlier run has already created the new schedule.
         """
         old, new = self.existing[old_key], self._schedules[new_key]
         type_, new_type = old["task"]["type"], new["task"]["type"]
@@ -274,10 +275,10 @@ class _Plan:
             return int(3 + has_times + has_data)
         if type_ in self._new_names:  # Its successor is known, and is another task.
             return 0
-        return 2 * (has_times and has_data and _queue_of(old) == _queue_of(new))
+        return 2 if has_times and has_data and _queue_of(old) == _queue_of(new) else 0
 
     def _twin_note(self, key: Key) -> str | None:
-        """What to say of a schedule that stays, if a new one in another queue may replace it."""
+        """The warning for a kept schedule, if a new one in another queue looks like its copy."""
         old = self.existing[key]
         for new_key, new in self._schedules.items() if key.kind == "schedule" else ():
             is_alike = times_of(old) == times_of(new) and old["task"]["data"] == new["task"]["data"]
@@ -296,9 +297,8 @@ class _Plan:
         owners = self._owners(key)
         type_ = self.existing.get(key, {}).get("task", {}).get("type")
         application = (self._options.application or "") if type_ in self._new_names else None
-        return {
-            each for each in owners if each in self._ours or _application_of(each) == application
-        }
+        same_application = {owner for owner in owners if _application_of(owner) == application}
+        return (owners & self._ours) | same_application
 
     def _owners(self, key: Key) -> set[str]:
         return set(self.existing.get(key, {}).get("owners", ()))  # Old nodes name no owners.
@@ -312,7 +312,6 @@ class _Writer:
         self._client = client
 
     async def carry_out(self, step: _Step) -> None:
-        """Send the requests of *step*."""
         kind, name = step.key
         if step.body is not None:
             await self._set(_SETTERS[kind], step.body, step.claimed)
@@ -321,9 +320,8 @@ class _Writer:
         if not step.leaving:
             return
         try:
-            await self._client.call(
-                f"disown_{kind}", {"name": name, "owners": sorted(step.leaving)}
-            )
+            body = {"name": name, "owners": sorted(step.leaving)}
+            await self._client.call(f"disown_{kind}", body)
         except RequestRefused as error:
             if error.code != f"{kind}_unknown":  # A repeated request finds the item deleted.
                 raise
@@ -346,7 +344,8 @@ class _Writer:
 
 
 async def _check_token(client: Client, steps: list[_Step]) -> None:
-    limits = [s.key.name for s in steps if s.key.kind == "limit" and (s.body or s.leaving)]
+    changed = [step.key for step in steps if step.body or step.leaving]
+    limits = [key.name for key in changed if key.kind == "limit"]
     token = await client.call("access", {}) if limits else None
     if token and (queues := queues_with(token, Role.OPERATE)):
         raise ConfigurationError(

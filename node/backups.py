@@ -64,7 +64,6 @@ class RegularBackups:
 
     @property
     def interval_seconds(self) -> float:
-        """The time between two backups."""
         return self._settings.interval_seconds
 
     @property
@@ -113,14 +112,15 @@ class RegularBackups:
             index = await self._replica.committed_index(timeout_seconds=LEADER_SECONDS)
             await self._replica.wait_applied(index, timeout_seconds=LEADER_SECONDS)
         # A backup from the future was made by a wrong clock. It must not count as the newest.
-        own, now_ms = filter(None, map(self._own, names)), wall_ms()
+        own = filter(None, map(self._own, names))
+        now_ms = wall_ms()
         self._saved = sorted(each for each in own if each.made_ms <= now_ms)
 
     async def _back_up(self) -> None:
         await self._clean(self._folder.remove_drafts, lambda name: self._own(name) is not None)
         async with self._replica.copy(timeout_seconds=LEADER_SECONDS) as copy:
             self._saved.append(await self._save(copy, wall_ms()))
-        # A backup goes only if enough newer ones are at least as good.
+        # Incomplete backups never push out whole ones: `keep` whole backups always stay.
         keep = self._settings.keep
         incomplete = [each for each in self._saved[:-keep] if not each.is_whole]
         if old := [each.name for each in (*self._whole()[:-keep], *incomplete)]:
@@ -133,7 +133,7 @@ class RegularBackups:
             size = await copies.save(copy.parts(), target, must_be_whole=True)
             _log.info("saved a backup as %s (%d bytes)", target.name, size)
             return _Saved(made_ms, name, is_whole=True)
-        # Only the end of a backup shows what it lacks, and S3 cannot rename an upload.
+        # That a backup is incomplete shows only at its end. S3 cannot rename it, so save it again.
         name = self._name(made_ms, mark=_INCOMPLETE)
         target = self._target(name)
         try:
@@ -143,7 +143,7 @@ class RegularBackups:
         return _Saved(made_ms, name, is_whole=False)
 
     async def _clean(self, remove: Callable[..., None], which: object) -> None:
-        """A node that may not delete in the folder still makes backups."""
+        """Call *remove*, but only log a failure: a node that may not delete still makes backups."""
         try:
             await self._thread.call(remove, which)
         except StorageError as error:
@@ -173,14 +173,15 @@ class RegularBackups:
         return [each for each in self._saved if each.is_whole]
 
     def _due_in_seconds(self) -> float:
-        """An incomplete backup counts here, because an early repetition would not be better."""
+        """The time until the next backup. Repeating an incomplete one early would not help."""
         if not self._saved:
             return 0
-        made_ms, own = self._saved[-1].made_ms, self._replica.node_id
-        members = sorted({own, *(each.id for each in self._replica.status().members)})
+        made_ms = self._saved[-1].made_ms
+        own_id = self._replica.node_id
+        members = sorted({own_id, *(member.id for member in self._replica.status().members)})
         pause = self.interval_seconds
         if len(members) > 1:
-            pause = pause_seconds(made_ms / 1000, pause, turn=members.index(own) / len(members))
+            pause = pause_seconds(made_ms / 1000, pause, turn=members.index(own_id) / len(members))
         return pause - _seconds_since(made_ms)
 
     def _told(self) -> str:
@@ -188,9 +189,10 @@ class RegularBackups:
 
 
 def pause_seconds(made_at: float, interval: float, *, turn: float) -> float:
-    """The time from one backup to the next, for a node whose *turn* is that share of each interval.
+    """The time from one backup to the next, chosen so that the nodes' backups are staggered.
 
-    It is between half an interval and a whole one, so a node may need two steps to reach its turn.
+    *turn* is the node's offset within each interval, from 0 to 1. The pause is between half an
+    interval and a whole one, so a node may need two backups to reach its offset.
     """
     until_turn = interval - (made_at - turn * interval) % interval
     return until_turn if until_turn >= interval / 2 else (until_turn + interval) / 2

@@ -1,6 +1,6 @@
 """Encrypts and decrypts backups in the age format (https://age-encryption.org/v1), as streams.
 
-No message repeats a text that may be a private key.
+Error messages never quote a text that may be a private key.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def parse_recipient(written: str) -> Recipient:
     """Read a public key.
 
     Raises:
-        ConfigurationError: it is none, or pyrage is not installed.
+        ConfigurationError: it is not a public key, or pyrage is not installed.
     """
     pyrage = _pyrage()
     try:
@@ -49,7 +49,7 @@ def read_identities(path: Path) -> list[Identity]:
     """Read the private keys in a file as `age-keygen` writes it.
 
     Raises:
-        ConfigurationError: it has none or cannot be read, or pyrage is not installed.
+        ConfigurationError: the file has no keys or cannot be read, or pyrage is not installed.
     """
     pyrage = _pyrage()
     if PRIVATE_KEY_START in str(path).upper():
@@ -79,7 +79,7 @@ def is_encrypted(start: bytes) -> bool:
 
 
 def encrypted(target: Target, recipients: Sequence[Recipient]) -> Target:
-    """A target that encrypts to *recipients* and writes to *target*; without any, *target*."""
+    """Wrap *target* so that it encrypts to *recipients*, if there are any."""
     return _Encrypted(target, recipients) if recipients else target
 
 
@@ -147,12 +147,14 @@ class _Encrypting:
 class _Filter:
     """Lets the caller pass the input of a pyrage function part by part.
 
-    pyrage pulls its input from a file, so it runs on a thread, in turns with the caller. It does no
-    real I/O there, because it ignores an error of its last write.
+    pyrage pulls its input from a file, so it runs on a thread that takes turns with the caller.
+    This object is both its input and its output file (`read`, `write`, `flush`). The real I/O stays
+    with the caller, because pyrage ignores an error of its last write.
     """
 
     def __init__(self, function: Callable[..., None], keys: Sequence[object]) -> None:
         self._inputs: queue.SimpleQueue[bytes] = queue.SimpleQueue()
+        # The thread hands control back here: None if it needs input or is done, or else its error.
         self._turns: queue.SimpleQueue[BaseException | None] = queue.SimpleQueue()
         self._input = io.BytesIO()
         self._is_ended = False
@@ -172,12 +174,10 @@ class _Filter:
         return output
 
     def close(self) -> None:
-        """End the thread."""
         self._inputs.put(b"")
         self._thread.join()
 
     def read(self, size: int) -> bytes:
-        """For pyrage: the next input."""
         while not (content := self._input.read(size)) and not self._is_ended:
             self._turns.put(None)
             part = self._inputs.get()
@@ -185,12 +185,11 @@ class _Filter:
         return content
 
     def write(self, content: bytes) -> int:
-        """For pyrage: take output."""
         self._output.append(content)
         return len(content)
 
     def flush(self) -> None:
-        """For pyrage."""
+        pass
 
     def _wait(self) -> None:
         if error := self._turns.get():

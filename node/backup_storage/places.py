@@ -1,4 +1,4 @@
-"""The places of backups that users name: local paths, streams and `s3://` URLs.
+"""Reads and manages backups at the places that users give: paths, streams and `s3://` URLs.
 
 All functions block.
 """
@@ -42,7 +42,7 @@ class Folder(Protocol):
         """Delete these files."""
 
     def remove_drafts(self, is_own: Callable[[str], bool]) -> None:
-        """Delete what killed processes wrote of the files for whose names *is_own* is true."""
+        """Delete the partial files that killed processes left, if *is_own* accepts their name."""
 
 
 def parse(written: str) -> Place:
@@ -65,7 +65,7 @@ def folder(place: Place) -> Folder:
 
 
 def name_of(source: Place | BinaryIO) -> str:
-    """How messages call *source*."""
+    """The name of *source* in messages."""
     return str(source) if isinstance(source, Place) else source.name
 
 
@@ -88,13 +88,14 @@ def read_backup(
     with closing(_parts(source)) as rest:
         start = next(rest, b"")
         parts: Iterator[bytes] = itertools.chain([start], rest)
-        if age.is_encrypted(start):
+        is_encrypted = age.is_encrypted(start)
+        if is_encrypted:
             parts = age.decrypted(parts, identities, name)
-        if isinstance(source, Path) and source.is_file() and not age.is_encrypted(start):
+        if isinstance(source, Path) and source.is_file() and not is_encrypted:
             backup = restore.read_backup(source)
         else:
-            backup = restore.read_parts(parts, name, BackupBodies(None, spool and spool()))
-    if not age.is_encrypted(start) and (identities or age.has_suffix(name)):
+            backup = restore.read_parts(parts, name, BackupBodies(None, spool() if spool else None))
+    if not is_encrypted and (identities or age.has_suffix(name)):
         problem = f"{name} is not encrypted: it can be restored and read without a key"
         if is_strict:
             raise StorageError(problem)

@@ -113,7 +113,7 @@ class S3Folder:
 
     def __init__(self, path: S3Path) -> None:
         self._path = path
-        self._prefix = path.key and f"{path.key.removesuffix('/')}/"
+        self._prefix = f"{path.key.removesuffix('/')}/" if path.key else ""
         self._has_warned = False
 
     def names(self) -> list[str]:
@@ -162,7 +162,7 @@ class S3Folder:
 
 
 def download(path: S3Path) -> Iterator[bytes]:
-    """Yield the bytes of an object. After a failure, it goes on where it was."""
+    """Yield the bytes of an object. After a failure, it resumes at the same offset."""
     with _explained(f"cannot read {path}"), closing(_Download(path)) as reading:
         while part := _retried(reading.read, is_patient=reading.offset > 0):
             yield part
@@ -255,7 +255,7 @@ class _Upload:
         try:
             self._client.complete_multipart_upload(**self._address, MultipartUpload=parts)
         except self._client.exceptions.NoSuchUpload:
-            # An earlier attempt may have succeeded, although its answer was lost.
+            # An earlier attempt may have succeeded, although its response was lost.
             if not self._has_appeared():
                 raise
 
@@ -266,7 +266,7 @@ class _Upload:
             if _is_transient(error):
                 raise
             return False
-        return any(name.lower() == _MARK and found[name] == self._mark for name in found)
+        return any(name.lower() == _MARK and value == self._mark for name, value in found.items())
 
     def _send(self) -> None:
         content, number = self._part.getvalue(), len(self._parts) + 1  # This makes no copy.
@@ -281,14 +281,14 @@ class _Upload:
 
 
 def _abort(client: Any, upload: dict[str, str]) -> None:
-    with suppress(client.exceptions.NoSuchUpload):  # The answer to an earlier attempt was lost.
+    with suppress(client.exceptions.NoSuchUpload):  # An earlier attempt's response was lost.
         _retried(partial(client.abort_multipart_upload, **upload))
 
 
 def _retried(request: Callable[[], T], *, is_patient: bool = False) -> T:
-    """Repeat *request* after failures that may pass.
+    """Repeat *request* after transient failures; with *is_patient*, for `PATIENCE_SECONDS` too.
 
-    boto3's own retries count no time, and do not cover the body of a download.
+    boto3's own retries cannot be given a duration, and do not cover the body of a download.
     """
     until = time.monotonic() + (PATIENCE_SECONDS if is_patient else 0)
     for attempt in itertools.count(1):

@@ -1,4 +1,4 @@
-"""What a check has found, in groups of a bounded number. It does no I/O."""
+"""Collects the findings of `quorate check` in a bounded number of groups. It does no I/O."""
 
 from __future__ import annotations
 
@@ -59,6 +59,7 @@ _REMEDIES: dict[Kind, str] = {
     "other_wait": "Put the change of the wait behind context.patched.",
 }
 
+# The parts of a finding's text that differ from task to task: a rejected value, and numbers.
 _VALUE = re.compile(r", not .*?(?=: [\w.]+: |$)|\d+", re.DOTALL)
 
 
@@ -105,8 +106,8 @@ class Findings:
 
     def add(self, findings: Iterable[Finding], type_: str, of: Subject, name: str) -> None:
         """Count the task, schedule or queue *name* once in the group of each of its findings."""
-        groups = {id(group): group for group in (self._group(e, type_, of) for e in findings)}
-        for group in groups.values():
+        groups = [self._group(finding, type_, of) for finding in findings]
+        for group in {id(group): group for group in groups}.values():
             group.count += 1
             if len(group.examples) < EXAMPLES_MAX:
                 group.examples.append(name)
@@ -114,10 +115,11 @@ class Findings:
     def groups(self) -> list[Group]:
         """All groups: problems first, and then by type."""
         levels = list(dict.fromkeys(LEVELS.values()))
-        return sorted(
-            self._groups.values(),
-            key=lambda each: (levels.index(LEVELS[each.kind]), each.type, -each.count, each.text),
-        )
+
+        def rank(group: Group) -> tuple[int, str, int, str]:
+            return levels.index(LEVELS[group.kind]), group.type, -group.count, group.text
+
+        return sorted(self._groups.values(), key=rank)
 
     def _group(self, finding: Finding, type_: str, of: Subject) -> Group:
         kind, text = finding

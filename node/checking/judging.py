@@ -1,4 +1,4 @@
-"""Says what a program would do to one saved task, from its conversions and from a dry run.
+"""Predicts what a program would do to one saved task, by converting its data and by a dry run.
 
 It has no rules of its own for data or for replays: it compares what the worker's code has done with
 what the cluster has saved. It does no I/O.
@@ -41,7 +41,7 @@ _KINDS = {"function": "step", "task": "child", "sleep": "sleep"}
 
 
 def judge_data(program: Program, task: Object) -> list[Finding]:
-    """What happens before a worker calls the handler of a task, or of a schedule's task."""
+    """Check the type and the data of a task, or of a schedule's task, as a worker would."""
     handler = program.handlers.get(task["type"])
     if handler is None:
         return [Finding("no_handler", "no handler has this type, so no worker would take it")]
@@ -65,7 +65,8 @@ def can_start(findings: Iterable[Finding]) -> bool:
 
 async def judge_steps(program: Program, saved: SavedTask) -> tuple[list[Finding], LocalRun | None]:
     """Replay a workflow whose handler can start. Returns the findings, and the dry run."""
-    if not may_use_steps(program.handlers[saved.task["type"]], saved):
+    handler = program.handlers[saved.task["type"]]
+    if not may_use_steps(handler, saved):
         text = (
             "the handler takes no context now, so it would do all its work again. If it still"
             " uses steps, give it the parameter `context`, so that it can be checked"
@@ -73,7 +74,7 @@ async def judge_steps(program: Program, saved: SavedTask) -> tuple[list[Finding]
         return [Finding("repeats", text)], None
     run = LocalRun(program, saved)
     await run.run(RUN_SECONDS_MAX)
-    is_plain = not (program.handlers[saved.task["type"]].has_context or run.made)
+    is_plain = not (handler.has_context or run.made)
     if is_plain and isinstance(run.outcome, Completed) and any(map(_is_work, saved.steps)):
         text = "the handler makes no steps now, so it repeats its work"
         return [Finding("repeats", f"{text}: put the change behind context.patched")], run
@@ -108,7 +109,12 @@ def waits_of(run: LocalRun) -> list[str]:
 def listed(names: Iterable[str]) -> str:
     """The first few *names*, for a message."""
     first = list(islice(names, _NAMES_MAX + 1))
-    return ", ".join(map(repr, first[:_NAMES_MAX])) + " and more" * (len(first) > _NAMES_MAX)
+    is_cut = len(first) > _NAMES_MAX
+    return ", ".join(map(repr, first[:_NAMES_MAX])) + (" and more" if is_cut else "")
+
+
+def _format_bases(names: Iterable[str]) -> str:
+    return listed(dict.fromkeys(map(base_of, names)))
 
 
 def _dropped(annotation: Annotation, value: object, place: str) -> Iterator[Finding]:
@@ -126,7 +132,7 @@ def _has_effect(step: Object) -> bool:
 
 
 class _Comparison:
-    """The saved steps of a workflow beside those that a dry run has made."""
+    """Compares the saved steps of a workflow with those that a dry run has made."""
 
     def __init__(self, saved: SavedTask, run: LocalRun) -> None:
         self._task = saved.task
@@ -138,7 +144,7 @@ class _Comparison:
             if is_handler_step(name) and name not in run.made and not name.startswith(TIMER_PREFIX)
         ]
         self._new = [each for each in run.starts if each.step.name not in self._steps]
-        # Whether earlier code had nothing left to do with these steps.
+        # Whether the earlier code had run as far as the saved steps allow.
         self._was_at_rest = self._task["status"] in ("blocked", "completed")
         self._was_at_rest &= not (self._waits_for_dependencies() or self._has_timed_out())
 
@@ -155,7 +161,8 @@ class _Comparison:
         if isinstance(outcome, Failed) and outcome != CANCELLED:
             failures = list(self._failure(outcome))
             yield from failures
-            if self._task["status"] == "failed" and all(e.kind == "fails" for e in failures):
+            only_fails = all(failure.kind == "fails" for failure in failures)
+            if self._task["status"] == "failed" and only_fails:
                 yield from self._warnings()  # They may be about its retry.
             return
         if self._run.conflict is not None:  # The run only waits for its compensating children.
@@ -167,7 +174,7 @@ class _Comparison:
             starts = list(self._other_waits()) or starts
         yield from starts
         if self._left and not starts:
-            names = listed(dict.fromkeys(base_of(each["name"]) for each in self._left))
+            names = _format_bases(each["name"] for each in self._left)
             warning = next(filter(None, map(self._if_renamed, self._new)), "")
             yield Finding("skips", f"would ignore the saved step {names}{warning}")
         yield from self._warnings()
@@ -177,17 +184,15 @@ class _Comparison:
             yield Finding("warning", f"would get the warning: {text}")
 
     def _unpatched(self) -> Finding | None:
-        """The worker's own error advises a retry, but before a deployment the code can change."""
+        """Report an unreached compensation. Unlike the worker's error, this advises a patch."""
         run = self._run
         missed = self._steps.get(run.unreached or "")
         if missed is None or (run.error is not None and str(run.error) != str(run.conflict)):
             return None
-        if missed["compensates"] != AFTER_FAILURE:  # Mended code rightly lacks the exception.
+        if missed["compensates"] != AFTER_FAILURE:  # Fixed code may no longer raise the error.
             return None
-        new = (
-            base_of(name) for name in run.made if is_explicit_step(name) and name not in self._steps
-        )
-        names = listed(dict.fromkeys(new))
+        new = (name for name in run.made if is_explicit_step(name) and name not in self._steps)
+        names = _format_bases(new)
         how = f"comes to the new step {names} before" if names else "does not come to"
         return Finding(
             "stops",
@@ -201,10 +206,8 @@ class _Comparison:
 
     def _has_timed_out(self) -> bool:
         """Whether an asyncio timeout has fired by this host's clock, and so opened a new path."""
-        added = self._run.steps.added.values()
-        return any(
-            each["kind"] == StepKind.SLEEP and each["status"] == "completed" for each in added
-        )
+        sleeps = (step for step in self._run.steps.added.values() if step["kind"] == StepKind.SLEEP)
+        return any(sleep["status"] == "completed" for sleep in sleeps)
 
     def _dropped_fields(self) -> Iterator[Finding]:
         for name, returns in self._run.results.items():
@@ -222,7 +225,7 @@ class _Comparison:
             yield Finding("fails", f"would fail after its saved steps: {failed.error}")
 
     def _ahead_of(self, shown: int) -> Object | None:
-        """A step that the run has not made, and that earlier code made after the position."""
+        """The first unused step that was saved after the outcomes up to position *seen*."""
         if not self._left:
             return None
         ended = (each for each in self._steps.values() if 0 < (each["position"] or 0) <= shown)
@@ -242,7 +245,7 @@ class _Comparison:
             place = f" where earlier code came to {base_of(ahead['name'])!r}"
         elif not self._was_at_rest:
             return None
-        elif waits := listed(dict.fromkeys(map(base_of, self._task["blocked_on"]))):
+        elif waits := _format_bases(self._task["blocked_on"]):
             place = f", only after the wait for {waits}"
         else:
             place = ", which the saved run did not have"
@@ -271,18 +274,17 @@ class _Comparison:
         )
 
     def _other_waits(self) -> Iterator[Finding]:
-        """A sleep or a child that the code merely no longer waits for ends by itself."""
+        """Report a changed wait. Dropping a sleep or a child is harmless: both end on their own."""
         now = waits_of(self._run)
         lost = [name for name in self._task["blocked_on"] if name not in now]
         if not lost:
             return
         signals = [name for name in lost if name.startswith(SIGNAL_PREFIX)]
-        is_replaced = any(
-            self._is_unended(name) for name in now if name not in self._task["blocked_on"]
-        )
+        new_waits = (name for name in now if name not in self._task["blocked_on"])
+        is_replaced = any(map(self._is_unended, new_waits))
         if signals or is_replaced:
-            other = listed(dict.fromkeys(map(base_of, now))) or "nothing"
-            before = listed(dict.fromkeys(map(base_of, lost)))
+            other = _format_bases(now) or "nothing"
+            before = _format_bases(lost)
             yield Finding("other_wait", f"waits for {before}, but the code waits for {other}")
 
     def _is_unended(self, name: str) -> bool:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import Any, Literal
 
 from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, PATCH_PREFIX
@@ -68,7 +69,7 @@ class Leftovers:
 
     def add_findings(self, type_: str, findings: Iterable[Finding]) -> None:
         """Note whether a workflow has findings that may have ended its replay early."""
-        if any(LEVELS[each.kind] != "note" and each.kind != "dropped_field" for each in findings):
+        if any(LEVELS[kind] != "note" and kind != "dropped_field" for kind, _ in findings):
             handler = self._handlers.get(type_)
             self._incomplete_types.add(type_ if handler is None else handler.name)
 
@@ -96,7 +97,7 @@ class Leftovers:
         for each in self._found.values():
             each.unknown_because = self._unseen + self._why_unknown(each)
             each.removable = not (each.count or each.unknown_because)
-        return sorted(self._found.values(), key=lambda each: (each.type, each.kind, each.name))
+        return sorted(self._found.values(), key=attrgetter("type", "kind", "name"))
 
     def _why_unknown(self, leftover: Leftover) -> list[str]:
         if leftover.kind == "former_name":  # The type of a task is known without a replay.
@@ -109,9 +110,8 @@ class Leftovers:
         return reasons
 
     def _get_or_add(self, kind: LeftoverKind, handler: Handler[..., Any], name: str) -> Leftover:
-        return self._found.setdefault(
-            (kind, handler.name, name), Leftover(kind, handler.name, name)
-        )
+        key = kind, handler.name, name
+        return self._found.setdefault(key, Leftover(*key))
 
     def _count_use(
         self, kind: LeftoverKind, handler: Handler[..., Any], name: str, example: str

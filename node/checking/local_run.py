@@ -51,11 +51,11 @@ class Start(NamedTuple):
     """A step that the run has come to, and that a worker would start."""
 
     step: Single
-    shown: int  # The last position whose outcome the handler had got before.
+    shown: int  # The position of the last outcome that the handler had received by then.
 
 
 class LocalRun:
-    """Runs a task once. The attributes say what has happened."""
+    """Runs a task once. The public attributes record the outcome."""
 
     def __init__(self, program: Program, saved: SavedTask, *, runs_functions: bool = False) -> None:
         """With *runs_functions*, the first function that raises ends the run."""
@@ -64,9 +64,9 @@ class LocalRun:
         self.starts: list[Start] = []
         self.made: dict[str, Single] = {}  # The steps that the handler has made, by name.
         self.results: dict[str, ResultType] = {}  # The types to which saved results were converted.
-        self.shown = 0  # The last position whose outcome the handler has got.
+        self.shown = 0  # The position of the last outcome that the handler has received.
         self.conflict: GiveUp | None = None  # Why the replay would not let the run go on.
-        self.unreached: str | None = None  # The compensation that it lacks, if that is why.
+        self.unreached: str | None = None  # The unreached compensation, if that is the conflict.
         self.missing_resources: list[str] = []
         self.refused_calls: list[str] = []
         self.runs_functions = runs_functions
@@ -77,8 +77,10 @@ class LocalRun:
 
     async def run(self, seconds_max: float = math.inf) -> None:
         """Run the handler. The caller must have made the process `read_only`."""
-        for failed_starts in range(_PATHS_MAX):  # A worker would try each answer of a patch too.
-            self.starts, self.error, self.steps = [], None, _LocalSteps(self._saved.page)
+        for failed_starts in range(_PATHS_MAX):  # A worker would try both sides of a patch too.
+            self.starts = []
+            self.error = None
+            self.steps = _LocalSteps(self._saved.page)
             self._ended.clear()
             await self._run({**self._saved.lease(), "failed_starts": failed_starts}, seconds_max)
             if not isinstance(self.error, OtherPath):
@@ -187,15 +189,9 @@ class _LocalSteps:
         self.warnings: list[str] = []
         steps = [] if page is None else page["steps"]
         self._saved = {each["name"]: each for each in steps}
-        self._last = max((max(e["added"], e["position"] or 0) for e in steps), default=0)
-        self._page = {
-            "restarts": 0,
-            **(page or {}),
-            "status": "processing",
-            "more": False,
-            "after": "",
-            "next": "",
-        }
+        self._last = max((max(step["added"], step["position"] or 0) for step in steps), default=0)
+        self._page = {"restarts": 0, **(page or {})}
+        self._page.update({"status": "processing", "more": False, "after": "", "next": ""})
 
     def call(self, _name: str, body: Object, _extras: Object, on_answer: OnAnswer) -> Pending:
         loop = asyncio.get_running_loop()

@@ -16,7 +16,7 @@ from quorate.worker.runs.open_resources import WorkerResources
 async def opened(
     modules: Iterable[str], handlers: Mapping[str, Handler[..., Any]], *, with_resources: bool
 ) -> AsyncIterator[Program]:
-    """The program of loaded *modules*. Only *with_resources* it has those, and its middleware.
+    """Yield the program of *modules*, with its resources and middleware if *with_resources*.
 
     Raises:
         ResourceFailed: a resource could not be opened.

@@ -22,7 +22,7 @@ from quorate.worker.steps.versions import rules_of
 
 
 async def judge_children(client: Client, saved: SavedTask, run: LocalRun) -> list[Finding]:
-    """The findings for the uncompleted children that the dry run has not made as they are."""
+    """Judge the uncompleted children that the dry run has changed or has not reached."""
     changed = [
         each
         for each in saved.steps
@@ -32,13 +32,14 @@ async def judge_children(client: Client, saved: SavedTask, run: LocalRun) -> lis
     if not (changed and rules_of(saved.task).resumes_children):
         return []
     left_out = await _not_resumed(client, saved.task["id"])
-    found = [await _judge(client, e, run) for e in changed if e["task_id"] not in left_out]
+    resumed = [step for step in changed if step["task_id"] not in left_out]
+    found = [await _judge(client, step, run) for step in resumed]
     return list(dict.fromkeys(filter(None, found)))
 
 
 def _is_recognized(step: Object, made: Single | None) -> bool:
     if made is not None and made.kind == "task" and made.call[0] is None:
-        return True  # An adapter has come to it without its code.
+        return True  # An adapter has reached the child, but lacks its code.
     if made is None or made.inputs is None or made.inputs != step.get("inputs"):
         return False
     return not getattr(made.call[0], "former_names", ())  # The digest may be of a former type.
@@ -57,7 +58,8 @@ async def _judge(client: Client, step: Object, run: LocalRun) -> Finding | None:
         child: Object = await client.task(step["task_id"])
     except TaskUnknown:
         return None
-    made, name = run.made.get(step["name"]), base_of(step["name"])
+    made = run.made.get(step["name"])
+    name = base_of(step["name"])
     has_steps = bool((child["step_counts"] or {}).get("completed"))
     if made is None or made.kind != "task":
         if not (has_steps and child["type"] in _new_types(run)):
@@ -69,11 +71,10 @@ async def _judge(client: Client, step: Object, run: LocalRun) -> Finding | None:
         )
     if (change := await _change(client, child, step, made)) is None:
         return None
+    reason = f"because its {change} changed: resume that child by its id"
     if has_steps:
-        text = f"a retry would stop at the child {name!r}, because its {change} changed"
-        return Finding("stops", f"{text}: resume that child by its id")
-    text = f"a retry would not resume the child {name!r}, because its {change} changed"
-    return Finding("warning", f"{text}: resume that child by its id")
+        return Finding("stops", f"a retry would stop at the child {name!r}, {reason}")
+    return Finding("warning", f"a retry would not resume the child {name!r}, {reason}")
 
 
 def _new_types(run: LocalRun) -> set[str]:
@@ -81,7 +82,7 @@ def _new_types(run: LocalRun) -> set[str]:
 
 
 async def _change(client: Client, child: Object, step: Object, made: Single) -> str | None:
-    """What differs, by the comparisons of the cluster's `resuming.py`."""
+    """Say what has changed, as part of a message. It compares as `workflows/resuming.py` does."""
     work, args, kwargs = made.call
     if (work.name if isinstance(work, Handler) else work.type) != child["type"]:
         return "type has"

@@ -21,14 +21,14 @@ from quorate.worker.steps.core.journal import is_handler_step
 
 
 class SavedTask(NamedTuple):
-    """*page* has all steps of the *task*, with their whole results. It is None without steps."""
+    """A task, and one *page* with all its steps and their whole results (None without steps)."""
 
     task: Object
     page: Object | None = None
 
     @property
     def steps(self) -> list[Object]:
-        """The steps, in the order of adding."""
+        """The steps, in the order in which they were added."""
         return [] if self.page is None else list(self.page["steps"])
 
     @property
@@ -54,12 +54,15 @@ class SavedTask(NamedTuple):
         }
 
     def without_last_failure_notes(self) -> SavedTask:
-        """A dead letter without the notes that a retry discards, so that mended code may go on."""
+        """Drop the notes that a retry of a failed task discards, so that fixed code can go on."""
         if self.page is None or self.task["status"] != "failed":
             return self
-        last = max((e["added"] for e in self.steps if is_handler_step(e["name"])), default=0)
-        notes = (e for e in self.steps if e["name"].startswith(NOTE_PREFIX) and e["added"] > last)
-        lost = {each["name"] for each in notes if each["status"] == "failed"}
+        handler_steps = (step for step in self.steps if is_handler_step(step["name"]))
+        last = max((step["added"] for step in handler_steps), default=0)
+        notes = (step for step in self.steps if step["name"].startswith(NOTE_PREFIX))
+        lost = {
+            note["name"] for note in notes if note["added"] > last and note["status"] == "failed"
+        }
         steps = [each for each in self.steps if each["name"] not in lost]
         return SavedTask(self.task, {**self.page, "steps": steps})
 
@@ -82,13 +85,10 @@ class SavedTask(NamedTuple):
             or each["name"].startswith(DEPENDENCY_PREFIX)
         ]
         # As after a retry from that step, the places before it count as passed.
-        seen = max((e["position"] or 0 for e in steps if e["added"] < start["added"]), default=0)
-        task = {
-            **self.task,
-            "replay": self.lease()["replay"],
-            "status": "pending",
-            "blocked_on": [],
-        }
+        earlier = (step for step in steps if step["added"] < start["added"])
+        seen = max((step["position"] or 0 for step in earlier), default=0)
+        replay = self.lease()["replay"]
+        task = {**self.task, "replay": replay, "status": "pending", "blocked_on": []}
         return SavedTask(task, {**self.page, "steps": steps, "seen": seen})
 
 
@@ -111,17 +111,16 @@ async def read_task(client: Client, task_id: str) -> SavedTask:
 
 def is_large(task: Object, first: types.StepPage | None) -> bool:
     """Whether `read_rest` would fetch more than the task and the *first* page of its steps."""
-    has_more = first is not None and (
-        first["more"] or any("result_bytes" in each for each in first["steps"])
-    )
-    return has_more or "data_bytes" in task
+    if first and (first["more"] or any("result_bytes" in step for step in first["steps"])):
+        return True
+    return "data_bytes" in task
 
 
 async def read_rest(client: Client, task: Object, first: types.StepPage | None) -> SavedTask:
     """Add the large values, and the steps after the *first* page."""
     page = None if first is None else await _whole_page(client, task["id"], first)
     if page is not None and not _belong_together(task, page):
-        # A later checkpoint may be that of a restart which the steps do not show.
+        # Keep the old checkpoint: a newer one may be from a restart that the steps do not show.
         progress = {"progress": task.get("progress")}
         task = {**await client.task(task["id"]), **progress}
         if not _belong_together(task, page):  # It is running, so what it waited for is past.

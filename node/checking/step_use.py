@@ -1,4 +1,7 @@
-"""Decides whether a handler may still use steps. A dry run of any other would do all its work."""
+"""Decides whether a handler may still use steps, and so can be given a dry run.
+
+A dry run only holds back steps. A handler without any would do all its real work.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from quorate.node.checking.saved_tasks import SavedTask
 from quorate.worker.handler import Handler
 
 _FUNCTIONS_MAX = 500
-_OF_AGENT = re.compile(r" \d+/model \d+#")
+_OF_AGENT = re.compile(r" \d+/model \d+#")  # The name of a step in which an agent calls a model.
 
 
 def may_use_steps(handler: Handler[..., Any], saved: SavedTask) -> bool:
@@ -26,6 +29,7 @@ def may_use_steps(handler: Handler[..., Any], saved: SavedTask) -> bool:
 
 @cache
 def _leads_to_current(function: object) -> bool:
+    """Search *function*, and the functions that it refers to, for `Context.current`."""
     found = list(_functions_in(function, set()))
     for each in found:
         names = set(_names_in(each.__code__))
@@ -48,8 +52,9 @@ def _names_in(code: CodeType) -> Iterator[str]:
 def _functions_in(value: object, names: set[str]) -> Iterator[FunctionType]:
     """*value* itself, or its attributes with these *names*. This runs no code of the program."""
     owner = value if issubclass(type(value), type | ModuleType) else type(value)
-    for each in (value, *(inspect.getattr_static(owner, name, None) for name in sorted(names))):
-        function: Any = each
+    attributes: list[Any] = [inspect.getattr_static(owner, name, None) for name in sorted(names)]
+    for candidate in (value, *attributes):
+        function: Any = candidate
         if type(function) in (MethodType, staticmethod, classmethod):
             function = function.__func__
         if type(function) is FunctionType:

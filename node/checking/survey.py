@@ -58,7 +58,7 @@ class Survey:
         self.findings = Findings()
         self.leftovers = Leftovers(program.handlers)
         self.counts: Counter[str] = Counter(tasks=0, workflows=0, schedules=0)
-        self.dead_letters = 0  # Those that were left out.
+        self.dead_letters = 0  # How many the check has left out.
         self.total = 0  # How many tasks and workflows there were at the start.
         self._client = client
         self._program = program
@@ -72,11 +72,11 @@ class Survey:
 
     @property
     def done(self) -> int:
-        """How many tasks and workflows have been looked at."""
+        """How many tasks and workflows have been checked."""
         return self.counts["tasks"] + self.counts["workflows"]
 
     async def run(self) -> None:
-        """Look at everything. The caller must have made the process `read_only`."""
+        """Check everything. The caller must have made the process `read_only`."""
         access = await self._client.call("access", {})
         if "read" not in access["roles"]:  # The role `monitor` would get tasks without their data.
             raise ConfigurationError(f"the token {access['name']} does not have the role read")
@@ -123,7 +123,7 @@ class Survey:
                 self.leftovers.add_unseen("failed tasks are checked only with --failed")
 
     def _check_queue_names(self, queues: list[types.Queue], schedules: list[Object]) -> None:
-        """The cluster does not list an empty queue, so the program may vouch for its name."""
+        """Report unknown queues. The cluster omits empty queues, so the program's count too."""
         declared = declarations_in(list(chain.from_iterable(self._modules.values())))
         known = {
             *self._served,

@@ -50,8 +50,8 @@ def catalogue_of(handlers: Mapping[str, Handler[..., Any]]) -> Schema:
     }
     schemas, definitions = json_schemas(
         [
-            (each, "serialization" if kind == "result" else "validation")
-            for (_, kind, _), each in annotations.items()
+            (annotation, "serialization" if kind == "result" else "validation")
+            for (_, kind, _), annotation in annotations.items()
         ],
         is_public_field,
     )
@@ -113,10 +113,10 @@ def _signals_of(module: str) -> dict[str, Signal[Any]]:
 
 def _task(handler: Handler[..., Any], parts: Mapping[str, dict[str, Schema]]) -> Schema:
     written = written_defaults(handler.function)
+    schemas = parts.get("arguments", {})
     arguments = {
-        each.name: _with_default(schema, each.default, written.get(each.name))
-        for each in handler.parameters
-        for schema in [parts["arguments"][each.name]]
+        param.name: _with_default(schemas[param.name], param.default, written.get(param.name))
+        for param in handler.parameters
     }
     required = [each.name for each in handler.parameters if each.default is each.empty]
     properties = {

@@ -1,7 +1,7 @@
 """Which defaults of parameters and fields a generated file may contain.
 
-The file may reach a browser. A value does not show whether it came from the environment, so the
-source decides.
+The file may reach a browser, so it must have no secrets. A value does not show whether it came from
+the environment, so this module reads the source code, and allows only defaults that are literals.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from quorate.conversion.json_schemas import Schema
 _ARITHMETIC = (ast.Constant, ast.UnaryOp, ast.BinOp, ast.unaryop, ast.operator)
 _LITERALS = (*_ARITHMETIC, ast.List, ast.Tuple, ast.Set, ast.Dict, ast.Load, ast.keyword)
 _VALUE_CLASSES = ("Decimal", "date", "datetime", "time", "timedelta", "UUID", "Path", "frozenset")
-_EXACT_MAX = 2**53
+_EXACT_MAX = 2**53  # JavaScript rounds integers from here on.
 
 
 def written_defaults(function: Callable[..., Any]) -> dict[str, ast.expr | None]:
@@ -87,7 +87,8 @@ def _fields_of(owner: type) -> dict[str, ast.AnnAssign | None]:
     with suppress(NameError):
         fields = dict.fromkeys(inspect.get_annotations(owner))
     body = next((each.body for each in _nodes_of(owner) if isinstance(each, ast.ClassDef)), [])
-    return fields | {ast.unparse(e.target): e for e in body if isinstance(e, ast.AnnAssign)}
+    assignments = (node for node in body if isinstance(node, ast.AnnAssign))
+    return fields | {ast.unparse(node.target): node for node in assignments}
 
 
 def _nodes_of(definition: Callable[..., Any]) -> list[ast.AST]:
