@@ -43,15 +43,15 @@ def _load_keys(loading: Loading, *rows: Row) -> None:
 
 def _check_keys(state: State) -> Iterator[str]:
     """Each idempotency key is in the index, and the keys are sorted by expiry time."""
-    created_times = []
+    times = []
     for record in state.of(Keys):
-        created_times.append(record.created_ms)
+        times.append(record.created_ms)
         if record not in state.of(Keys).find(record.slot):
             yield f"the key of task {record.task_id} is missing from the index"
-    if created_times != sorted(created_times):
+    if times != sorted(times):
         yield "the idempotency keys are not sorted by expiry time"
-    if len(created_times) > records.KEYS_MAX:
-        yield f"{len(created_times)} idempotency keys are remembered; the limit is {records.KEYS_MAX}"
+    if len(times) > records.KEYS_MAX:
+        yield f"{len(times)} idempotency keys are remembered; the limit is {records.KEYS_MAX}"
 
 
 def _next_ms(state: State) -> int | None:
