@@ -1,4 +1,4 @@
-"""The invariants of output and logs. Both are fields of a `TaskRun`, and are stored with its task."""
+"""The invariants of output and logs. Both are fields of a `TaskRun`, stored with its task."""
 
 from __future__ import annotations
 

@@ -65,7 +65,7 @@ def _with_arguments(
 
 
 def search_payloads(task: Task, text: str, read: Read) -> tuple[bool, int, int]:
-    """Whether *text* is in the data or the result, the work, and the surcharge: see `SearchStep`."""
+    """Whether *text* is in the data or the result; the work; the `SearchStep.surcharge`."""
     content = read(task.payload)
     is_found = payloads.contains(content, task.spec.content_type, text)
     size = payloads.read_size(task.payload)
