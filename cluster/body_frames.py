@@ -30,7 +30,7 @@ PREFIX_BYTES = 2
 
 
 def is_section(frame: bytes) -> bool:
-    """Whether *frame* is none of this module's."""
+    """Whether *frame* is a section of the state, and not one of this module's frames."""
     return not frame.startswith(_LIVE[:1])
 
 
@@ -69,7 +69,7 @@ def pack_manifests(manifests: Iterable[Manifest]) -> Iterator[bytes]:
 
 
 def manifests_in(frame: bytes) -> tuple[Manifest, ...]:
-    """The manifests that any frame names."""
+    """The manifests that *frame* names; none if it is another kind of frame."""
     return packing.unpack(frame[PREFIX_BYTES:]) if frame.startswith(_MANIFESTS) else ()
 
 
@@ -84,14 +84,16 @@ def is_owed(frame: bytes) -> bool:
 
 
 def owed_bodies(frame: bytes) -> int:
-    """How many bodies any frame lists, less those that it carries. A whole backup sums to 0."""
+    """How many bodies *frame* announces, minus those that it carries. A whole backup sums to 0."""
     if is_live_list(frame):
         return (len(frame) - PREFIX_BYTES) // REFERENCE.size
     if is_owed(frame):
         return int.from_bytes(frame[PREFIX_BYTES:])
     count, end = 0, PREFIX_BYTES
     while is_bodies(frame) and end + REFERENCE.size <= len(frame):
-        count, end = count + 1, end + REFERENCE.size + REFERENCE.unpack_from(frame, end)[1]
+        _, size, _ = REFERENCE.unpack_from(frame, end)
+        count += 1
+        end += REFERENCE.size + size
     return -count
 
 

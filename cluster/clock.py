@@ -57,7 +57,7 @@ class MajorityClock:
         self._offset_ms: int | None = None
         # Event-loop time at which the peers' clocks were requested.
         self._asked_ms: int | None = None
-        self._ahead_ms = wall_ms() - self._loop_ms()  # The wall clock minus event-loop time.
+        self._ahead_ms = wall_ms() - self._loop_ms()  # Changes when the clock jumps.
         self._jumped_ms = -1  # Event-loop time at which the last jump was detected.
 
     def begin(self) -> None:
@@ -207,8 +207,8 @@ class MajorityClock:
     def _undone_ms(self, jump_ms: int) -> int:
         """How much of a jump forward across an outage only undoes an earlier jump back.
 
-        Clocks may have been set back for good, so a jump forward cannot always be a correction. It
-        is one if it takes the clocks at least half of the way to where they were.
+        Clocks may have been set back permanently, so not every jump forward is a correction. A jump
+        counts as one if it takes the clocks at least half of the way back to where they were.
         """
         sizes = (size_ms for size_ms, _ in self._set_backs() if size_ms <= 2 * jump_ms)
         return min(jump_ms, max(sizes, default=0))
@@ -220,12 +220,12 @@ class MajorityClock:
         minus the outage. The size of their first error limits how much is believed, because the
         clocks may have been behind before the outage too.
         """
-        undone = [each for each in self._set_backs() if each[0] <= jump_ms]
+        undone = [(size_ms, hides) for size_ms, hides in self._set_backs() if size_ms <= jump_ms]
         hiding_ms = max((size_ms for size_ms, hides_outage in undone if hides_outage), default=0)
         return min(jump_ms - max(undone)[0], hiding_ms) if undone else 0
 
     def _set_backs(self) -> Iterator[tuple[int, bool]]:
-        """How far the clocks are behind each earlier setting, and if an outage may be hidden."""
+        """For each set-back: how far the clocks are still behind, and if it may hide an outage."""
         offset_ms = self._calendar_offset_ms()
         for set_back in self._machine.set_backs:
             if set_back.offset_ms > offset_ms:

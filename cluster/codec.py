@@ -138,7 +138,7 @@ def unpack_entry(raw: bytes) -> LogEntry:
     try:
         _, cluster_time_ms, wall_time_ms, groups = content
         unpacked = [
-            _new(Group, (intern(origin), request, tuple([_command(each) for each in packed])))
+            _new(Group, (intern(origin), request, tuple([_command(item) for item in packed])))
             for origin, request, packed in groups
         ]
         return _new(LogEntry, (version, cluster_time_ms, wall_time_ms, tuple(unpacked)))
@@ -174,7 +174,7 @@ class StateMachineLoader:
     """Builds a state machine from packed sections. A section loads in a few milliseconds."""
 
     def __init__(self, bodies: Bodies | None = None) -> None:
-        """*bodies* becomes the machine's, and gets the bodies that the snapshot carries."""
+        """The machine will use *bodies*, which receives the bodies that the snapshot carries."""
         self._loader = reader.Loader(bodies)
 
     def feed(self, raw: bytes) -> None:
@@ -222,12 +222,12 @@ def _unwritten_of_archive(bodies: Bodies, manifests: list[Manifest]) -> list[Sto
         by_range.setdefault(stored.number >> RANGE_BITS, []).append(stored)
     found: list[Stored] = []
     for manifest in manifests:
-        near = [by_range[each] for each in manifest.ranges if each in by_range]
+        near = [by_range[number] for number in manifest.ranges if number in by_range]
         content = bodies.get(manifest.body) if near else None
         if content is None:
-            found += [each for some in near for each in some if each.number < manifest.body.number]
+            found += [body for part in near for body in part if body.number < manifest.body.number]
         else:
-            found += [each for each in packing.references_in(content) if bodies.unwritten(each)]
+            found += [body for body in packing.references_in(content) if bodies.unwritten(body)]
     return found
 
 
@@ -334,7 +334,7 @@ def _builder(command_type: Any) -> Callable[..., Command[Any]]:
     conversions = for_unpacking(command_type, _FROM_PLAIN)
     if not conversions:
         return build
-    if [position for position, _ in conversions] == [0]:  # A shorter way for submissions.
+    if [position for position, _ in conversions] == [0]:  # A fast path for submissions.
         convert = conversions[0][1]
         return lambda first, *others: build(convert(first), *others)
     return lambda *values: build(*_converted(values, conversions))

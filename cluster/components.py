@@ -38,7 +38,7 @@ from quorate.cluster.transport.wire import WIRE_VERSION, Handshake
 
 
 class Components:
-    """What one replica consists of.
+    """The components of one replica.
 
     - Writes: `Proposals` sends a command to the leader, where `Sequencer` timestamps it and appends
       it to the log. `Driver` stores the log and replicates it.
@@ -116,13 +116,13 @@ class Components:
         settings, memory = self.settings, recovered.memory
         return Driver(
             handshake=Handshake(
-                WIRE_VERSION,
-                "",
-                memory.node_id,
-                memory.incarnation,
-                settings.http,
-                "",
-                settings.newest_version,
+                wire_version=WIRE_VERSION,
+                cluster_id="",
+                node_id=memory.node_id,
+                incarnation=memory.incarnation,
+                http=settings.http,
+                nonce="",
+                machine_version=settings.newest_version,
             ),
             memory=memory,
             save_memory=partial(disk_records.save, recovered.storage),
@@ -170,7 +170,7 @@ class Components:
         )
         self.slow_write_listeners: dict[Callable[[], None], None] = {}  # See `Proposals`.
 
-        def propose(proposal: Proposal) -> None:
+        def propose(proposal: Proposal) -> None:  # `self.proposals` is created below.
             self.proposals.enqueue(proposal)
 
         self.proposals: Proposals = Proposals(
@@ -188,7 +188,10 @@ class Components:
         return Backlog(commands_max=settings.backlog_commands, bytes_max=settings.backlog_bytes)
 
     def _memory_quota(self) -> int | None:
-        """What a new leader proposes. A measurement never lowers the quota, which removes tasks."""
+        """The quota that a new leader proposes.
+
+        A measured size never lowers the cluster's quota, because that would remove tasks.
+        """
         own = self.settings.memory_bytes_max
         if own is None or not self.settings.is_memory_measured:
             return own

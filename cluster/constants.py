@@ -26,10 +26,11 @@ TENANTS_WEIGHTED_MAX: Final = 1_000
 CLEAR_PLACES_MAX: Final = 1_000  # Of a task type that requires encryption.
 PAUSED_TENANTS_MAX: Final = 20  # How many paused tenants the view of a limit names.
 
-# In these events of the store, `queue` is the bucket and `error` is the key.
 DEBOUNCE_AHEAD_US: Final = 10_000_000  # How far a submitter's clock may be ahead of the cluster's.
 DEBOUNCE_TAIL: Final = 12  # How many digits the id from an outbox shares with its debounced key.
 
+
+# In these events of the store, `queue` is the bucket and `error` is the key.
 KEY_EVENT_KINDS: Final = ("key_stored", "key_deleted", "key_expired", "key_evicted")
 EVENT_KINDS: Final = (
     "submitted", "ready", "leased", "released", "retrying", "snoozed", "progress",

@@ -23,7 +23,7 @@ _ALIASES = {
 _RANGE = re.compile(r"([^-/]+)-([^-/]+)(?:/(.*))?")
 _LAST_DAY = re.compile(r"(lw?)(?:/0*[1-9][0-9]*)?")  # A step is allowed, and changes nothing.
 _SUNDAY = 7  # Sunday is both 0 and 7.
-_LAST = 0  # Stands for "the last" where 1 to 5 say which Monday, say, of a month is meant.
+_LAST = 0  # A weekday's place in its month is 1 to 5, or this value for "the last".
 
 
 class _Field(NamedTuple):
@@ -55,12 +55,8 @@ _SECOND = _Field("second", 0, 59)
 _MINUTE = _Field("minute", 0, 59)
 _HOUR = _Field("hour", 0, 23)
 _DAY = _Field("day", 1, 31)
-_MONTH = _Field(
-    "month",
-    1,
-    12,
-    ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"),
-)
+_MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
+_MONTH = _Field("month", 1, 12, _MONTHS)
 _WEEKDAY = _Field("weekday", 0, _SUNDAY, ("sun", "mon", "tue", "wed", "thu", "fri", "sat"))
 _FIELDS = (_SECOND, _MINUTE, _HOUR, _DAY, _MONTH, _WEEKDAY)
 
@@ -76,12 +72,13 @@ class Cron:
         self.minutes = _numbers(_MINUTE, minute.split(","))
         self.hours = _numbers(_HOUR, hour.split(","))
         self.months = _numbers(_MONTH, month.split(","))
-        # Whether it names times of day, which are due once a day however the clocks change.
+        # Whether the hour and the minute are fixed. Such times are due once, even if clocks change.
         self.is_fixed = "*" not in (minute[0], hour[0])
         terms = {term: _LAST_DAY.fullmatch(term) for term in day.split(",")}
         self._days = _numbers(_DAY, [term for term, last in terms.items() if last is None])
         self._last_days = {last[1] for last in terms.values() if last is not None}
         self._weekdays = {each for term in set(weekday.split(",")) for each in _weekdays(term)}
+        # Whether a date must match both the day and the weekday. Otherwise, either one is enough.
         self._needs_both = "*" in (day[0], weekday[0])
         self._days_by_shape: dict[tuple[int, int], list[int]] = {}
 
@@ -96,7 +93,7 @@ class Cron:
         by_day = {day for day in self._days if day <= length}
         if "l" in self._last_days:
             by_day.add(length)
-        if "lw" in self._last_days:
+        if "lw" in self._last_days:  # The last working day: go back from a Saturday or a Sunday.
             last_weekday = (first_weekday + length - 1) % 7
             by_day.add(length - {6: 1, 0: 2}.get(last_weekday, 0))
         by_weekday = set()
@@ -164,16 +161,15 @@ def _unwrapped(field: _Field, term: str) -> str:
     most = _SUNDAY - 1 if field is _WEEKDAY else field.most
     period = most - field.least + 1
     values = range(first, last + period + 1, step)
-    parts = (
-        [each for each in values if each <= most],
-        [each - period for each in values if each > most],
-    )
+    before_wrap = [value for value in values if value <= most]
+    after_wrap = [value - period for value in values if value > most]
+    parts = (before_wrap, after_wrap)
     names = () if _is_number(found[1]) else field.names
     return ",".join(_written(part, step, names, field.least) for part in parts if part)
 
 
 def _written(values: list[int], step: int, names: tuple[str, ...], least: int) -> str:
-    first, last = (names[each - least] if names else str(each) for each in (values[0], values[-1]))
+    first, last = (names[end - least] if names else str(end) for end in (values[0], values[-1]))
     if first == last:
         return first
     return f"{first}-{last}" if step == 1 else f"{first}-{last}/{step}"
@@ -195,7 +191,8 @@ def _range(field: _Field, term: str) -> range:
         return range(field.least, field.most + 1, step)
     start, has_end, end = span.partition("-")
     first = field.number(start)
-    last = _end(field, end) if has_end else field.most if has_step else first
+    implied_last = field.most if has_step else first
+    last = _end(field, end) if has_end else implied_last
     return range(first, last + 1, step)
 
 

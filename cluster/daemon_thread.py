@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 class DaemonThread:
-    """Makes calls one after the other. After the `with` block, it finishes those that it has."""
+    """Makes calls one after the other. After the `with` block, it finishes the queued calls."""
 
     def __init__(self, name: str) -> None:
         self._calls: queue.SimpleQueue[tuple[Future[Any], Callable[[], Any]] | None]

@@ -9,7 +9,7 @@ QuorateError
 │   └── MemberUnknown       no member has this id
 ├── OutcomeUnknown          the command may have been applied; a repeat must have the same ids
 ├── NotCaughtUp             this node did not apply the requested index in time
-│   └── OutOfService        it has halted or diverged, so it will not by itself
+│   └── OutOfService        this node has halted or diverged, and will not catch up
 ├── BodyUnavailable         no node that could be reached has an intact copy of a task's data
 ├── EntriesGone             the requested log entries are no longer kept
 ├── EventsLost              events that the reader has not received are no longer kept
@@ -90,7 +90,7 @@ class BodyUnavailable(QuorateError):
 
     def __init__(self, message: str, bodies: tuple[Stored, ...] = ()) -> None:
         super().__init__(message)
-        self.bodies = bodies  # Those that were looked for and not found.
+        self.bodies = bodies  # The bodies that were not found.
 
 
 class EntriesGone(QuorateError):

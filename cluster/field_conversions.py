@@ -22,7 +22,7 @@ Conversions = list[tuple[int, Convert]]  # The position of each field that needs
 
 
 def for_packing(command: Any, special: Mapping[Any, Convert]) -> Conversions:
-    """The conversions of a command class to plain values. *special* has some, by annotation."""
+    """How to convert a command's fields to plain values. *special* overrides, by annotation."""
     return _conversions(command, special, _to_plain)
 
 
@@ -58,11 +58,13 @@ def _conversions(
         if origin is None:
             return of_class(annotation)
         if origin is tuple and inner[1:] == (...,):
-            each = find(inner[0])
-            return None if each is None else lambda values: tuple(map(each, values))
+            convert_item = find(inner[0])
+            return None if convert_item is None else lambda items: tuple(map(convert_item, items))
         if inner[1:] == (NoneType,):
-            some = find(inner[0])
-            return None if some is None else lambda value: None if value is None else some(value)
+            convert_value = find(inner[0])
+            if convert_value is None:
+                return None
+            return lambda value: None if value is None else convert_value(value)
         if origin is not tuple or any(map(find, inner)):
             raise TypeError(f"a command cannot contain {annotation}")
         return None

@@ -1,8 +1,8 @@
 """Messages that one part of Quorate writes and another reads, each with its writer and its reader.
 
-Their texts are frozen, because they are stored, or read by other releases. A type whose text only
-the state machine needs stands there. This module imports nothing of ours, and must be as pure as
-the state machine.
+The texts must never change, because they are stored, or read by other releases. Messages that only
+the state machine needs are defined there. This module imports nothing from Quorate, and must be as
+pure as the state machine.
 """
 
 import re
@@ -33,7 +33,7 @@ RESUBMITTED: Final = Prefix("resubmitted:")
 REJECTED: Final = Prefix("the cluster rejected a step", ": ")
 # The message of `Undecodable` for a value with too many levels.
 TOO_DEEP: Final = Prefix("nested", " deeper than ")
-# The whole message for such a field. A newer client then repeats its request without its hints.
+# The whole message for an unknown field. A newer client then repeats its request without hints.
 UNKNOWN_FIELD: Final = "unknown field"
 
 

@@ -1,4 +1,4 @@
-"""Passes what happens in the Raft driver on to the components of a replica."""
+"""Forwards the Raft driver's callbacks to the components of a replica."""
 
 from __future__ import annotations
 
@@ -23,13 +23,14 @@ from quorate.cluster.transport.wire import Channel
 
 
 class Hooks:
-    """A replica's `DriverHooks`. Their listeners must not raise."""
+    """A replica's `DriverHooks`. The functions in the lists of listeners must not raise."""
 
     def __init__(self, settings: ReplicaSettings, host: Host, recovered: Recovered) -> None:
         self._loop = asyncio.get_running_loop()
         self.failure: asyncio.Future[BaseException] = self._loop.create_future()
         self.leader_listeners: list[Callable[[], None]] = []
         self.out_listeners: list[Callable[[], None]] = []  # Called when `is_out` becomes true.
+        # The term, the leader and the connection to it, as `engine_moved` last saw them.
         self._leadership: tuple[int, str | None, PeerConnection | None] = (-1, None, None)
         self._was_serving = False
         self._applied_term = 0
@@ -74,7 +75,8 @@ class Hooks:
         leadership = (engine.term, engine.leader, parts.driver.leader_connection)
         if leadership != self._leadership:
             # The last ping of a leader that is gone may be newer than the last regular check.
-            parts.clock.follow_leader(self._leadership[2])
+            _, _, former_connection = self._leadership
+            parts.clock.follow_leader(former_connection)
             self._leadership = leadership
             self._leader_changed()
         if engine.is_serving != self._was_serving:
@@ -88,7 +90,7 @@ class Hooks:
                 parts.upkeep.begin()
                 self.timer_fired()
         if self._was_serving and self._planned_index != engine.applied_index:
-            # The answers and leases of the new entries are on their way, and must not wait.
+            # Plan later, so that the replies and leases of the new entries are sent first.
             self._planned_index = engine.applied_index
             self._loop.call_soon(parts.driver.guarded, self.plan)
 
@@ -121,7 +123,7 @@ class Hooks:
                 raise WireError(f"unknown message from a replica: {content!r:.80}")
 
     def needs_snapshot(self, peer: str) -> None:
-        # A copy of a doubtful state would count as a second opinion.
+        # Never spread a state that may be wrong: its copy would seem to confirm it.
         if not self.parts.engine.is_out and not self.parts.watchdog.is_disputed:
             self.parts.snapshots.send(peer)
 

@@ -1,7 +1,7 @@
 """The ids of clusters that replace others. This module does no I/O, and clients use it too.
 
 Such an id is the cluster's own random part, followed by those of the clusters that it replaces, as
-in `9c1d_5f3a`. So whatever carries the id also says what it replaces: the greeting that nodes
+in `9c1d_5f3a`. So whatever carries the id also says what it replaces: the handshake that nodes
 authenticate, backups and HTTP headers. Programs that only compare ids need not know of this.
 """
 
@@ -15,12 +15,12 @@ VALID_ID = re.compile(rf"[0-9a-f]{{16}}(_[0-9a-f]{{16}}){{0,{REPLACED_MAX}}}")
 
 
 def own_part(cluster_id: str) -> str:
-    """The part by which a successor names this cluster."""
+    """The cluster's own random part, by which a successor names it."""
     return cluster_id.partition("_")[0]
 
 
 def replaced_by(cluster_id: str) -> list[str]:
-    """The own parts of the clusters that this one replaces, the most recent first."""
+    """The random parts of the clusters that this one replaces, the most recent first."""
     return cluster_id.split("_")[1:] if VALID_ID.fullmatch(cluster_id) else []
 
 
@@ -30,18 +30,18 @@ def replaces(cluster_id: str, other: str) -> bool:
 
 
 def successor_id(own: str, replaced: Iterable[str]) -> str:
-    """The id of a cluster that replaces these, and the most recent of those that they replace."""
+    """The id of a new cluster: *random_part*, the *replaced* clusters, and those they replace."""
     ids = list(replaced)
     parts = [*map(own_part, ids), *(part for each in ids for part in replaced_by(each))]
     return "_".join([own, *list(dict.fromkeys(parts))[:REPLACED_MAX]])
 
 
 def describe_other(other: str, *, own: str) -> str:
-    """What to say of a member that has the data of another cluster."""
+    """The message about a member that has the data of the cluster *other*."""
     which = "the replaced cluster" if replaces(own, other) else "another cluster,"
     return f"has come back with the data of {which} {other}"
 
 
 def describe_old(names: Iterable[str]) -> str:
-    """What to say of returned nodes, whether or not other hosts have taken their places."""
+    """The message about returned nodes, whether or not other hosts have taken their places."""
     return f"nodes of a replaced cluster have come back: {', '.join(sorted(names))}"

@@ -133,13 +133,13 @@ class Replica:
         return self._parts.proposals.add(command, timeout_seconds, may_linger=may_linger)
 
     def hurry(self) -> None:
-        """Somebody has begun to wait for a task, so neither commands nor entries may linger."""
+        """Send delayed commands and fetch new entries at once, because a client awaits a task."""
         self._parts.proposals.lingering.hurry()
         self._engine.want_entries()
 
     @property
     def may_be_watched_elsewhere(self) -> bool:
-        """Whether somebody may wait for events on another node. Only the leader can deny it."""
+        """Whether a client may wait for events on another node. Always true on a follower."""
         return not self._engine.is_leader or self._engine.has_watched_followers()
 
     def free_state(self) -> None:
@@ -353,12 +353,12 @@ class Replica:
 
     @property
     def term_and_leader(self) -> tuple[int, str | None]:
-        """This part of `status` is quick to get. `leader_listeners` are called when it changes."""
+        """The term and the leader, faster than `status`. A change calls `leader_listeners`."""
         return self._engine.term, self._engine.leader
 
     @property
     def erased_before(self) -> int:
-        """This node's files have nothing of the tenants that were erased before this entry."""
+        """A log index. This node's files hold no data of tenants that were erased before it."""
         return self._snapshots.eraser.erased_before
 
     @property
@@ -377,9 +377,9 @@ class Replica:
         )
 
     def skip_wall_time(self, duration_ms: int) -> None:
-        """In a test's cluster of one node, follow the host's clock that was just moved forward.
+        """For tests with one node: advance wall time after the host's clock was moved forward.
 
-        The leader would also notice that by itself, but only later, and not to the millisecond.
+        The leader would also notice the jump by itself, but later, and not to the millisecond.
         """
         self._parts.sequencer.skip(duration_ms)
         self._parts.driver.guarded(self._hooks.plan)

@@ -31,7 +31,7 @@ class Committed(Generic[R]):
 
 @dataclass(slots=True)
 class QueryResult(Generic[A]):
-    """A query's answer, the log index of the state that was read, and the node's current term."""
+    """A query's value, the log index of the state that was read, and the node's current term."""
 
     value: A
     index: int

@@ -97,10 +97,9 @@ def _next_minute(expression: str, zone: ZoneInfo, minute: int) -> int | None:
             return _first_after(minute, _local_times(cron, now), fold=0)
         # When clocks are set back, some local times occur twice. Search both occurrences, and take
         # the earlier match.
-        passes = [
-            _first_after(minute, _local_times(cron, now - repeated), fold=fold) for fold in (0, 1)
-        ]
-        return min((each for each in passes if each is not None), default=None)
+        since = now - repeated
+        matches = [_first_after(minute, _local_times(cron, since), fold=fold) for fold in (0, 1)]
+        return min((match for match in matches if match is not None), default=None)
     except (OverflowError, ValueError):  # Python's calendar ends with the year 9999.
         return None
 
@@ -119,10 +118,9 @@ def _local_times(cron: Cron, after: datetime) -> Iterator[datetime]:
         minutes = cron.minutes
         if hour <= after:
             minutes = minutes[bisect_right(minutes, after.minute) :]
-        if not cron.is_fixed and all(
-            _is_skipped(hour.replace(minute=each)) for each in minutes[:1] + minutes[-1:]
-        ):
-            continue
+        ends = minutes[:1] + minutes[-1:]
+        if not cron.is_fixed and all(_is_skipped(hour.replace(minute=end)) for end in ends):
+            continue  # The clocks skip all of these minutes.
         for minute in minutes:
             local_time = hour.replace(minute=minute)
             while cron.is_fixed and _is_skipped(local_time):

@@ -59,7 +59,7 @@ class ReplicaSettings:
     # may lower the cluster's quota, because that removes tasks on all nodes.
     is_memory_measured: bool = False
     is_disk_measured: bool = False
-    is_single: bool = False  # Whether nobody has named the members. Then there must be no others.
+    is_single: bool = False  # No members were configured, so there must be no other node.
     # How long idempotency keys are remembered. The leader's value applies.
     idempotency_seconds: float = REMEMBERED_MS / 1000
     # The size of one log file. The log is deleted in whole files.
@@ -78,7 +78,7 @@ class ReplicaSettings:
     body_cache_bytes: int = BODY_CACHE_BYTES  # How much memory holds recently used bodies.
     kept_events: int = KEPT_EVENTS  # How many of the newest events stay in memory.
     erase_seconds: float = ERASE_SECONDS  # Deleted data leaves all files within this time.
-    archive: ArchiveSettings = DEFAULT_SETTINGS  # The leader's apply.
+    archive: ArchiveSettings = DEFAULT_SETTINGS  # The leader's settings apply.
     # Limits for commands that are not applied yet: see `replication/admission.py`.
     backlog_commands: int = BACKLOG_COMMANDS
     backlog_bytes: int = BACKLOG_BYTES

@@ -1,1 +1,1 @@
-"""The large bodies of tasks on this node: their files, and how they are fetched and deleted."""
+"""Stores, fetches and deletes *bodies*: the large values that the state only refers to."""

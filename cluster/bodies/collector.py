@@ -1,7 +1,7 @@
 """Makes a node's packs agree with its snapshots: deletes dead bodies, and fetches missing ones.
 
-No references are counted. A command never brings a dead one back, so the state can refer only to
-bodies that its last snapshot or that snapshot's manifests list, and to newer ones. All others are
+References are not counted. No command revives a dead body, so the state can refer only to bodies
+that its last snapshot or that snapshot's manifests list, and to newer bodies. All other bodies are
 dead, unless an older snapshot that is still being read lists them.
 """
 
@@ -28,7 +28,7 @@ PAUSE_SECONDS = 0.5  # Between two collections.
 
 
 class Collector:
-    """Runs after each snapshot, and when a body was not where it should be."""
+    """Runs a round of collection and repair after each snapshot, and when a read misses a body."""
 
     def __init__(
         self,
@@ -41,17 +41,17 @@ class Collector:
     ) -> None:
         self._store = store
         self._packs = store.packs
-        self._read_lists = read_lists  # Those of all snapshots, the oldest first.
+        self._read_lists = read_lists  # The live lists of all snapshots, the oldest first.
         self._take_snapshot = take_snapshot
         self._on_damage = on_damage
         self._run = run
         self._is_due = self._is_running = False
-        self._next_round = asyncio.Event()  # It is set when that round has ended.
-        self._erasures_due = 0
-        self._reported: set[Pack] = set()
-        # The live share of each pack, and what it depends on. For most packs, that stays.
+        self._next_round = asyncio.Event()  # Set when the next round has ended.
+        self._erasures_due = 0  # While there are any, no pack may keep a dead body.
+        self._reported: set[Pack] = set()  # The damaged packs that `on_damage` knows of.
+        # A cache of each pack's `_users_of` and live share. The digest rarely changes.
         self._judged: dict[Pack, tuple[bytes, float]] = {}
-        self._has_guessed = False  # Whether it has kept bodies because of an unreadable manifest.
+        self._has_guessed = False  # Set if a manifest was unreadable, so bodies were kept.
         self.missing: set[Stored] = set()  # The live bodies that the last repair could not get.
         store.on_missed = self.start
         store.make_room = self._make_room
@@ -72,7 +72,7 @@ class Collector:
         return not self._erasures_due and not self._packs.damaged
 
     async def _repair(self) -> None:
-        """Wait for a round that knows all the damage that has been found until now."""
+        """Wait for a round that begins after all the damage that has been found so far."""
         next_round = self._next_round
         self.start()
         await next_round.wait()
@@ -128,7 +128,10 @@ class Collector:
         self._store.lost = self._store.lost & short.bodies if short.silent else short.bodies
 
     async def _rescue_carried(self) -> None:
-        """The snapshot may have the only intact copy of a body, which the next one must keep."""
+        """Hold in memory the bodies of which only a snapshot has an intact copy.
+
+        The next snapshot then carries them again.
+        """
         for live in await self._read_lists():
             intact = await self._store.on_thread(self._packs.read, live.carried)
             for stored, content in live.carried.items():
@@ -136,6 +139,7 @@ class Collector:
                     self._store.memory.add(stored, content)
 
     def _report_damage(self) -> bool:
+        """Report the newly damaged packs. Return whether there are any."""
         before, self._reported = self._reported, self._packs.damaged.copy()
         for pack in sorted(self._reported - before):
             self._on_damage(f"{self._packs.storage.path(pack.name)} is damaged or missing")
@@ -150,17 +154,16 @@ class Collector:
             self._erasures_due -= erasures
         is_expected = bool(self._packs.damaged or self.missing)
         short = await self._store.complete(lists[-1])
-        if short.restored and not is_expected:  # A pack went while the node was down.
-            self._on_damage(
-                f"{short.restored} bodies are missing in {self._packs.storage.path('')}"
-            )
+        if short.restored and not is_expected:  # A pack vanished while the node was down.
+            directory = self._packs.storage.path("")
+            self._on_damage(f"{short.restored} bodies are missing in {directory}")
         async with self._store.deleting:
             await self._store.on_thread(self._remove_replaced, lists[-1])
         await self._write_overtaken(lists[-1])
         return short
 
     async def _sweep(self, *, dead_share_max: float) -> list[LiveList]:
-        """Delete dead bodies, and return the lists by which all packs were judged.
+        """Delete dead bodies, and return the live lists against which all packs were checked.
 
         After a pause for `keeping_packs` this starts again, because there may be a new snapshot.
         """
@@ -169,8 +172,8 @@ class Collector:
                 lists = await self._read_lists()
                 if not lists:
                     return lists
-                still = set() if self._has_guessed else self._judged.keys() & self._packs.all
-                self._judged = {pack: self._judged[pack] for pack in still}
+                valid = set() if self._has_guessed else self._judged.keys() & self._packs.all
+                self._judged = {pack: self._judged[pack] for pack in valid}
                 self._has_guessed = False
                 await self._release_dead(lists)
                 await self._delete_dead(lists, dead_share_max=dead_share_max)
@@ -178,9 +181,9 @@ class Collector:
                     return lists
 
     async def _write_overtaken(self, live: LiveList) -> None:
-        """Write the bodies that a manifest in a pack may list, as after a transfer or a repair.
+        """Write the bodies that are older than a written manifest, as after a transfer or a repair.
 
-        A snapshot reads no pack, so it would carry these even when they are dead.
+        A snapshot reads no pack, so it would carry these bodies even when they are dead.
         """
         waiting = self._store.memory.waiting
         numbers = [stored.number for stored in waiting] or [0]
@@ -258,7 +261,8 @@ class Collector:
                 await self._store.on_thread(rewrite)
         except OSError as error:
             logger.warning("cannot rewrite a pack: %s", error)
-            self._erasures_due += bool(self._erasures_due)
+            if self._erasures_due:  # The dead bodies remain, so the next round must erase again.
+                self._erasures_due += 1
 
     def _remove_replaced(self, live: LiveList) -> None:
         """Delete each damaged pack once the live bodies of its range are in other files."""
@@ -277,7 +281,7 @@ class Collector:
 
 
 def _users_of(pack: Pack, lists: Sequence[LiveList]) -> bytes:
-    """A digest of all that decides which bodies of *pack* are live."""
+    """A digest of everything that decides which bodies of *pack* are live."""
     parts = [min(lists[-1].newest_body, pack.last).to_bytes(8)]
     for live in lists:
         parts.append(live.references.between(pack.first, pack.last).raw)
@@ -286,7 +290,8 @@ def _users_of(pack: Pack, lists: Sequence[LiveList]) -> bytes:
 
 
 def _needed(bodies: Collection[Stored], lists: Sequence[LiveList]) -> list[Stored]:
+    """The *bodies* that a live list names, or that are newer than the last snapshot."""
     numbers = [stored.number for stored in bodies] or [0]
     first, last = min(numbers), max(numbers)
     listed = {stored for live in lists for stored in live.references.between(first, last)}
-    return [each for each in bodies if each.number > lists[-1].newest_body or each in listed]
+    return [body for body in bodies if body.number > lists[-1].newest_body or body in listed]

@@ -1,4 +1,7 @@
-"""Which bodies archived tasks refer to. They are listed on disk, and read a range at a time."""
+"""Finds the bodies of archived tasks, by reading their manifests for one range at a time.
+
+A *manifest* is a body that lists other bodies. A *range* is 2 ** `RANGE_BITS` body numbers.
+"""
 
 from __future__ import annotations
 

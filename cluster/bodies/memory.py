@@ -10,7 +10,7 @@ from quorate.cluster.state_machine.payloads import Stored
 
 
 class RecentBodies(Bodies):
-    """What the state machine of a node adds and reads."""
+    """The bodies that a node's state machine can add and read without waiting."""
 
     def __init__(self, *, cache_bytes: int) -> None:
         super().__init__()

@@ -1,7 +1,7 @@
 """The bodies of a state that no node runs: they stay in a data directory or in a backup.
 
-Unlike those of a node, these classes block while they read. They call every body unwritten, so a
-snapshot of such a state is a complete backup.
+Unlike those of a node, these classes block while they read. They report every body as unwritten, so
+a snapshot of such a state is a complete backup.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.packing import REFERENCE, pack_reference
 from quorate.cluster.state_machine.payloads import Stored
 
-_PLACE_BITS = 7
+_PLACE_BITS = 7  # Bodies whose numbers differ only in these low bits share an entry of the index.
+_OFFSET_BYTES = 8
 _SPOOLED_BYTES = 16 * 1024 * 1024
 
 
@@ -59,7 +60,7 @@ class DirectoryBodies(OfflineBodies):
 
 
 class BackupBodies(OfflineBodies):
-    """Remembers where each body is in a backup. Those of a stream go to the file *spool*."""
+    """Remembers where each body is in a backup. Without a *path*, it copies them to *spool*."""
 
     def __init__(self, path: Path | None, spool: IO[bytes] | None = None) -> None:
         super().__init__()
@@ -80,16 +81,15 @@ class BackupBodies(OfflineBodies):
         offset += body_frames.PREFIX_BYTES
         for stored, _ in body_frames.unpack_bodies(frame):
             offset += REFERENCE.size
-            self._places[stored.number >> _PLACE_BITS] += pack_reference(stored) + offset.to_bytes(
-                8
-            )
+            place = pack_reference(stored) + offset.to_bytes(_OFFSET_BYTES)
+            self._places[stored.number >> _PLACE_BITS] += place
             offset += stored.size
 
     def _read(self, stored: Stored) -> bytes | None:
-        rest = self._places[stored.number >> _PLACE_BITS].partition(pack_reference(stored))[2]
+        _, _, rest = self._places[stored.number >> _PLACE_BITS].partition(pack_reference(stored))
         if not rest:
             return None
-        self._file.seek(int.from_bytes(rest[:8]))
+        self._file.seek(int.from_bytes(rest[:_OFFSET_BYTES]))
         content = self._file.read(stored.size)
         if not is_intact(stored, content):
             raise StorageDamaged("the backup has changed while it was read")

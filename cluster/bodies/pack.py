@@ -54,13 +54,13 @@ class References:
         return bisect_left(self, number.to_bytes(8))
 
     def between(self, first: int, last: int) -> References:
-        """Those with the numbers from *first* to *last*."""
+        """The references with the numbers from *first* to *last*."""
         start, stop = self.position_of(first), self.position_of(last + 1)
         return References(self.raw[start * REFERENCE.size : stop * REFERENCE.size])
 
 
 class Pack(NamedTuple):
-    """What the directory says about a pack."""
+    """A pack's file name, the first and the last number of its bodies, and its size in bytes."""
 
     name: str
     first: int
@@ -68,7 +68,7 @@ class Pack(NamedTuple):
     size: int
 
     def holds_exactly(self, references: References) -> bool:
-        """Whether these are the pack's table. This reads no file."""
+        """Whether *references* equals the pack's table. This reads no file."""
         return self.name == _name_of(self.first, self.last, references)
 
 
@@ -81,12 +81,14 @@ class Table:
         if references is None:
             raise StorageDamaged(f"the table of {files.path(pack.name)} is damaged")
         self.references = references
-        sizes = (each[1] for each in REFERENCE.iter_unpack(self.references.raw))
+        sizes = (size for _, size, _ in REFERENCE.iter_unpack(references.raw))
         self.offsets = array("Q", accumulate(sizes, initial=_HEADER.size + len(references.raw)))
-        self._numbers = array("Q", [each[0] for each in REFERENCE.iter_unpack(references.raw)])
+        self._numbers = array(
+            "Q", [number for number, _, _ in REFERENCE.iter_unpack(references.raw)]
+        )
 
     def runs(self, wanted: Iterable[Stored]) -> Iterator[list[tuple[int, Stored]]]:
-        """Those of *wanted* that are here, with their offsets, in lists of close neighbours."""
+        """Yield the *wanted* bodies of this pack, with offsets, in groups that one read covers."""
         run: list[tuple[int, Stored]] = []
         for offset, stored in sorted(self._places(wanted), key=itemgetter(0)):
             if run and offset + stored.size - run[0][0] > _RUN_BYTES:
@@ -108,7 +110,7 @@ class Table:
 
 def has_both_tables(files: Files, pack: Pack) -> bool:
     """Whether both copies of the table are intact. Raises `OSError`."""
-    return all(_read_table(files, pack, at_end=each) for each in (False, True))
+    return all(_read_table(files, pack, at_end=at_end) for at_end in (False, True))
 
 
 def listed(files: Files) -> Iterator[Pack]:
@@ -119,7 +121,7 @@ def listed(files: Files) -> Iterator[Pack]:
 
 
 def encode(bodies: Mapping[Stored, bytes]) -> tuple[Pack, Iterator[bytes]]:
-    """The pack of at least one body, and its bytes in parts."""
+    """Return the pack of *bodies*, which must not be empty, and its bytes in parts."""
     order = sorted(bodies, key=pack_reference)
     table = References.of(order)
     header = _HEADER.pack(_MAGIC, len(table.raw))

@@ -34,6 +34,7 @@ class PackReader:
         self._files = files
         self.all = tuple(format_.listed(files))  # Sorted. It is replaced, and never changed.
         self.damaged: set[Pack] = set()
+        # For each pack, the digest of the last argument of `_holds`, and the result.
         self._answers: dict[Pack, tuple[bytes, bytes]] = {}
         self._table = lru_cache(TABLES_MAX)(partial(Table, files))
 
@@ -50,11 +51,9 @@ class PackReader:
         # Another thread may move a body to a new pack meanwhile.
         while packs is not self.all and len(found) < len(bodies):
             packs, first, last = self.all, numbers[0], numbers[-1]
-            for pack in (each for each in packs if each.first <= last and first <= each.last):
-                inside = ordered[
-                    bisect_left(numbers, pack.first) : bisect_right(numbers, pack.last)
-                ]
-                if wanted := [stored for stored in inside if stored not in found]:
+            for pack in (pack for pack in packs if pack.first <= last and first <= pack.last):
+                start, stop = bisect_left(numbers, pack.first), bisect_right(numbers, pack.last)
+                if wanted := [stored for stored in ordered[start:stop] if stored not in found]:
                     found.update(self._read_from(pack, wanted))
         return found
 
@@ -103,7 +102,10 @@ class PackReader:
                         self._mark(pack)
 
     def _holds(self, pack: Pack, some: References) -> bytes:
-        """For each of *some*, whether *pack* lists it. Each collection repeats this question."""
+        """One byte for each of *references*: whether *pack* lists it.
+
+        The result is cached, because each collection asks about the same references again.
+        """
         question = digest_of(some.raw)
         asked, answer = self._answers.get(pack, (b"", b""))
         if asked != question:
@@ -127,8 +129,9 @@ class PackReader:
             part = self._files.read_at(pack.name, start, end - start)
         except (StorageDamaged, OSError) as error:
             self._note(pack, error)
-            for each in run if len(run) > 1 else ():  # A bad sector must not hide its neighbours.
-                yield from self._read_run(pack, [each])
+            if len(run) > 1:  # A bad sector must not hide its neighbours.
+                for place in run:
+                    yield from self._read_run(pack, [place])
             return
         for offset, stored in run:
             content = part[offset - start : offset - start + stored.size]
@@ -149,7 +152,7 @@ class PackReader:
             self._mark(pack)
 
     def _mark(self, pack: Pack) -> None:
-        """A repair may have replaced a cut pack meanwhile, under its name but with another size."""
+        # A repair may have replaced a truncated pack by one with the same name and another size.
         if pack in self.all:
             self.damaged.add(pack)
 

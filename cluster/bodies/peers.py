@@ -20,11 +20,11 @@ from quorate.cluster.transport.wire import FRAME_BYTES_MAX, Channel
 REQUEST_BYTES = 512 * 1024
 REQUESTS_MAX = 4
 # Version 4 of the rules can make blocks of the archive that take seconds to send.
-LARGE_BYTES = 4 * 1024 * 1024  # The time limit is extended for a body above this size,
-BYTES_PER_SECOND_MIN = 4 * 1024 * 1024  # as a link of this speed needs it.
+LARGE_BYTES = 4 * 1024 * 1024  # The time limit is extended for a body above this size.
+BYTES_PER_SECOND_MIN = 4 * 1024 * 1024  # The extension assumes a link of this speed.
 _OVERSIZED_FROM = 5  # A node with older rules closes the connection at a frame that is too large.
 
-Run = Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]]
+Run = Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]]  # Starts a background task.
 
 
 class Fetched(NamedTuple):
@@ -70,7 +70,7 @@ class Peers:
         return fetched
 
     def message(self, peer: str, content: Any) -> None:
-        """Process a request or an answer.
+        """Process a request or a response.
 
         Raises:
             WireError: it is invalid.
@@ -86,7 +86,7 @@ class Peers:
                 raise WireError(f"invalid message about bodies: {content!r:.80}")
 
     def peer_disconnected(self, peer: str) -> None:
-        """Stop waiting for the answers of *peer*."""
+        """Stop waiting for the responses of *peer*."""
         for key in [key for key in self._asked if key[0] == peer]:
             self._asked.pop(key).set_result(None)
 
@@ -129,7 +129,7 @@ class Peers:
     async def _answer(self, peer: str, number: int, bodies: list[Stored]) -> None:
         asker = self._driver.mesh.connections.get(peer)
         if any(stored.number > self._machine.newest_body for stored in bodies):
-            bodies = []  # They may be in this node's log. An empty answer counts as silence.
+            bodies = []  # They may be in this node's log. An empty reply counts as silence.
         is_old = asker and asker.handshake and asker.handshake.machine_version < _OVERSIZED_FROM
         if is_old and pack.size_of(bodies) > FRAME_BYTES_MAX - REQUEST_BYTES:
             bodies = []

@@ -30,15 +30,15 @@ logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-BEHIND_PACKS = 4  # While more than this many are unwritten, the log waits for them.
+BEHIND_PACKS = 4  # With more unwritten packs than this, the log waits while they are written.
 UNWRITTEN_BYTES_MAX = 256 * 1024 * 1024  # With more, a failed write stops the node.
-FETCH_SECONDS = 30.0  # How long a repair, a backup or a transfer waits for each answer of a peer.
+FETCH_SECONDS = 30.0  # How long a repair, a backup or a transfer waits for each reply of a peer.
 PAUSE_SECONDS = 0.25  # Before silent peers are asked again.
 WRITE_PAUSE_SECONDS = 1.0  # After a failed write.
 
 
 class Shortfall(NamedTuple):
-    """The bodies that could not be got, and the peers that may have them but did not answer."""
+    """The bodies that are still missing, and the peers that may have them but did not answer."""
 
     bodies: set[Stored]
     silent: set[str]
@@ -69,7 +69,7 @@ class BodyStore:
         self.lost: set[Stored] = set()  # Live bodies that no member had at the last repair.
         # For each range, the manifests whose bodies are known to be here. Damage resets this.
         self.checked: dict[int, set[Stored]] = {}
-        self.on_missed: Callable[[], None] = lambda: None
+        self.on_missed: Callable[[], None] = lambda: None  # Called if a read misses a body.
         self.make_room: Callable[[LiveList], Awaitable[None]] | None = None  # See `Collector`.
         self.repair: Callable[[], Awaitable[None]] | None = None  # See `Collector`.
         self._run = run
@@ -127,8 +127,8 @@ class BodyStore:
     async def receive(self, live: LiveList, sender: str) -> Shortfall:
         """Like `complete`, for a snapshot that is about to replace this node's state.
 
-        The disk may be too small for the bodies of both. Those that the cluster has deleted since
-        then go first. The caller must be in `keeping_packs`.
+        The disk may be too small for the bodies of both states. In that case, this first deletes
+        the bodies that the new snapshot does not list. The caller must be in `keeping_packs`.
         """
         try:
             return await self.complete(live, first=sender)
@@ -139,7 +139,9 @@ class BodyStore:
         return await self.complete(live, first=sender)
 
     async def complete(self, live: LiveList, *, first: str | None = None) -> Shortfall:
-        """Store in packs whatever a snapshot needs and does not carry. Ask the peer *first* first.
+        """Store in packs the bodies that a snapshot needs and does not carry.
+
+        The peer named by *first* is asked before the others.
 
         Raises:
             OSError: a pack cannot be written.
@@ -148,7 +150,7 @@ class BodyStore:
         if first is not None or short.restored or self.packs.damaged:
             self.checked.clear()
         ranges, read = live.archived.ranges, self.reader_for(live)
-        self.checked = {number: each for number, each in self.checked.items() if number in ranges}
+        self.checked = {number: done for number, done in self.checked.items() if number in ranges}
         for number, manifests in ranges.items():
             if first in short.silent or self.checked.get(number, set()).issuperset(manifests):
                 continue
@@ -191,7 +193,7 @@ class BodyStore:
         return await self._loop.run_in_executor(self._writer, work, *arguments)
 
     def _not_carried(self, lacking: Iterable[Stored], live: LiveList) -> Iterator[Stored]:
-        """Yield those that the snapshot does not carry, and hold the others as unwritten."""
+        """Yield the bodies that the snapshot does not carry, and hold the others as unwritten."""
         for stored in lacking:
             if stored in live.carried:
                 self.memory.add(stored, live.carried[stored])

@@ -1,4 +1,4 @@
-"""Tunes the C library's memory allocator, where that is glibc's."""
+"""Tunes glibc's memory allocator. With another C library, these functions do nothing."""
 
 from __future__ import annotations
 

@@ -83,6 +83,7 @@ if sys.platform != "win32":
 else:
     from quorate.cluster.system import windows
 
+    # Maps exit statuses to negative signal numbers. Windows reports a negative status as unsigned.
     _SIGNALLED = {(1 << 32) - number: -number for number in (signals.SIGKILL, signal.SIGTERM)}
     _SIGNALLED[signals.STATUS_CONTROL_C_EXIT] = -signal.SIGINT
 

@@ -39,7 +39,7 @@ def descendants_of(roots: Collection[int], *, spared: Iterable[int] = ()) -> set
 
 
 def suspend_descendants(roots: Collection[int], *, spared: Collection[int] = ()) -> set[int]:
-    """Suspend and return `descendants_of`, so that none can start another before it is killed."""
+    """Suspend and return the descendants, so that none can start another before it is killed."""
     suspended: set[int] = set()
     turn_seconds = sys.getswitchinterval()
     # The search makes many system calls, and waits for the GIL after each.

@@ -77,7 +77,7 @@ def lock(descriptor: int, *, is_shared: bool = False, waits: bool = False) -> No
 def when_free(use: Callable[[], T]) -> T:
     """Call a function that opens, renames or deletes a file.
 
-    Windows refuses that while a reader or a virus scanner is in the way, so it gets some seconds.
+    Windows refuses that while a reader or a virus scanner has the file open, so this retries there.
     """
     if sys.platform == "win32":
         for _ in range(_BUSY_TRIES):
@@ -120,7 +120,7 @@ def drop_cached(path: Path) -> None:
 
 
 def allocate(descriptor: int, offset: int, size: int) -> None:
-    """Give *size* bytes of the disk to a file that is open for appending, and ends at *offset*."""
+    """Reserve *size* bytes on disk for a file that is open for appending and ends at *offset*."""
     if sys.platform == "linux":
         os.posix_fallocate(descriptor, offset, size)
     else:
@@ -163,7 +163,7 @@ def inherited(handle: int) -> int:
 
 
 def write_unless_full(descriptor: int, line: bytes, *, timeout_seconds: float) -> None:
-    """Write a line, but do not wait longer for room in a pipe, or for a paused terminal."""
+    """Write a line. If a full pipe or a paused terminal blocks, stop waiting after the timeout."""
 
     def write() -> None:
         with contextlib.suppress(OSError):

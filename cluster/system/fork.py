@@ -56,7 +56,6 @@ if sys.platform != "win32":
             raise StorageError(f"cannot write {what}: {reason}")
 
     async def _ended(child: int) -> int:
-        """Wait for the child and return its exit status."""
         while (status := _status(child)) is None:  # noqa: ASYNC110 - macOS has no pidfd to wait for.
             await asyncio.sleep(_POLL_SECONDS)
         return status

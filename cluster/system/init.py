@@ -4,8 +4,8 @@ Linux drops each signal for which process 1 has no handler yet, and makes that p
 all orphans. A worker cannot reap them itself, because it would take the exit statuses that its
 handlers wait for.
 
-Starting a command again would lose what a debugger, an instrumentation or a program such as
-`manage.py` has set up in the process. So only the plain command gets the init.
+The init starts the command again as its child. That would lose what a debugger, an instrumentation
+or a program such as `manage.py` has set up in the process, so only a plain `quorate` gets the init.
 
 This file also runs as a script, so it imports only the standard library.
 """
@@ -57,7 +57,7 @@ else:
                 signal.signal(signal.SIGTERM, lambda number, _frame: os._exit(_KILLED + number))
 
     def _is_plain_command() -> bool:
-        """Whether Python was told to run `quorate`, and has run no other program's code before.
+        """Whether Python was started to run `quorate`, and has run no other program's code before.
 
         A debugger or a profiler is named on Python's command line. An instrumentation is not: it
         has Python import a `sitecustomize` module, or another one from a `.pth` file.
@@ -79,11 +79,10 @@ else:
         return file is not None and file != f"{os.__file__.rpartition('/')[0]}/sitecustomize.py"
 
     def _become(arguments: list[str]) -> None:
-        """In a session of its own, the command gets Ctrl-C and signals to our group only once."""
+        """Execute the command in a new session, so that it gets Ctrl-C and group signals once."""
         os.setsid()
-        signal.signal(
-            signal.SIGINT, signal.SIG_DFL
-        )  # Python's handler might not run before `exec`.
+        # Python's handler might not run before `exec`.
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
         os.execve(sys.executable, [sys.executable, *arguments], {**os.environ, _VARIABLE: "yes"})  # noqa: S606 - Our own command line.
 
@@ -94,9 +93,12 @@ else:
         while True:
             if (number := signal.sigwait(signal.valid_signals())) != signal.SIGCHLD:
                 os.kill(command, number)
-            while (ended := os.waitpid(-1, os.WNOHANG))[0]:
-                if ended[0] == command:
-                    status = os.waitstatus_to_exitcode(ended[1])
+            while True:  # Reap all children that have ended.
+                pid, wait_status = os.waitpid(-1, os.WNOHANG)
+                if not pid:
+                    break
+                if pid == command:
+                    status = os.waitstatus_to_exitcode(wait_status)
                     return status if status >= 0 else _KILLED - status
 
     if __name__ == "__main__":

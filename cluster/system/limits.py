@@ -38,9 +38,8 @@ if sys.platform != "win32":
     def descriptors_max() -> int:
         """The limit on open descriptors, capped on macOS, where it may overflow a C int."""
         limit = os.sysconf("SC_OPEN_MAX")
-        return (
-            limit if sys.platform == "linux" or 0 < limit < _DESCRIPTORS_MAX else _DESCRIPTORS_MAX
-        )
+        is_usable = sys.platform == "linux" or 0 < limit < _DESCRIPTORS_MAX
+        return limit if is_usable else _DESCRIPTORS_MAX
 
     def _host_bytes() -> int:
         return os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")

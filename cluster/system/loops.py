@@ -60,13 +60,13 @@ if sys.platform != "win32":
         return selectors.DefaultSelector()
 
     def new_own_loop() -> asyncio.AbstractEventLoop:
-        """The best loop for code of ours that starts no process with asyncio."""
+        """The fastest loop for Quorate's code, which must not start subprocesses with asyncio."""
         library = importlib.import_module("uvloop") if HAS_UVLOOP else asyncio
         loop: asyncio.AbstractEventLoop = library.new_event_loop()
         return loop
 
     def new_users_loop() -> asyncio.AbstractEventLoop:
-        """The best loop for handlers."""
+        """The fastest loop for the application's handlers."""
         return new_own_loop()
 
     def wait_for(future: Future[T]) -> T:
@@ -116,7 +116,8 @@ else:
             readable: list[int] = []
             writable: list[int] = []
             for start in reversed(range(0, count, _SOCKETS_MAX)):
-                reads, writes = (list(e)[start : start + _SOCKETS_MAX] for e in (readers, writers))
+                stop = start + _SOCKETS_MAX
+                reads, writes = list(readers)[start:stop], list(writers)[start:stop]
                 seconds = 0 if start or readable or writable else timeout
                 can_read, can_write, failed_to_connect = call(reads, writes, writes, seconds)
                 readable += can_read

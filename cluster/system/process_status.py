@@ -20,7 +20,7 @@ class Status(NamedTuple):
     """A process at one moment."""
 
     state: str  # A letter, as in ps(1).
-    started: int  # Tells it apart from other processes that have had its id. The unit varies.
+    started: int  # Distinguishes it from other processes that had its id. The unit varies.
     resident_bytes: int
 
     @property

@@ -53,7 +53,7 @@ def reap(pid: int) -> None:
 
 @contextlib.contextmanager
 def signal_sender(pid: int) -> Iterator[Callable[[int], None]]:
-    """Yield a function that signals the process. On Linux, it never reaches a later one of its id.
+    """Yield a function that signals the process. On Linux, it is safe against reuse of the id.
 
     Raises:
         ProcessLookupError: the process has ended.

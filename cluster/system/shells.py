@@ -16,9 +16,10 @@ def with_double_quotes(line: str) -> str:
     """Rewrite the words in single quotes of a Windows command line, and drop its comment."""
 
     def rewritten(word: re.Match[str]) -> str:
-        if word[1]:
+        comment, option, quoted = word.groups()
+        if comment:
             return ""
-        return word[0] if word[3] is None else list2cmdline([word[2] + word[3]])
+        return word[0] if quoted is None else list2cmdline([option + quoted])
 
     return re.sub(_WORD, rewritten, line)
 

@@ -65,7 +65,10 @@ if sys.platform != "win32":
         signal.signal(number, signal.SIG_DFL)
 
     def handle_last(number: int, end: Callable[[int, object], None], descriptor: int) -> None:
-        """Let *end* handle a restored signal. Even without the GIL, it is noted in the file."""
+        """Let *end* handle a restored signal, after a traceback is written to *descriptor*.
+
+        Writing the traceback does not need the GIL.
+        """
         faulthandler.unregister(number)
         signal.signal(number, end)
         faulthandler.register(number, descriptor, all_threads=False, chain=True)
@@ -76,11 +79,11 @@ if sys.platform != "win32":
             loop.add_signal_handler(signal.SIGHUP, callback)
 
     def handle_user_request(loop: AbstractEventLoop, callback: Callback) -> None:
-        """Call *callback* whenever the user does what `user_request` says."""
+        """Call *callback* at each SIGUSR1, or on Windows whenever the user presses Enter."""
         loop.add_signal_handler(signal.SIGUSR1, callback)
 
     def user_request() -> str:
-        """How the user calls the callback of `handle_user_request`."""
+        """The instruction that tells the user how to trigger `handle_user_request`."""
         return f"kill -USR1 {os.getpid()}"
 
     def set_alarm(seconds: float, callback: Callback) -> None:
@@ -109,8 +112,9 @@ if sys.platform != "win32":
         Otherwise the child would ignore SIGTERM. The signal could even stop the parent, because
         both processes share the descriptor that wakes the event loop.
         """
-        handlers = {number: signal.getsignal(number) for number in ENDING_SIGNALS}
-        _ours.update((one, each) for one, each in handlers.items() if each is not signal.SIG_IGN)
+        for number in ENDING_SIGNALS:
+            if (handler := signal.getsignal(number)) is not signal.SIG_IGN:
+                _ours[number] = handler
         _register_at_fork()
 
     @cache
@@ -191,7 +195,8 @@ else:
 
     def set_alarm(seconds: float, callback: Callback) -> None:
         """Nothing interrupts a wait here, so *callback* runs on a new thread."""
-        _alarms.append(timer := threading.Timer(seconds, callback))
+        timer = threading.Timer(seconds, callback)
+        _alarms.append(timer)
         timer.daemon = True
         timer.start()
 

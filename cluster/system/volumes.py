@@ -9,7 +9,7 @@ from pathlib import Path
 
 
 def describe_error(error: OSError, *, own_directory: Path | None = None) -> str:
-    """The system's words for *error*. If permission was denied, also the user and the remedy.
+    """The system's message for *error*. If permission was denied, add the user and a remedy.
 
     Many platforms mount a new volume for root. Give *own_directory* only if the directory is meant
     for Quorate alone, because the remedy is then to change its owner.
@@ -29,7 +29,7 @@ def describe_error(error: OSError, *, own_directory: Path | None = None) -> str:
 
 
 def transient_kind(path: Path, mounts: Path = Path("/proc/self/mounts")) -> str | None:
-    """The type of the file system of *path*, if it is a container's own or in memory."""
+    """The type of the file system of *path*, if it is a container's overlay or in memory."""
     try:
         rows = [line.split() for line in mounts.read_text(errors="surrogateescape").splitlines()]
     except OSError:
@@ -37,5 +37,6 @@ def transient_kind(path: Path, mounts: Path = Path("/proc/self/mounts")) -> str 
     # A later mount hides an earlier one.
     kinds = {row[1].replace(r"\040", " "): row[2] for row in rows}
     path = path.resolve()
-    kind = next((kinds[str(each)] for each in (path, *path.parents) if str(each) in kinds), None)
+    folders = map(str, (path, *path.parents))
+    kind = next((kinds[folder] for folder in folders if folder in kinds), None)
     return kind if kind in ("overlay", "tmpfs") else None

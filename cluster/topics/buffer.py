@@ -36,11 +36,11 @@ class MessageBuffer:
         self.end = 0  # The number of the next message.
         self._start = 0
         self._messages: dict[int, Message] = {}
-        # By the length of the prefix, and by the prefix. Each gets the number of its message.
+        # Futures by prefix length and then by prefix. Each gets the number of the waking message.
         self._waiters: dict[int, dict[str, dict[asyncio.Future[int], None]]] = {}
 
     def add(self, message: Message) -> None:
-        """Append *message*, and wake those who wait for it."""
+        """Append *message*, and wake the subscribers that wait for its topic."""
         if message == GAP:
             self.wake_all()
         for length, by_prefix in self._waiters.items():
@@ -74,7 +74,7 @@ class MessageBuffer:
     async def wait(self, prefix: str, position: int, seconds: float) -> int:
         """Wait until there may be a page at *position*. Returns the position to read from.
 
-        It is past the messages of other topics, so a flood of those does not affect the caller.
+        That position skips the messages of other topics, so a flood of them does no harm.
         """
         if position != self.end:
             return position
@@ -100,7 +100,8 @@ class MessageBuffer:
     @property
     def waiting(self) -> int:
         """How many subscribers wait for a message."""
-        return sum(len(each) for by_prefix in self._waiters.values() for each in by_prefix.values())
+        tables = self._waiters.values()
+        return sum(len(futures) for by_prefix in tables for futures in by_prefix.values())
 
     def _wake(self, waiters: dict[asyncio.Future[int], None]) -> None:
         for woken in waiters:

@@ -78,14 +78,14 @@ class Topics:
                 raise WireError(f"invalid message about topics: {content!r:.80}")
 
     def peer_reached(self) -> None:
-        """Tell the subscribers, because they have missed what the peer published without a link.
+        """Report a gap, because the subscribers missed what the peer published while disconnected.
 
         A gap at the end of this node's handshake would be too early: the peer's may end later.
         """
         self.buffer.add(GAP)
 
     def peer_disconnected(self, peer: str) -> None:
-        """Forget both streams, and tell the subscribers."""
+        """Forget both streams, and report a gap to the subscribers."""
         self._outgoing.pop(peer, None)
         self._incoming.pop(peer, None)
         self.buffer.add(GAP)

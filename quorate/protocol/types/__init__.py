@@ -1,4 +1,4 @@
-"""The types of the cluster's answers. Programs import them from `quorate.types`.
+"""The types of the cluster's responses. Programs import them from `quorate.types`.
 
 They are the only declaration: handlers return them, `/openapi.json` describes them under the same
 names, and the client is annotated with them. They import nothing of the server. At run time, the

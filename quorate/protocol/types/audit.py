@@ -1,4 +1,4 @@
-"""The audit trail."""
+"""The types of responses about the audit trail."""
 
 from typing import Annotated, Any, Literal, TypedDict
 

@@ -1,4 +1,4 @@
-"""The cluster, its nodes, its log and its maintenance mode."""
+"""The types of responses about the cluster, its nodes, its log and its maintenance mode."""
 
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Literal, NotRequired, TypedDict

@@ -1,4 +1,4 @@
-"""Events, and the history of one task."""
+"""The types of events, and of the history of one task."""
 
 from typing import Annotated, TypedDict
 

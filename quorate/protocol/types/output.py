@@ -1,4 +1,4 @@
-"""What a running task emits and logs, and its changes."""
+"""The types of responses with a task's emitted values, its log lines and its changes."""
 
 from typing import Annotated, Any, Literal, TypedDict
 

@@ -1,4 +1,4 @@
-"""The list of problems, and the reasons why tasks wait."""
+"""The types of responses that list problems, and the reasons why tasks wait."""
 
 from typing import Annotated, Literal, NotRequired, TypedDict
 

@@ -1,4 +1,4 @@
-"""Lists of tasks, groups of failures and of waits, and operations on many tasks."""
+"""The types of responses with lists of tasks, groups of failures or waits, and bulk operations."""
 
 from typing import Annotated, Literal, NotRequired, TypedDict
 

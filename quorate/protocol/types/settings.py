@@ -1,4 +1,4 @@
-"""Queues, limits and schedules."""
+"""The types of responses about queues, limits and schedules."""
 
 from typing import Annotated, Any, Literal, NotRequired, TypedDict
 

@@ -1,4 +1,4 @@
-"""The statistics of the last week. A series has one value for each step of time."""
+"""The types of responses with statistics of the last week. A series has one value per time step."""
 
 from typing import Annotated, Literal, TypedDict
 

@@ -1,4 +1,4 @@
-"""The steps of a workflow."""
+"""The types of responses about the steps and signals of a workflow."""
 
 from typing import Annotated, Any, Literal, NotRequired, TypedDict
 

@@ -1,4 +1,4 @@
-"""The keys of the store, and the messages of topics."""
+"""The types of responses about the keys of the store, and the messages of topics."""
 
 from typing import Annotated, Any, NotRequired, TypedDict
 

@@ -1,4 +1,4 @@
-"""A task, and the answers to requests that submit or change one."""
+"""The types of a task, and of the responses to requests that submit or change one."""
 
 from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
@@ -17,19 +17,9 @@ from quorate.protocol.types.values import (
 
 # The reasons why a pending or snoozed task does not run.
 _REASONS = (
-    "paused",
-    "worker",
-    "key",
-    "earlier_run",
-    "queue",
-    "tenant",
-    "rate",
-    "notifications",
-    "batch",
-    "free_worker",
-    "slot",
-    "snooze",
-)
+    "paused", "worker", "key", "earlier_run", "queue", "tenant", "rate", "notifications", "batch",
+    "free_worker", "slot", "snooze",
+)  # fmt: skip
 WaitingFor = (
     Annotated[str, Keywords(enum=list(_REASONS))]
     | Annotated[str, Keywords(pattern="^limit:"), "`limit:` and a limit name."]

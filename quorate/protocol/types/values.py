@@ -28,16 +28,9 @@ LargeSize = Annotated[
     "Only for a value over 1 MiB, which is shown as null: see `/tasks/{id}/data` and `/result`.",
 ]
 TaskStatus = Literal[
-    "scheduled",
-    "blocked",
-    "pending",
-    "processing",
-    "retrying",
-    "completed",
-    "failed",
-    "cancelled",
-    "expired",
-]
+    "scheduled", "blocked", "pending", "processing", "retrying",
+    "completed", "failed", "cancelled", "expired",
+]  # fmt: skip
 # The dashboard's words for two statuses. Filters take them too, but no response has them.
 StatusAlias = Literal["waiting", "running"]
 STATUS_ALIASES: dict[StatusAlias, TaskStatus] = {"waiting": "pending", "running": "processing"}

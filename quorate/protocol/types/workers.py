@@ -1,4 +1,4 @@
-"""Workers, their leases, and the answers to their reports."""
+"""The types of responses about workers, their leases and their reports."""
 
 from collections.abc import Sequence
 from typing import Annotated, Any, Literal, NotRequired, TypedDict
