@@ -64,8 +64,8 @@ def pack_live_list(references: Iterable[Stored]) -> Iterator[bytes]:
 
 def pack_manifests(manifests: Iterable[Manifest]) -> Iterator[bytes]:
     """The frames that name *manifests*."""
-    for some in batches(manifests):
-        yield _MANIFESTS + packing.Packer().pack(some)
+    for batch in batches(manifests):
+        yield _MANIFESTS + packing.Packer().pack(batch)
 
 
 def manifests_in(frame: bytes) -> tuple[Manifest, ...]:

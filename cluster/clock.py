@@ -31,7 +31,7 @@ TOLERANCE_MS = 100  # Clocks that NTP synchronizes may differ by this much.
 FAR_OFF_MS = 10_000
 # This host's wall clock has jumped if it has gained or lost this much on its monotonic clock.
 JUMP_MS = 1_000
-ANSWER_MS = 500  # How long the leader waits for all peers' clocks after such a jump.
+CLOCK_REPLY_MS = 500  # How long the leader waits for all peers' clocks after such a jump.
 
 
 class MajorityClock:
@@ -57,7 +57,7 @@ class MajorityClock:
         self._offset_ms: int | None = None
         # Event-loop time at which the peers' clocks were requested.
         self._asked_ms: int | None = None
-        self._ahead_ms = wall_ms() - self._loop_ms()  # Changes when the clock jumps.
+        self._wall_minus_loop_ms = wall_ms() - self._loop_ms()  # Changes when the clock jumps.
         self._jumped_ms = -1  # Event-loop time at which the last jump was detected.
 
     def begin(self) -> None:
@@ -90,8 +90,11 @@ class MajorityClock:
         asks the peers for their clocks, and earlier readings no longer count.
         """
         now_ms = self._loop_ms()
-        before_ms, self._ahead_ms = self._ahead_ms, self._wall_ms() - now_ms
-        if abs(self._ahead_ms - before_ms) < JUMP_MS or self._machine.version < DATES_FROM:
+        before_ms, self._wall_minus_loop_ms = self._wall_minus_loop_ms, self._wall_ms() - now_ms
+        if (
+            abs(self._wall_minus_loop_ms - before_ms) < JUMP_MS
+            or self._machine.version < DATES_FROM
+        ):
             return False
         self._jumped_ms = now_ms
         self._driver.mesh.ask_clocks()
@@ -128,7 +131,7 @@ class MajorityClock:
         agreed = self.agreed()
         if agreed is None or _distance_ms(self.date_ms(), agreed) < -TOLERANCE_MS:
             return True
-        return self._is_answer_awaited()
+        return self._is_reply_awaited()
 
     def agreed(self, *, since_ms: int | None = None) -> Bounds | None:
         """The time that a majority's clocks agree on; None while too few clocks are known.
@@ -137,12 +140,12 @@ class MajorityClock:
         """
         members = self._driver.engine.configuration.members
         majority = len(members) // 2 + 1
-        own_ms = self._wall_ms()
-        heard = [Bounds(own_ms, own_ms), *(bounds for _, bounds in self._heard(since_ms))]
-        if len(heard) < majority:
+        host_ms = self._wall_ms()
+        clocks = [Bounds(host_ms, host_ms), *(bounds for _, bounds in self._peer_clocks(since_ms))]
+        if len(clocks) < majority:
             return None
-        earliest = sorted(bounds.earliest_ms for bounds in heard)
-        latest = sorted(bounds.latest_ms for bounds in heard)
+        earliest = sorted(bounds.earliest_ms for bounds in clocks)
+        latest = sorted(bounds.latest_ms for bounds in clocks)
         return Bounds(earliest[-majority], latest[majority - 1])
 
     def own_error_ms(self) -> int:
@@ -156,14 +159,14 @@ class MajorityClock:
             return []
         return [
             peer
-            for peer, bounds in self._heard(None)
+            for peer, bounds in self._peer_clocks(None)
             if bounds.latest_ms > agreed.earliest_ms - FAR_OFF_MS
             and bounds.earliest_ms < agreed.latest_ms + FAR_OFF_MS
         ]
 
-    def _is_answer_awaited(self) -> bool:
+    def _is_reply_awaited(self) -> bool:
         """Whether this host's clock has just jumped ahead, and a peer may still confirm that."""
-        if self._jumped_ms < 0 or self._loop_ms() >= self._jumped_ms + ANSWER_MS:
+        if self._jumped_ms < 0 or self._loop_ms() >= self._jumped_ms + CLOCK_REPLY_MS:
             return False
         return self._wall_ms() - self.date_ms() > TOLERANCE_MS and any(
             connection.clock.answered_ms < self._jumped_ms
@@ -256,8 +259,8 @@ class MajorityClock:
 
     def _calendar_ms(self) -> int:
         """This host's wall time, clamped to the range that a majority's clocks agree on."""
-        own_ms = self._wall_ms()
-        return own_ms - _distance_ms(own_ms, self.agreed())
+        host_ms = self._wall_ms()
+        return host_ms - _distance_ms(host_ms, self.agreed())
 
     def _confirmed_error_ms(self) -> int:
         """How far the cluster's calendar time is ahead of a majority's clocks; negative if behind.
@@ -277,7 +280,7 @@ class MajorityClock:
         error_ms = _distance_ms(date_ms, self.agreed(since_ms=self._asked_ms))
         return error_ms if abs(error_ms) > TOLERANCE_MS else 0
 
-    def _heard(self, since_ms: int | None) -> Iterator[tuple[str, Bounds]]:
+    def _peer_clocks(self, since_ms: int | None) -> Iterator[tuple[str, Bounds]]:
         """The current wall clocks of the connected members."""
         now_ms = self._loop_ms()
         for member in self._driver.engine.configuration.members:

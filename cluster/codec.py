@@ -220,23 +220,25 @@ def _unwritten_of_archive(bodies: Bodies, manifests: list[Manifest]) -> list[Sto
     by_range: dict[int, list[Stored]] = {}
     for stored in bodies.all_unwritten() if manifests else []:
         by_range.setdefault(stored.number >> RANGE_BITS, []).append(stored)
-    found: list[Stored] = []
+    unwritten: list[Stored] = []
     for manifest in manifests:
         near = [by_range[number] for number in manifest.ranges if number in by_range]
         content = bodies.get(manifest.body) if near else None
         if content is None:
-            found += [body for part in near for body in part if body.number < manifest.body.number]
+            unwritten += [
+                body for part in near for body in part if body.number < manifest.body.number
+            ]
         else:
-            found += [body for body in packing.references_in(content) if bodies.unwritten(body)]
-    return found
+            unwritten += [body for body in packing.references_in(content) if bodies.unwritten(body)]
+    return unwritten
 
 
 def _all_of_archive(bodies: Bodies, manifests: list[Manifest]) -> Iterator[bytes]:
-    listed = ManifestIndex(manifests)
-    for number in listed.ranges:
-        some = listed.in_range(number, bodies.unwritten)[0]
-        yield body_frames.pack_owed(len(some))
-        yield from body_frames.pack_bodies(_unwritten(bodies, some))
+    index = ManifestIndex(manifests)
+    for number in index.ranges:
+        in_range = index.in_range(number, bodies.unwritten)[0]
+        yield body_frames.pack_owed(len(in_range))
+        yield from body_frames.pack_bodies(_unwritten(bodies, in_range))
 
 
 def _unpack(raw: Any) -> Any:
@@ -347,10 +349,10 @@ def _values(command_type: type[Command[Any]]) -> Callable[[Any], Iterable[Any]]:
         return lambda _command: ()
     # Given a single name, `attrgetter` returns the bare value instead of a tuple.
     values: Callable[[Any], Any] = attrgetter(*names)
-    keep = sum(["since" not in field.metadata for field in fields(command_type)])
-    if keep < len(names):
+    required = sum(["since" not in field.metadata for field in fields(command_type)])
+    if required < len(names):
         defaults = tuple([field.default for field in fields(command_type)])
-        return lambda command: without_defaults(values(command), defaults, keep=keep)
+        return lambda command: without_defaults(values(command), defaults, keep=required)
     return values if len(names) > 1 else lambda command: (values(command),)
 
 
@@ -360,5 +362,7 @@ _new: Final = tuple.__new__  # Creates a NamedTuple in a third of the usual time
 _TASK_FIELDS: Final = len(NewTask._fields)
 _TO_PLAIN: Final[dict[Any, Convert]] = {NEW_TASKS: _plain_tasks, Command: _plain_command}
 _FROM_PLAIN: Final[dict[Any, Convert]] = {NEW_TASKS: _new_tasks, Command: _command}
-_PACKERS: Final = {each: _packer(each, declared.code) for each, declared in COMMANDS.items()}
-_BUILDERS: Final = {declared.code: _builder(each) for each, declared in COMMANDS.items()}
+_PACKERS: Final = {
+    command: _packer(command, declared.code) for command, declared in COMMANDS.items()
+}
+_BUILDERS: Final = {declared.code: _builder(command) for command, declared in COMMANDS.items()}

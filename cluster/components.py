@@ -91,7 +91,7 @@ class Components:
         self.watches = Watches(machine, events_max=settings.kept_events)
         self.topics = Topics(driver)
         bodies = self.snapshots.bodies
-        self.reads = BodyReads(machine, bodies.load, lambda: bodies.lost, self.check_in)
+        self.reads = BodyReads(machine, bodies.load, lambda: bodies.lost, self.check_in_service)
         self._open_writers(host)
 
     async def stop(self) -> None:
@@ -107,7 +107,7 @@ class Components:
         self.log_thread.shutdown()
         self.storage.close()
 
-    def check_in(self) -> None:
+    def check_in_service(self) -> None:
         """Raise `OutOfService` if this node is out of service."""
         if self.engine.is_out:
             raise OutOfService(OUT_OF_SERVICE)
@@ -192,7 +192,7 @@ class Components:
 
         A measured size never lowers the cluster's quota, because that would remove tasks.
         """
-        own = self.settings.memory_bytes_max
-        if own is None or not self.settings.is_memory_measured:
-            return own
-        return max(own, self.machine.memory_bytes_max or 0)
+        quota = self.settings.memory_bytes_max
+        if quota is None or not self.settings.is_memory_measured:
+            return quota
+        return max(quota, self.machine.memory_bytes_max or 0)

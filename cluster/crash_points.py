@@ -30,18 +30,18 @@ def arm(hook: Callable[[str], None] | None) -> None:
 
 def arm_from_environment(environment: Mapping[str, str]) -> None:
     """If `QUORATE_CRASH_AT` is set, make the process kill itself at the point that it names."""
-    wanted, _, count = environment.get("QUORATE_CRASH_AT", "").partition(":")
-    if not wanted:
+    crash_point, _, count = environment.get("QUORATE_CRASH_AT", "").partition(":")
+    if not crash_point:
         return
     remaining = int(count or 1)
-    node = os.getpid()
+    node_pid = os.getpid()
 
     def die(name: str) -> None:
         nonlocal remaining
-        if name == wanted:
+        if name == crash_point:
             remaining -= 1
             if remaining == 0:
-                send(node, SIGKILL)
+                send(node_pid, SIGKILL)
                 # If this runs in the child process that writes a snapshot, end the child, too.
                 send(os.getpid(), SIGKILL)
 

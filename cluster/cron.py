@@ -66,8 +66,8 @@ class Cron:
 
     def __init__(self, expression: str) -> None:
         """Raises ValueError, with a message that says what to write, if *expression* is invalid."""
-        written = _split(without_wrapping(expression).lower())
-        second, minute, hour, day, month, weekday = ["0", *written][-len(_FIELDS) :]
+        texts = _split(without_wrapping(expression).lower())
+        second, minute, hour, day, month, weekday = ["0", *texts][-len(_FIELDS) :]
         self.seconds = _numbers(_SECOND, second.split(","))
         self.minutes = _numbers(_MINUTE, minute.split(","))
         self.hours = _numbers(_HOUR, hour.split(","))
@@ -77,7 +77,7 @@ class Cron:
         terms = {term: _LAST_DAY.fullmatch(term) for term in day.split(",")}
         self._days = _numbers(_DAY, [term for term, last in terms.items() if last is None])
         self._last_days = {last[1] for last in terms.values() if last is not None}
-        self._weekdays = {each for term in set(weekday.split(",")) for each in _weekdays(term)}
+        self._weekdays = {pair for term in set(weekday.split(",")) for pair in _weekdays(term)}
         # Whether a date must match both the day and the weekday. Otherwise, either one is enough.
         self._needs_both = "*" in (day[0], weekday[0])
         self._days_by_shape: dict[tuple[int, int], list[int]] = {}
@@ -124,35 +124,35 @@ def without_wrapping(expression: str) -> str:
     Raises:
         ValueError: the number of fields is wrong, or a range is invalid.
     """
-    written = _split(expression)
+    texts = _split(expression)
     unwrapped = [
         ",".join(_unwrapped(field, term) for term in text.split(","))
-        for field, text in zip(_FIELDS[-len(written) :], written, strict=True)
+        for field, text in zip(_FIELDS[-len(texts) :], texts, strict=True)
     ]
-    return expression if unwrapped == written else " ".join(unwrapped)
+    return expression if unwrapped == texts else " ".join(unwrapped)
 
 
 def _split(expression: str) -> list[str]:
     name = expression.strip().lower()
     if name.startswith("@") and name not in _ALIASES:
         raise ValueError(f"the names are {', '.join(_ALIASES)}")
-    written = _ALIASES.get(name, expression).split()
-    if len(written) not in {len(_FIELDS) - 1, len(_FIELDS)}:
-        raise ValueError(f"it has {len(written)} fields")
-    return written
+    texts = _ALIASES.get(name, expression).split()
+    if len(texts) not in {len(_FIELDS) - 1, len(_FIELDS)}:
+        raise ValueError(f"it has {len(texts)} fields")
+    return texts
 
 
 def _unwrapped(field: _Field, term: str) -> str:
-    found = _RANGE.fullmatch(term)
-    if found is None:
+    match = _RANGE.fullmatch(term)
+    if match is None:
         return term
-    first, last = field.number(found[1]), _end(field, found[2])
-    if first == 0 and found[2].lower() == "sun":
-        field.step(found[3])
-        return found[1]
+    first, last = field.number(match[1]), _end(field, match[2])
+    if first == 0 and match[2].lower() == "sun":
+        field.step(match[3])
+        return match[1]
     if first <= last:
         return term
-    step = field.step(found[3])
+    step = field.step(match[3])
     if field is _DAY and step > 1:
         raise ValueError(
             f"months differ in length, so the steps of {term!r:.32} cannot pass the end of one:"
@@ -164,11 +164,11 @@ def _unwrapped(field: _Field, term: str) -> str:
     before_wrap = [value for value in values if value <= most]
     after_wrap = [value - period for value in values if value > most]
     parts = (before_wrap, after_wrap)
-    names = () if _is_number(found[1]) else field.names
-    return ",".join(_written(part, step, names, field.least) for part in parts if part)
+    names = () if _is_number(match[1]) else field.names
+    return ",".join(_format_range(part, step, names, field.least) for part in parts if part)
 
 
-def _written(values: list[int], step: int, names: tuple[str, ...], least: int) -> str:
+def _format_range(values: list[int], step: int, names: tuple[str, ...], least: int) -> str:
     first, last = (names[end - least] if names else str(end) for end in (values[0], values[-1]))
     if first == last:
         return first
@@ -206,7 +206,7 @@ def _weekdays(term: str) -> Iterator[tuple[int, int]]:
     elif term.endswith("l") and _is_number(term[:-1]):
         yield _WEEKDAY.number(term[:-1]) % 7, _LAST
     else:
-        yield from ((each % 7, nth) for each in _range(_WEEKDAY, term) for nth in range(1, 6))
+        yield from ((day % 7, nth) for day in _range(_WEEKDAY, term) for nth in range(1, 6))
 
 
 def _is_number(text: str) -> bool:

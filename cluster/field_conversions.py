@@ -35,28 +35,28 @@ def for_unpacking(command: Any, special: Mapping[Any, Convert]) -> Conversions:
     return _conversions(command, special, _from_plain)
 
 
-def _to_plain(of: type) -> Convert | None:
-    return attrgetter("plain") if hasattr(of, "plain") else None
+def _to_plain(type_: type) -> Convert | None:
+    return attrgetter("plain") if hasattr(type_, "plain") else None
 
 
-def _from_plain(of: Any) -> Convert | None:
-    if of in (str, int, bool, bytes):
+def _from_plain(type_: Any) -> Convert | None:
+    if type_ in (str, int, bool, bytes):
         return None
-    convert: Convert | None = of if issubclass(of, Enum) else getattr(of, "of_plain", None)
+    convert: Convert | None = type_ if issubclass(type_, Enum) else getattr(type_, "of_plain", None)
     if convert is None:
-        raise TypeError(f"a command cannot contain {of.__name__}, which has no `of_plain`")
+        raise TypeError(f"a command cannot contain {type_.__name__}, which has no `of_plain`")
     return convert
 
 
 def _conversions(
-    command: Any, special: Mapping[Any, Convert], of_class: Callable[[Any], Convert | None]
+    command: Any, special: Mapping[Any, Convert], for_class: Callable[[Any], Convert | None]
 ) -> Conversions:
     def find(annotation: Any) -> Convert | None:
         origin, inner = get_origin(annotation), get_args(annotation)
         if convert := special.get(annotation) or special.get(origin):
             return convert
         if origin is None:
-            return of_class(annotation)
+            return for_class(annotation)
         if origin is tuple and inner[1:] == (...,):
             convert_item = find(inner[0])
             return None if convert_item is None else lambda items: tuple(map(convert_item, items))

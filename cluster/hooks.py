@@ -36,7 +36,12 @@ class Hooks:
         self._applied_term = 0
         self._planned_index = 0
         self.parts = Components(
-            settings, host, recovered, self, on_installed=self._installed, on_out=self._went_out
+            settings,
+            host,
+            recovered,
+            self,
+            on_installed=self._installed,
+            on_out=self._went_out_of_service,
         )
 
     def apply(self, index: int, term: int, command: bytes | None) -> None:
@@ -187,7 +192,7 @@ class Hooks:
         elif not parts.engine.is_out:
             parts.watches.jumped()
 
-    def _went_out(self) -> None:
+    def _went_out_of_service(self) -> None:
         self.parts.proposals.expire(math.inf)
         self.parts.applied_waiters.fail_all(OUT_OF_SERVICE)
         self.parts.watches.close()

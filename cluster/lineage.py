@@ -14,7 +14,7 @@ REPLACED_MAX = 4  # Ids are part of file names.
 VALID_ID = re.compile(rf"[0-9a-f]{{16}}(_[0-9a-f]{{16}}){{0,{REPLACED_MAX}}}")
 
 
-def own_part(cluster_id: str) -> str:
+def random_part(cluster_id: str) -> str:
     """The cluster's own random part, by which a successor names it."""
     return cluster_id.partition("_")[0]
 
@@ -26,19 +26,19 @@ def replaced_by(cluster_id: str) -> list[str]:
 
 def replaces(cluster_id: str, other: str) -> bool:
     """Whether the first cluster was restored in order to replace the second."""
-    return own_part(other) in replaced_by(cluster_id)
+    return random_part(other) in replaced_by(cluster_id)
 
 
-def successor_id(own: str, replaced: Iterable[str]) -> str:
+def successor_id(new_part: str, replaced: Iterable[str]) -> str:
     """The id of a new cluster: *random_part*, the *replaced* clusters, and those they replace."""
     ids = list(replaced)
-    parts = [*map(own_part, ids), *(part for each in ids for part in replaced_by(each))]
-    return "_".join([own, *list(dict.fromkeys(parts))[:REPLACED_MAX]])
+    parts = [*map(random_part, ids), *(part for old_id in ids for part in replaced_by(old_id))]
+    return "_".join([new_part, *list(dict.fromkeys(parts))[:REPLACED_MAX]])
 
 
-def describe_other(other: str, *, own: str) -> str:
+def describe_other(other: str, *, own_id: str) -> str:
     """The message about a member that has the data of the cluster *other*."""
-    which = "the replaced cluster" if replaces(own, other) else "another cluster,"
+    which = "the replaced cluster" if replaces(own_id, other) else "another cluster,"
     return f"has come back with the data of {which} {other}"
 
 

@@ -176,7 +176,7 @@ class Replica:
             NotCaughtUp: this node did not apply *min_index* in time.
             Overloaded: the read would have to wait, and too many requests are waiting.
         """
-        self._parts.check_in()
+        self._parts.check_in_service()
         if min_index:
             self._engine.want_entries()
         is_linearizable = consistency is Consistency.LINEARIZABLE
@@ -231,10 +231,10 @@ class Replica:
             NotCaughtUp: this node did not apply the newest entries in time.
             StorageError: the copy could not be written.
         """
-        self._parts.check_in()
+        self._parts.check_in_service()
         index = await self.committed_index(timeout_seconds=timeout_seconds)
         await self.wait_applied(index, timeout_seconds=timeout_seconds)
-        self._parts.check_in()
+        self._parts.check_in_service()
         async with self._snapshots.kept(index) as copy:
             yield copy
 
@@ -307,7 +307,7 @@ class Replica:
         Raises:
             EventsLost: events after this position are no longer kept.
         """
-        self._parts.check_in()
+        self._parts.check_in_service()
         return self._parts.watches.open(after)
 
     def entries(
@@ -386,7 +386,7 @@ class Replica:
 
 
 def _refuse_single(settings: ReplicaSettings, configuration: Configuration) -> None:
-    others = [each.id for each in configuration.members if each.id != settings.node_id]
+    others = [member.id for member in configuration.members if member.id != settings.node_id]
     if settings.is_single and others:
         raise ConfigurationError(
             f"{settings.data} belongs to a cluster with {', '.join(others)}, so it is no single"

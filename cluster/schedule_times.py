@@ -44,13 +44,13 @@ def moments(timing: Timing, *, after_ms: int) -> Iterator[int]:
     if timing.every_ms is not None:
         since_ms = starts_at_ms or 0
         passed = (after_ms - since_ms) // timing.every_ms
-        found: Iterator[int] = count(since_ms + (passed + 1) * timing.every_ms, timing.every_ms)
+        due_times: Iterator[int] = count(since_ms + (passed + 1) * timing.every_ms, timing.every_ms)
     else:
         zone = zone_of(timing.timezone)
-        found = _distinct(merge(*(_of_cron(each, zone, after_ms) for each in timing.cron)))
+        due_times = _distinct(merge(*(_of_cron(cron, zone, after_ms) for cron in timing.cron)))
     if ends_at_ms is None:
-        return found
-    return takewhile(lambda moment_ms: moment_ms <= ends_at_ms, found)
+        return due_times
+    return takewhile(lambda moment_ms: moment_ms <= ends_at_ms, due_times)
 
 
 def zone_of(name: str) -> ZoneInfo:
@@ -151,10 +151,10 @@ def _clock_change(local_time: datetime) -> timedelta:
     return after - before
 
 
-def _distinct(found: Iterator[int]) -> Iterator[int]:
+def _distinct(due_times: Iterator[int]) -> Iterator[int]:
     """Yield each due time once, even if several cron expressions match it."""
     newest = None
-    for moment_ms in found:
+    for moment_ms in due_times:
         if moment_ms != newest:
             yield moment_ms
         newest = moment_ms

@@ -47,10 +47,10 @@ class Stopwatch:
         measured = Measured(self.wall_ms + elapsed_ms, max(0, self.slept_ms - elapsed_ms))
         self.set(measured, is_complete=self.is_complete)
 
-    def adjust_to(self, leaders: Measured, *, delay_ms: float) -> None:
+    def adjust_to(self, leader: Measured, *, delay_ms: float) -> None:
         """Follow the leader's measurement, which the network has delayed by up to *delay_ms*."""
-        own = self.read() or leaders
-        wall_ms = round(min(max(own.wall_ms, leaders.wall_ms), leaders.wall_ms + delay_ms))
+        local = self.read() or leader
+        wall_ms = round(min(max(local.wall_ms, leader.wall_ms), leader.wall_ms + delay_ms))
         # The leader's measurement may be from before this host slept.
-        slept_ms = max(own.latest_ms, leaders.latest_ms) - wall_ms
+        slept_ms = max(local.latest_ms, leader.latest_ms) - wall_ms
         self.set(Measured(wall_ms, max(0, slept_ms)), is_complete=True)

@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 
 from quorate.cluster.bodies.live_list import LiveList
 from quorate.cluster.bodies.pack import Pack, References, batches, size_of
-from quorate.cluster.bodies.peers import Run
+from quorate.cluster.bodies.peers import RunInBackground
 from quorate.cluster.bodies.store import FETCH_SECONDS, BodyStore, Shortfall
 from quorate.cluster.errors import StorageError
 from quorate.cluster.state_machine.packing import pack_reference
@@ -37,7 +37,7 @@ class Collector:
         read_lists: Callable[[], Awaitable[list[LiveList]]],
         take_snapshot: Callable[[], Awaitable[object]],
         on_damage: Callable[[str], None],
-        run: Run,
+        run: RunInBackground,
     ) -> None:
         self._store = store
         self._packs = store.packs
@@ -49,12 +49,12 @@ class Collector:
         self._next_round = asyncio.Event()  # Set when the next round has ended.
         self._erasures_due = 0  # While there are any, no pack may keep a dead body.
         self._reported: set[Pack] = set()  # The damaged packs that `on_damage` knows of.
-        # A cache of each pack's `_users_of` and live share. The digest rarely changes.
-        self._judged: dict[Pack, tuple[bytes, float]] = {}
-        self._has_guessed = False  # Set if a manifest was unreadable, so bodies were kept.
+        # A cache of each pack's `_liveness_digest` and live share. The digest rarely changes.
+        self._live_shares: dict[Pack, tuple[bytes, float]] = {}
+        self._is_uncertain = False  # Set if a manifest was unreadable, so bodies were kept.
         self.missing: set[Stored] = set()  # The live bodies that the last repair could not get.
         store.on_missed = self.start
-        store.make_room = self._make_room
+        store.free_space = self._free_space
         store.repair = self._repair
 
     def start(self, *, erases: bool = False) -> None:
@@ -77,7 +77,7 @@ class Collector:
         self.start()
         await next_round.wait()
 
-    async def _make_room(self, newer: LiveList) -> None:
+    async def _free_space(self, newer: LiveList) -> None:
         """Delete what a newer snapshot does not list, although this node's state still needs it.
 
         That snapshot is committed, so these bodies are dead on the leader. If the transfer fails,
@@ -88,7 +88,7 @@ class Collector:
         for pack in self._packs.all:
             # The new manifests may not be on this disk yet.
             manifests = newer.archived.near(pack.first, pack.last)
-            unread = [each for each in manifests if each not in newer.carried]
+            unread = [manifest for manifest in manifests if manifest not in newer.carried]
             fetched = await store.load(unread, timeout_seconds=FETCH_SECONDS)
             lists[0].carried = newer.carried | fetched
             kept = await store.on_thread(self._to_move, pack, lists, 0)
@@ -113,19 +113,23 @@ class Collector:
         if self._report_damage():
             await self._rescue_carried()
             await self._take_snapshot()  # The damaged bodies may be newer than the last one.
-        short = await self._collect()
-        if not short.bodies <= self.missing:
+        shortfall = await self._collect()
+        if not shortfall.bodies <= self.missing:
             await self._take_snapshot()  # The peers may have deleted them because they are dead.
-            short = await self._collect()
-        if not short.bodies <= self.missing:
+            shortfall = await self._collect()
+        if not shortfall.bodies <= self.missing:
             logger.error(
                 "the data of tasks is missing: %d bodies are damaged on this node, and %s",
-                len(short.bodies),
-                f"{min(short.silent)} does not answer" if short.silent else "no member has them",
+                len(shortfall.bodies),
+                f"{min(shortfall.silent)} does not answer"
+                if shortfall.silent
+                else "no member has them",
             )
         self._is_due |= not self._packs.damaged <= self._reported
-        self.missing = short.bodies
-        self._store.lost = self._store.lost & short.bodies if short.silent else short.bodies
+        self.missing = shortfall.bodies
+        self._store.lost = (
+            self._store.lost & shortfall.bodies if shortfall.silent else shortfall.bodies
+        )
 
     async def _rescue_carried(self) -> None:
         """Hold in memory the bodies of which only a snapshot has an intact copy.
@@ -150,17 +154,17 @@ class Collector:
         lists = await self._sweep(dead_share_max=0 if erasures else DEAD_SHARE_MAX)
         if not lists:
             return Shortfall(set(), set())
-        if len(lists) == 1 and not self._has_guessed:
+        if len(lists) == 1 and not self._is_uncertain:
             self._erasures_due -= erasures
-        is_expected = bool(self._packs.damaged or self.missing)
-        short = await self._store.complete(lists[-1])
-        if short.restored and not is_expected:  # A pack vanished while the node was down.
+        was_damage_known = bool(self._packs.damaged or self.missing)
+        shortfall = await self._store.complete(lists[-1])
+        if shortfall.restored and not was_damage_known:  # A pack vanished while the node was down.
             directory = self._packs.storage.path("")
-            self._on_damage(f"{short.restored} bodies are missing in {directory}")
+            self._on_damage(f"{shortfall.restored} bodies are missing in {directory}")
         async with self._store.deleting:
             await self._store.on_thread(self._remove_replaced, lists[-1])
         await self._write_overtaken(lists[-1])
-        return short
+        return shortfall
 
     async def _sweep(self, *, dead_share_max: float) -> list[LiveList]:
         """Delete dead bodies, and return the live lists against which all packs were checked.
@@ -172,9 +176,9 @@ class Collector:
                 lists = await self._read_lists()
                 if not lists:
                     return lists
-                valid = set() if self._has_guessed else self._judged.keys() & self._packs.all
-                self._judged = {pack: self._judged[pack] for pack in valid}
-                self._has_guessed = False
+                valid = set() if self._is_uncertain else self._live_shares.keys() & self._packs.all
+                self._live_shares = {pack: self._live_shares[pack] for pack in valid}
+                self._is_uncertain = False
                 await self._release_dead(lists)
                 await self._delete_dead(lists, dead_share_max=dead_share_max)
                 if not self._store.keepers:
@@ -188,7 +192,7 @@ class Collector:
         waiting = self._store.memory.waiting
         numbers = [stored.number for stored in waiting] or [0]
         manifests = live.archived.near(min(numbers), max(numbers))
-        newest = max((each.number for each in manifests if each not in waiting), default=0)
+        newest = max((body.number for body in manifests if body not in waiting), default=0)
         overtaken = [stored for stored in waiting if stored.number < newest]
         for batch in batches(overtaken, self._store.pack_bytes):
             await self._store.write(stored for stored in batch if stored in waiting)
@@ -227,16 +231,16 @@ class Collector:
         may_stay = pack.size >= SMALL_SHARE * self._store.pack_bytes
         if may_stay and pack.holds_exactly(lists[-1].references.between(pack.first, pack.last)):
             return None
-        users = _users_of(pack, lists)
-        judged_for, live_share = self._judged.get(pack, (b"", 0.0))
-        if may_stay and judged_for == users and live_share >= 1 - dead_share_max:
+        digest = _liveness_digest(pack, lists)
+        cached_digest, live_share = self._live_shares.get(pack, (b"", 0.0))
+        if may_stay and cached_digest == digest and live_share >= 1 - dead_share_max:
             return None
         bodies = list(self._packs.references(pack) or ())
         kept = self._kept(bodies, lists)
         if not bodies or pack in self._packs.damaged:  # See `_remove_replaced`.
             return None
         live_share = size_of(kept) / size_of(bodies)
-        self._judged[pack] = users, live_share
+        self._live_shares[pack] = digest, live_share
         return None if may_stay and live_share >= 1 - dead_share_max else kept
 
     def _kept(self, bodies: Collection[Stored], lists: Sequence[LiveList]) -> list[Stored]:
@@ -247,7 +251,7 @@ class Collector:
             read = self._store.reader_for(live)
             archived, is_whole = live.archived.between(min(numbers), max(numbers), read)
             needed.update(archived if is_whole else bodies)
-            self._has_guessed |= not is_whole
+            self._is_uncertain |= not is_whole
         return [stored for stored in bodies if stored in needed]
 
     async def _rewrite(self, group: list[tuple[Pack, list[Stored]]]) -> None:
@@ -275,12 +279,12 @@ class Collector:
             ]
             # The next snapshot carries a body again only if it is still unwritten.
             waiting = self._store.memory.waiting
-            is_replaced = all(each in live.carried and each in waiting for each in lacking)
+            is_replaced = all(body in live.carried and body in waiting for body in lacking)
             if is_replaced and is_whole and pack.last <= live.newest_body:
                 self._packs.remove(pack)
 
 
-def _users_of(pack: Pack, lists: Sequence[LiveList]) -> bytes:
+def _liveness_digest(pack: Pack, lists: Sequence[LiveList]) -> bytes:
     """A digest of everything that decides which bodies of *pack* are live."""
     parts = [min(lists[-1].newest_body, pack.last).to_bytes(8)]
     for live in lists:

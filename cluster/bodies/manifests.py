@@ -29,14 +29,14 @@ class ManifestIndex:
     def near(self, first: int, last: int) -> list[Stored]:
         """The manifests that may list a body with a number from *first* to *last*."""
         numbers = _ranges_of(first, last)
-        return list(dict.fromkeys(each for at in numbers for each in self.ranges.get(at, ())))
+        return list(dict.fromkeys(body for n in numbers for body in self.ranges.get(n, ())))
 
     def between(self, first: int, last: int, read: Read) -> tuple[list[Stored], bool]:
         """The listed bodies with these numbers, in order, and whether all manifests were read."""
         numbers = _ranges_of(first, last)
-        known, listed = self._last_read
+        cached_numbers, listed = self._last_read
         is_whole = True
-        if known != numbers:
+        if cached_numbers != numbers:
             bodies, is_whole = self._read(numbers, read)
             listed = References.of(bodies)
             if is_whole:
@@ -49,13 +49,13 @@ class ManifestIndex:
 
     def _read(self, numbers: range, read: Read) -> tuple[list[Stored], bool]:
         first, last = numbers.start << RANGE_BITS, (numbers.stop << RANGE_BITS) - 1
-        found: set[Stored] = set()
+        bodies: set[Stored] = set()
         is_whole = True
         for manifest in self.near(first, last):
             content = read(manifest)
             is_whole &= content is not None
-            found.update(References(content or b"").between(first, last))
-        return sorted(found, key=pack_reference), is_whole
+            bodies.update(References(content or b"").between(first, last))
+        return sorted(bodies, key=pack_reference), is_whole
 
 
 def _ranges_of(first: int, last: int) -> range:

@@ -35,7 +35,7 @@ class PackReader:
         self.all = tuple(format_.listed(files))  # Sorted. It is replaced, and never changed.
         self.damaged: set[Pack] = set()
         # For each pack, the digest of the last argument of `_holds`, and the result.
-        self._answers: dict[Pack, tuple[bytes, bytes]] = {}
+        self._holds_cache: dict[Pack, tuple[bytes, bytes]] = {}
         self._table = lru_cache(TABLES_MAX)(partial(Table, files))
 
     @property
@@ -62,7 +62,7 @@ class PackReader:
         try:
             return self._table(pack).references
         except (StorageDamaged, OSError) as error:
-            self._note(pack, error)
+            self._note_error(pack, error)
             return None
 
     def contents(self, pack: Pack) -> dict[Stored, bytes]:
@@ -73,13 +73,13 @@ class PackReader:
         """Those of *wanted* that are in no pack, or only in one that is known to be damaged."""
         held = bytearray(len(wanted))
         for pack in self.all:
-            start, some = wanted.position_of(pack.first), wanted.between(pack.first, pack.last)
-            if not some or pack in self.damaged:
+            start, in_range = wanted.position_of(pack.first), wanted.between(pack.first, pack.last)
+            if not in_range or pack in self.damaged:
                 continue
-            if pack.holds_exactly(some):
-                held[start : start + len(some)] = b"\1" * len(some)
+            if pack.holds_exactly(in_range):
+                held[start : start + len(in_range)] = b"\1" * len(in_range)
                 continue
-            for position, is_held in enumerate(self._holds(pack, some), start):
+            for position, is_held in enumerate(self._holds(pack, in_range), start):
                 held[position] |= is_held
         if all(held):
             return References(b"")
@@ -90,7 +90,7 @@ class PackReader:
         with self._noting_damage(pack):
             table = Table(self._files, pack)
             if not format_.has_both_tables(self._files, pack):
-                self._mark(pack)
+                self._mark_damaged(pack)
             at = table.offsets[0]
             for batch in format_.batches(table.references, format_.PART_BYTES):
                 part = BytesIO(self._files.read_at(pack.name, at, format_.size_of(batch)))
@@ -99,22 +99,22 @@ class PackReader:
                     if format_.is_intact(stored, content := part.read(stored.size)):
                         yield stored, content
                     else:
-                        self._mark(pack)
+                        self._mark_damaged(pack)
 
-    def _holds(self, pack: Pack, some: References) -> bytes:
+    def _holds(self, pack: Pack, references: References) -> bytes:
         """One byte for each of *references*: whether *pack* lists it.
 
         The result is cached, because each collection asks about the same references again.
         """
-        question = digest_of(some.raw)
-        asked, answer = self._answers.get(pack, (b"", b""))
-        if asked != question:
+        digest = digest_of(references.raw)
+        cached_digest, flags = self._holds_cache.get(pack, (b"", b""))
+        if cached_digest != digest:
             table = self.references(pack)
             listed = set(table or ())
-            answer = bytes([stored in listed for stored in some])
+            flags = bytes([stored in listed for stored in references])
             if table is not None:
-                self._answers[pack] = question, answer
-        return answer
+                self._holds_cache[pack] = digest, flags
+        return flags
 
     def _read_from(self, pack: Pack, wanted: list[Stored]) -> Iterator[tuple[Stored, bytes]]:
         with self._noting_damage(pack):
@@ -128,7 +128,7 @@ class PackReader:
         try:
             part = self._files.read_at(pack.name, start, end - start)
         except (StorageDamaged, OSError) as error:
-            self._note(pack, error)
+            self._note_error(pack, error)
             if len(run) > 1:  # A bad sector must not hide its neighbours.
                 for place in run:
                     yield from self._read_run(pack, [place])
@@ -138,20 +138,20 @@ class PackReader:
             if format_.is_intact(stored, content):
                 yield stored, content
             else:
-                self._mark(pack)
+                self._mark_damaged(pack)
 
     @contextmanager
     def _noting_damage(self, pack: Pack) -> Iterator[None]:
         try:
             yield
         except (StorageDamaged, OSError) as error:
-            self._note(pack, error)
+            self._note_error(pack, error)
 
-    def _note(self, pack: Pack, error: Exception) -> None:
+    def _note_error(self, pack: Pack, error: Exception) -> None:
         if getattr(error, "errno", None) in _DAMAGE:
-            self._mark(pack)
+            self._mark_damaged(pack)
 
-    def _mark(self, pack: Pack) -> None:
+    def _mark_damaged(self, pack: Pack) -> None:
         # A repair may have replaced a truncated pack by one with the same name and another size.
         if pack in self.all:
             self.damaged.add(pack)
@@ -199,7 +199,9 @@ class Packs(PackReader):
             replaced = []
             for pack, bodies in old:
                 wanted = set(bodies)
-                found = {stored: each for stored, each in self._intact(pack) if stored in wanted}
+                found = {
+                    stored: content for stored, content in self._intact(pack) if stored in wanted
+                }
                 if len(found) == len(wanted):
                     kept |= found
                     replaced.append(pack)
@@ -230,8 +232,8 @@ class Packs(PackReader):
                 pass
 
     def _forget(self, name: str, *, instead: tuple[Pack, ...] = ()) -> None:
-        former = {each for each in self.all if each.name == name}
-        self.all = tuple(sorted([*(each for each in self.all if each.name != name), *instead]))
+        former = {pack for pack in self.all if pack.name == name}
+        self.all = tuple(sorted([*(pack for pack in self.all if pack.name != name), *instead]))
         self.damaged -= former
         for pack in former:
-            self._answers.pop(pack, None)
+            self._holds_cache.pop(pack, None)

@@ -24,7 +24,9 @@ LARGE_BYTES = 4 * 1024 * 1024  # The time limit is extended for a body above thi
 BYTES_PER_SECOND_MIN = 4 * 1024 * 1024  # The extension assumes a link of this speed.
 _OVERSIZED_FROM = 5  # A node with older rules closes the connection at a frame that is too large.
 
-Run = Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]]  # Starts a background task.
+RunInBackground = Callable[
+    [Coroutine[Any, Any, None]], asyncio.Task[None]
+]  # Starts a background task.
 
 
 class Fetched(NamedTuple):
@@ -43,28 +45,28 @@ class Peers:
         machine: StateMachine,
         *,
         read: Callable[[Sequence[Stored]], Awaitable[dict[Stored, bytes]]],
-        run: Run,
+        run: RunInBackground,
     ) -> None:
         self._driver = driver
         self._machine = machine
         self._read = read  # Reads from this node only.
         self._run = run
         self.fetched_bytes = 0  # Since this node started.
-        self._count = 0
-        self._asked: dict[tuple[str, int], asyncio.Future[Sequence[Any] | None]] = {}
+        self._request_id = 0
+        self._pending: dict[tuple[str, int], asyncio.Future[Sequence[Any] | None]] = {}
 
     async def fetch(
         self, bodies: Sequence[Stored], *, timeout_seconds: float, first: str | None = None
     ) -> Fetched:
         """Ask one member after the other. The time limit applies to each round of requests."""
         engine, fetched = self._driver.engine, Fetched({}, [])
-        members = (member.id for member in engine.configuration.members)
-        for peer in dict.fromkeys([first, engine.leader, *members]):
+        member_ids = (member.id for member in engine.configuration.members)
+        for peer in dict.fromkeys([first, engine.leader, *member_ids]):
             if peer is None or peer == engine.node_id:
                 continue
             wanted = [stored for stored in bodies if stored not in fetched.bodies]
-            for some in pack.batches(wanted, REQUESTS_MAX * REQUEST_BYTES):
-                if not await self._ask(peer, some, fetched.bodies, timeout_seconds):
+            for batch in pack.batches(wanted, REQUESTS_MAX * REQUEST_BYTES):
+                if not await self._ask(peer, batch, fetched.bodies, timeout_seconds):
                     fetched.silent.append(peer)
                     break
         return fetched
@@ -78,63 +80,67 @@ class Peers:
         match content:
             case ["fetch", int(number), bytes(raw)] if not len(raw) % REFERENCE.size:
                 bodies = next(pack.batches(References(raw), REQUEST_BYTES), [])
-                self._run(self._answer(peer, number, bodies))
+                self._run(self._respond(peer, number, bodies))
             case ["fetched", int(number), [*contents]]:
-                if answer := self._asked.pop((peer, number), None):
-                    answer.set_result(contents)
+                if response := self._pending.pop((peer, number), None):
+                    response.set_result(contents)
             case _:
                 raise WireError(f"invalid message about bodies: {content!r:.80}")
 
     def peer_disconnected(self, peer: str) -> None:
         """Stop waiting for the responses of *peer*."""
-        for key in [key for key in self._asked if key[0] == peer]:
-            self._asked.pop(key).set_result(None)
+        for key in [key for key in self._pending if key[0] == peer]:
+            self._pending.pop(key).set_result(None)
 
     async def _ask(
         self, peer: str, bodies: list[Stored], found: dict[Stored, bytes], timeout_seconds: float
     ) -> bool:
         """Add what *peer* sends to *found*. Return whether it has answered all requests."""
         connection = self._driver.mesh.connections.get(peer)
-        greeting = connection.handshake if connection else None
-        if greeting is None or greeting.machine_version < STORED_FROM:
+        handshake = connection.handshake if connection else None
+        if handshake is None or handshake.machine_version < STORED_FROM:
             return False
         batches = list(pack.batches(bodies, REQUEST_BYTES))
-        keys = [self._request(peer, some) for some in batches]
-        answers = [self._asked[key] for key in keys]
+        keys = [self._request(peer, batch) for batch in batches]
+        responses = [self._pending[key] for key in keys]
         large = pack.size_of(stored for stored in bodies if stored.size > LARGE_BYTES)
         try:
-            await asyncio.wait(answers, timeout=timeout_seconds + large / BYTES_PER_SECOND_MIN)
+            await asyncio.wait(responses, timeout=timeout_seconds + large / BYTES_PER_SECOND_MIN)
         finally:
             for key in keys:
-                self._asked.pop(key, None)
-        answered = [
+                self._pending.pop(key, None)
+        received = [
             pair
-            for some, answer in zip(batches, answers, strict=True)
-            if answer.done() and len(contents := answer.result() or ()) == len(some)
-            for pair in zip(some, contents, strict=True)
+            for batch, response in zip(batches, responses, strict=True)
+            if response.done() and len(contents := response.result() or ()) == len(batch)
+            for pair in zip(batch, contents, strict=True)
         ]
-        for stored, content in answered:
+        for stored, content in received:
             if isinstance(content, bytes) and pack.is_intact(stored, content):
                 found[stored] = content
                 self.fetched_bytes += len(content)
-        return len(answered) == len(bodies)
+        return len(received) == len(bodies)
 
     def _request(self, peer: str, bodies: list[Stored]) -> tuple[str, int]:
-        self._count += 1
-        self._asked[peer, self._count] = asyncio.get_running_loop().create_future()
-        request = ["fetch", self._count, b"".join(map(pack_reference, bodies))]
+        self._request_id += 1
+        self._pending[peer, self._request_id] = asyncio.get_running_loop().create_future()
+        request = ["fetch", self._request_id, b"".join(map(pack_reference, bodies))]
         self._driver.tell(peer, request, channel=Channel.SNAPSHOT)
-        return peer, self._count
+        return peer, self._request_id
 
-    async def _answer(self, peer: str, number: int, bodies: list[Stored]) -> None:
-        asker = self._driver.mesh.connections.get(peer)
+    async def _respond(self, peer: str, number: int, bodies: list[Stored]) -> None:
+        requester = self._driver.mesh.connections.get(peer)
         if any(stored.number > self._machine.newest_body for stored in bodies):
             bodies = []  # They may be in this node's log. An empty reply counts as silence.
-        is_old = asker and asker.handshake and asker.handshake.machine_version < _OVERSIZED_FROM
+        is_old = (
+            requester
+            and requester.handshake
+            and requester.handshake.machine_version < _OVERSIZED_FROM
+        )
         if is_old and pack.size_of(bodies) > FRAME_BYTES_MAX - REQUEST_BYTES:
             bodies = []
         found = await self._read(bodies)
         # A restarted peer uses the same numbers again.
-        if self._driver.mesh.connections.get(peer) is asker:
-            answer = ["fetched", number, [found.get(stored) for stored in bodies]]
-            self._driver.tell(peer, answer, channel=Channel.SNAPSHOT)
+        if self._driver.mesh.connections.get(peer) is requester:
+            response = ["fetched", number, [found.get(stored) for stored in bodies]]
+            self._driver.tell(peer, response, channel=Channel.SNAPSHOT)

@@ -19,7 +19,7 @@ from quorate.cluster.bodies.manifests import Read
 from quorate.cluster.bodies.memory import RecentBodies
 from quorate.cluster.bodies.pack import References, batches
 from quorate.cluster.bodies.packs import Packs
-from quorate.cluster.bodies.peers import Peers, Run
+from quorate.cluster.bodies.peers import Peers, RunInBackground
 from quorate.cluster.errors import StorageError
 from quorate.cluster.host import Host
 from quorate.cluster.raft.driver import Driver
@@ -58,7 +58,7 @@ class BodyStore:
         driver: Driver,
         machine: StateMachine,
         log_thread: Executor,
-        run: Run,
+        run: RunInBackground,
     ) -> None:
         self.memory = memory
         self.packs = packs
@@ -70,7 +70,7 @@ class BodyStore:
         # For each range, the manifests whose bodies are known to be here. Damage resets this.
         self.checked: dict[int, set[Stored]] = {}
         self.on_missed: Callable[[], None] = lambda: None  # Called if a read misses a body.
-        self.make_room: Callable[[LiveList], Awaitable[None]] | None = None  # See `Collector`.
+        self.free_space: Callable[[LiveList], Awaitable[None]] | None = None  # See `Collector`.
         self.repair: Callable[[], Awaitable[None]] | None = None  # See `Collector`.
         self._run = run
         self._loop = asyncio.get_running_loop()
@@ -133,9 +133,9 @@ class BodyStore:
         try:
             return await self.complete(live, first=sender)
         except OSError as error:
-            if error.errno != errno.ENOSPC or self.make_room is None:
+            if error.errno != errno.ENOSPC or self.free_space is None:
                 raise
-        await self.make_room(live)
+        await self.free_space(live)
         return await self.complete(live, first=sender)
 
     async def complete(self, live: LiveList, *, first: str | None = None) -> Shortfall:
@@ -146,19 +146,19 @@ class BodyStore:
         Raises:
             OSError: a pack cannot be written.
         """
-        short = await self._complete(live.references, live, Shortfall(set(), set()), first)
-        if first is not None or short.restored or self.packs.damaged:
+        shortfall = await self._complete(live.references, live, Shortfall(set(), set()), first)
+        if first is not None or shortfall.restored or self.packs.damaged:
             self.checked.clear()
         ranges, read = live.archived.ranges, self.reader_for(live)
         self.checked = {number: done for number, done in self.checked.items() if number in ranges}
         for number, manifests in ranges.items():
-            if first in short.silent or self.checked.get(number, set()).issuperset(manifests):
+            if first in shortfall.silent or self.checked.get(number, set()).issuperset(manifests):
                 continue
             bodies, is_whole = await self.on_thread(live.archived.in_range, number, read)
-            short = await self._complete(References.of(bodies), live, short, first)
-            if is_whole and first is None and short.bodies.isdisjoint(bodies):
+            shortfall = await self._complete(References.of(bodies), live, shortfall, first)
+            if is_whole and first is None and shortfall.bodies.isdisjoint(bodies):
                 self.checked[number] = set(manifests)
-        return short
+        return shortfall
 
     def reader_for(self, live: LiveList) -> Read:
         """A blocking function that reads a body of the snapshot from this node."""
@@ -169,7 +169,7 @@ class BodyStore:
         )
 
     async def _complete(
-        self, wanted: References, live: LiveList, short: Shortfall, first: str | None
+        self, wanted: References, live: LiveList, shortfall: Shortfall, first: str | None
     ) -> Shortfall:
         # These may be written while the packs are searched.
         waiting = live.carried.keys() & self.memory.waiting.keys()
@@ -180,13 +180,17 @@ class BodyStore:
             missing = [stored for stored in batch if stored not in found]
             fetched = await self.peers.fetch(missing, timeout_seconds=FETCH_SECONDS, first=first)
             await self.on_thread(self.packs.write, found | fetched.bodies)
-            short = short._replace(restored=short.restored + len(found) + len(fetched.bodies))
+            shortfall = shortfall._replace(
+                restored=shortfall.restored + len(found) + len(fetched.bodies)
+            )
             if len(fetched.bodies) < len(missing):
-                short.bodies.update(stored for stored in missing if stored not in fetched.bodies)
-                short.silent.update(fetched.silent)
-            if first in short.silent:
+                shortfall.bodies.update(
+                    stored for stored in missing if stored not in fetched.bodies
+                )
+                shortfall.silent.update(fetched.silent)
+            if first in shortfall.silent:
                 break
-        return short
+        return shortfall
 
     async def on_thread(self, work: Callable[..., T], *arguments: object) -> T:
         """Do blocking work for which no request waits."""

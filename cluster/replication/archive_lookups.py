@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Any
 
 from quorate.cluster import codec
-from quorate.cluster.bodies.peers import Run
+from quorate.cluster.bodies.peers import RunInBackground
 from quorate.cluster.errors import NoQuorum, Overloaded, QuorateError
 from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.replication.proposals import Proposal
@@ -29,7 +29,9 @@ ROWS_BYTES_MAX = 8 << 20  # For one command.
 class ArchiveLookups:
     """The commands of this node that wait for rows. None of them has had an effect."""
 
-    def __init__(self, reads: BodyReads, propose: Callable[[Proposal], None], run: Run) -> None:
+    def __init__(
+        self, reads: BodyReads, propose: Callable[[Proposal], None], run: RunInBackground
+    ) -> None:
         self._reads = reads
         self._propose = propose
         self._run = run

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from quorate.cluster.bodies.peers import Run
+from quorate.cluster.bodies.peers import RunInBackground
 from quorate.cluster.raft.engine import Engine
 
 ROUNDS = 3  # Per `erase_seconds`. Two are needed, and the third is a margin for the work itself.
@@ -31,7 +31,7 @@ class Eraser:
         seconds: float,
         new_segment: Callable[[], Awaitable[int]],
         erase_bodies: Callable[[], Awaitable[bool]],
-        run: Run,
+        run: RunInBackground,
     ) -> None:
         self._engine = engine
         self._round_seconds = seconds / ROUNDS

@@ -1,7 +1,7 @@
 """Finds and kills the processes that a process has started.
 
 A process that has started a session of its own is left alone, and so are its descendants. On
-Windows, none are found: they end with their ancestor (`processes.own_descendants`).
+Windows, none are found: they end with their ancestor (`processes.end_descendants_at_exit`).
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from quorate.cluster.system import signals
 from quorate.cluster.system.process_status import children_by_parent
 
 _ROUNDS_MAX = 10  # A root that still runs may go on starting processes.
-_SHORT_TURN_SECONDS = 0.000_1
+_SHORT_SWITCH_SECONDS = 0.000_1
 
 
 def descendants_of(roots: Collection[int], *, spared: Iterable[int] = ()) -> set[int]:
@@ -30,20 +30,22 @@ def descendants_of(roots: Collection[int], *, spared: Iterable[int] = ()) -> set
     def trees_of(tops: Iterable[int]) -> set[int]:
         found = list(tops)
         for pid in found:
-            found += (each for each in children.pop(pid, ()) if sessions[each] == sessions.get(pid))
+            found += (
+                child for child in children.pop(pid, ()) if sessions[child] == sessions.get(pid)
+            )
         return set(found)
 
     left_out = trees_of(pid for pid in spared if pid not in roots)
-    members = {pid for pid, session in sessions.items() if session in roots}
-    return (trees_of(roots) | members).difference(roots, left_out)
+    in_sessions = {pid for pid, session in sessions.items() if session in roots}
+    return (trees_of(roots) | in_sessions).difference(roots, left_out)
 
 
 def suspend_descendants(roots: Collection[int], *, spared: Collection[int] = ()) -> set[int]:
     """Suspend and return the descendants, so that none can start another before it is killed."""
     suspended: set[int] = set()
-    turn_seconds = sys.getswitchinterval()
+    switch_seconds = sys.getswitchinterval()
     # The search makes many system calls, and waits for the GIL after each.
-    sys.setswitchinterval(_SHORT_TURN_SECONDS)
+    sys.setswitchinterval(_SHORT_SWITCH_SECONDS)
     for _ in range(_ROUNDS_MAX):
         new = descendants_of(roots, spared=spared) - suspended
         if not new:
@@ -51,7 +53,7 @@ def suspend_descendants(roots: Collection[int], *, spared: Collection[int] = ())
         for pid in new:
             signals.suspend(pid)
         suspended |= new
-    sys.setswitchinterval(turn_seconds)
+    sys.setswitchinterval(switch_seconds)
     return suspended
 
 

@@ -21,7 +21,7 @@ from quorate.cluster.system.processes import end_with_parent
 
 _NICENESS = 10  # With SCHED_IDLE, a busy host might never finish a snapshot.
 _STANDARD_ERROR = 2
-_FIRST_OWN_DESCRIPTOR = 3  # 0, 1 and 2 are standard input, output and error.
+_FIRST_DESCRIPTOR_TO_CLOSE = 3  # 0, 1 and 2 are standard input, output and error.
 _POLL_SECONDS = 0.02
 _OS_ERROR = 100  # The child's exit status after an OSError is this number plus its `errno`.
 
@@ -45,7 +45,7 @@ if sys.platform != "win32":
         if child == 0:
             _run_in_child(work, parent)
         try:
-            status = await _ended(child)
+            status = await _wait_for_exit(child)
         except BaseException:
             _kill(child)
             raise
@@ -55,7 +55,7 @@ if sys.platform != "win32":
                 reason = os.strerror(status - _OS_ERROR)
             raise StorageError(f"cannot write {what}: {reason}")
 
-    async def _ended(child: int) -> int:
+    async def _wait_for_exit(child: int) -> int:
         while (status := _status(child)) is None:  # noqa: ASYNC110 - macOS has no pidfd to wait for.
             await asyncio.sleep(_POLL_SECONDS)
         return status
@@ -73,7 +73,7 @@ if sys.platform != "win32":
         status = 1
         try:
             end_with_parent(parent)
-            os.closerange(_FIRST_OWN_DESCRIPTOR, limits.descriptors_max())
+            os.closerange(_FIRST_DESCRIPTOR_TO_CLOSE, limits.descriptors_max())
             for number in (signal.SIGINT, signal.SIGTERM):
                 signal.signal(number, signal.SIG_DFL)
             os.nice(_NICENESS)

@@ -78,7 +78,7 @@ else:
         # Debian has a `sitecustomize` of its own in the standard library.
         return file is not None and file != f"{os.__file__.rpartition('/')[0]}/sitecustomize.py"
 
-    def _become(arguments: list[str]) -> None:
+    def _exec_command(arguments: list[str]) -> None:
         """Execute the command in a new session, so that it gets Ctrl-C and group signals once."""
         os.setsid()
         # Python's handler might not run before `exec`.
@@ -89,7 +89,7 @@ else:
     def _run(arguments: list[str]) -> int:
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # If it is ignored, no exit status is kept.
         if not (command := os.fork()):
-            _become(arguments)
+            _exec_command(arguments)
         while True:
             if (number := signal.sigwait(signal.valid_signals())) != signal.SIGCHLD:
                 os.kill(command, number)

@@ -81,8 +81,8 @@ def _limit_files(root: Path) -> Iterator[Path]:
             continue
         group = PurePosixPath(path.lstrip("/"))
         for mount in mounts:
-            for each in (group, *group.parents):
-                yield from (root / mount / each / name for name in names)
+            for folder in (group, *group.parents):
+                yield from (root / mount / folder / name for name in names)
 
 
 def _limit(path: Path) -> int | None:
@@ -91,5 +91,5 @@ def _limit(path: Path) -> int | None:
         text = path.read_text().strip()
     except OSError:
         return None
-    found = re.search(r"(?:\A|^hierarchical_memory_limit )(\d+)$", text, re.MULTILINE)
-    return None if found is None else int(found[1])
+    match = re.search(r"(?:\A|^hierarchical_memory_limit )(\d+)$", text, re.MULTILINE)
+    return None if match is None else int(match[1])

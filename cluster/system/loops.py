@@ -59,7 +59,7 @@ if sys.platform != "win32":
         """A selector for any number of sockets."""
         return selectors.DefaultSelector()
 
-    def new_own_loop() -> asyncio.AbstractEventLoop:
+    def new_internal_loop() -> asyncio.AbstractEventLoop:
         """The fastest loop for Quorate's code, which must not start subprocesses with asyncio."""
         library = importlib.import_module("uvloop") if HAS_UVLOOP else asyncio
         loop: asyncio.AbstractEventLoop = library.new_event_loop()
@@ -67,7 +67,7 @@ if sys.platform != "win32":
 
     def new_users_loop() -> asyncio.AbstractEventLoop:
         """The fastest loop for the application's handlers."""
-        return new_own_loop()
+        return new_internal_loop()
 
     def wait_for(future: Future[T]) -> T:
         """Block until the future is done, or until Ctrl-C."""
@@ -81,7 +81,7 @@ else:
     def new_selector() -> selectors.BaseSelector:
         return _Selector()
 
-    def new_own_loop() -> asyncio.AbstractEventLoop:
+    def new_internal_loop() -> asyncio.AbstractEventLoop:
         return asyncio.SelectorEventLoop(new_selector())
 
     def new_users_loop() -> asyncio.AbstractEventLoop:

@@ -38,10 +38,10 @@ def is_suspended(pid: int) -> bool:
 def has_parent(pid: int) -> bool:
     """Whether the parent of this process, which had this id, still runs."""
     if sys.platform == "win32":  # There, an orphan keeps its parent's id.
-        is_there = not windows.has_ended(pid)
+        is_running = not windows.has_ended(pid)
     else:
-        is_there = os.getppid() == pid
-    return is_there
+        is_running = os.getppid() == pid
+    return is_running
 
 
 def resident_bytes(pid: int) -> int:
@@ -73,7 +73,7 @@ if sys.platform == "linux":
         return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
 
     def _parents(is_wanted: Callable[[int], bool]) -> Iterator[tuple[int, int]]:
-        pids = (int(each.name) for each in Path("/proc").iterdir() if each.name.isdecimal())
+        pids = (int(path.name) for path in Path("/proc").iterdir() if path.name.isdecimal())
         for pid in filter(is_wanted, pids):
             with contextlib.suppress(OSError, IndexError):  # It has ended meanwhile.
                 yield pid, int(_fields(pid)[_PARENT])

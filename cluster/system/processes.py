@@ -38,7 +38,7 @@ def end_with_parent(parent: int) -> None:
         os._exit(1)
 
 
-def own_descendants() -> None:
+def end_descendants_at_exit() -> None:
     """On Windows, let all later descendants end with this process. See also `descendants.py`."""
     if sys.platform == "win32":
         windows.Job(os.getpid())

@@ -64,9 +64,9 @@ else:
 
     def read_single_quotes() -> None:
         """cmd.exe passes the line as it was typed, and Python knows only double quotes."""
-        typed, given = windows.command_line(), sys.argv[1:]
-        first = len(sys.orig_argv) - len(given)
-        if (line := with_double_quotes(typed)) != typed and sys.orig_argv[first:] == given:
+        typed, arguments = windows.command_line(), sys.argv[1:]
+        first = len(sys.orig_argv) - len(arguments)
+        if (line := with_double_quotes(typed)) != typed and sys.orig_argv[first:] == arguments:
             sys.argv[1:] = sys.orig_argv[first:] = windows.split_command_line(line)[first:]
 
     def setting(variable: str, value: str) -> list[str]:

@@ -30,7 +30,7 @@ Callback = Callable[[], object]
 
 def name_of(number: int) -> str:
     """A signal's name, such as SIGTERM."""
-    names = {SIGKILL: "SIGKILL"} | {each.value: each.name for each in signal.Signals}
+    names = {SIGKILL: "SIGKILL"} | {member.value: member.name for member in signal.Signals}
     return names.get(number, f"signal {number}")
 
 
@@ -39,7 +39,9 @@ if sys.platform != "win32":
 
     USER_SIGNALS = (signal.SIGUSR1, signal.SIGUSR2)
     ENDING_SIGNALS = (*STOP_SIGNALS, signal.SIGHUP)
-    _ours: dict[signal.Signals, object] = {}  # Signal handlers that a forked child must reset.
+    _parent_handlers: dict[
+        signal.Signals, object
+    ] = {}  # Signal handlers that a forked child must reset.
     _masks = threading.local()  # Each thread has its own mask, and several may fork at once.
 
     def send(pid: int, number: int) -> None:
@@ -114,7 +116,7 @@ if sys.platform != "win32":
         """
         for number in ENDING_SIGNALS:
             if (handler := signal.getsignal(number)) is not signal.SIG_IGN:
-                _ours[number] = handler
+                _parent_handlers[number] = handler
         _register_at_fork()
 
     @cache
@@ -135,7 +137,7 @@ if sys.platform != "win32":
             (signal.SIGINT, signal.default_int_handler),
             (signal.SIGHUP, signal.SIG_DFL),
         ):
-            if number in _ours and signal.getsignal(number) == _ours[number]:
+            if number in _parent_handlers and signal.getsignal(number) == _parent_handlers[number]:
                 signal.signal(number, default)
         _unblock()
 
@@ -181,7 +183,7 @@ else:
         signal.signal(number, signal.SIG_DFL)
 
     def handle_last(number: int, end: Callable[[int, object], None], descriptor: int) -> None:
-        """Windows itself ends the process, and `processes.own_descendants` ends the others."""
+        """Windows itself ends the process, and `processes.end_descendants_at_exit` ends the others."""
 
     def handle_hang_up(loop: AbstractEventLoop, callback: Callback) -> None:
         """Closing a console ends all its processes at once."""

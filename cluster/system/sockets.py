@@ -32,8 +32,8 @@ def socket_pair() -> tuple[socket.socket, socket.socket]:
     """Two connected sockets, which send each message at once. On Windows, they use TCP."""
     pair = socket.socketpair()
     if sys.platform == "win32":
-        for each in pair:
-            each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        for end in pair:
+            end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return pair
 
 

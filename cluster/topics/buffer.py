@@ -94,8 +94,8 @@ class MessageBuffer:
         """End every `wait`."""
         waiters, self._waiters = self._waiters, {}
         for by_prefix in waiters.values():
-            for each in by_prefix.values():
-                self._wake(each)
+            for futures in by_prefix.values():
+                self._wake(futures)
 
     @property
     def waiting(self) -> int:

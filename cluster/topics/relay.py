@@ -45,7 +45,7 @@ class Topics:
     @property
     def size(self) -> int:
         """The bytes of all messages in this node's memory."""
-        return self.buffer.size + sum(len(each.unsent) for each in self._outgoing.values())
+        return self.buffer.size + sum(len(stream.unsent) for stream in self._outgoing.values())
 
     def publish(self, message: Message) -> None:
         """Deliver *message* here, and send it to the peers that keep up. It needs no leader."""

@@ -202,7 +202,7 @@ def _retired(successor: str) -> str:
 
 def _check_retired(content: Backup, replaced: tuple[str, ...], *, is_replacing: bool) -> None:
     _, successor = retirement.unmarked(content.place.configuration.cluster_id)
-    if not successor or lineage.own_part(successor) in map(lineage.own_part, replaced):
+    if not successor or lineage.random_part(successor) in map(lineage.random_part, replaced):
         return
     if is_replacing or replaced:
         raise StorageError(

@@ -299,7 +299,7 @@ def _show(view: Row, *, wants_json: bool) -> None:
         echo(f"Warning: {describe_old(old)}. See {retirement.OLD_NODES}")
     for member in view["members"]:
         if theirs := member.get("other_cluster"):
-            said = describe_other(theirs, own=view["cluster_id"] or "")
+            said = describe_other(theirs, own_id=view["cluster_id"] or "")
             echo(f"{member['id']} {said}. See {retirement.OLD_NODES}")
         for other in member.get("waits_for", ()):
             echo(

@@ -64,7 +64,7 @@ def _silence(node: Node, survey: Survey) -> Finding:
     for view in (each.view for each in survey.answering):
         for member in view["members"]:
             if member["id"] == node.id and (theirs := member.get("other_cluster")):
-                message = describe_other(theirs, own=view["cluster_id"] or "")
+                message = describe_other(theirs, own_id=view["cluster_id"] or "")
                 advice = f"Delete no data, and follow {OLD_NODES}."
                 return Finding(Level.ERROR, message, advice, (node.id,))
     detail = survey.failures.get(node.url or "") or node.error

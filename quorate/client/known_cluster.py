@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from weakref import WeakValueDictionary
 
 from quorate.client.urls import without_password
-from quorate.cluster.lineage import own_part, replaced_by, replaces
+from quorate.cluster.lineage import random_part, replaced_by, replaces
 
 _log = logging.getLogger(__name__)
 
@@ -30,7 +30,9 @@ class KnownCluster:
         # cluster, because the old cluster may still be running.
         self.leave_listeners: dict[Callable[[], None], None] = {}
         self._member_urls: set[str] = set()  # The addresses that have sent `id`.
-        self._left = set() if left is None else left  # Replaced clusters, by `own_part` of the id.
+        self._left = (
+            set() if left is None else left
+        )  # Replaced clusters, by `random_part` of the id.
 
     def meet(self, url: str, cluster_id: str) -> None:
         """Check the id that the node at *url* has sent. Old nodes and new clusters send none.
@@ -46,7 +48,7 @@ class KnownCluster:
             if self._left:  # The node may be loading or about to receive a replaced cluster's data.
                 raise OtherCluster("it has not joined a cluster yet")
             return
-        is_replaced = own_part(cluster_id) in self._left
+        is_replaced = random_part(cluster_id) in self._left
         is_next = not self.id or url in self._member_urls or replaces(cluster_id, self.id)
         if cluster_id != self.id and is_next and not is_replaced:
             self._adopt(url, cluster_id)
@@ -70,7 +72,7 @@ class KnownCluster:
         if not former:
             return
         _log.warning("%s now belongs to the new cluster %s", without_password(url), cluster_id)
-        self._left.add(own_part(former))
+        self._left.add(random_part(former))
         self._member_urls = set()
         for listener in list(self.leave_listeners):
             listener()

@@ -15,13 +15,14 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from typing import Any, TypeVar
 
-from quorate.cluster.system.loops import new_own_loop
+from quorate.cluster.system.loops import new_internal_loop
 
 T = TypeVar("T")
 
 
 def run(
-    main: Coroutine[Any, Any, T], new_loop: Callable[[], asyncio.AbstractEventLoop] = new_own_loop
+    main: Coroutine[Any, Any, T],
+    new_loop: Callable[[], asyncio.AbstractEventLoop] = new_internal_loop,
 ) -> T:
     """Run *main* on a new event loop and return its result."""
     with asyncio.Runner(loop_factory=new_loop) as runner:

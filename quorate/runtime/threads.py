@@ -53,7 +53,7 @@ class _Loop(asyncio.SelectorEventLoop):
 def new_event_loop() -> asyncio.AbstractEventLoop:
     """Create an event loop that can run in a thread started by `start_thread`."""
     if _monkey() is not None and loops.HAS_UVLOOP:  # gevent replaces modules that asyncio uses.
-        return loops.new_own_loop()
+        return loops.new_internal_loop()
     return _Loop(loops.new_selector())
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.system.descendants import descendants_of
 from quorate.cluster.system.files import memory_file
-from quorate.cluster.system.processes import own_descendants
+from quorate.cluster.system.processes import end_descendants_at_exit
 from quorate.cluster.system.signals import STOP_SIGNALS, handle_last, keep_from_forks
 from quorate.cluster.system.volumes import describe_error
 from quorate.logs import wants_json
@@ -36,7 +36,7 @@ def create_liveness_file(path: Path) -> str:
 
 def watch_process(name: str, *, kills_when_frozen: bool, liveness_file: str | None) -> None:
     """Give each later heartbeat process a watchdog. Call this before handlers are imported."""
-    own_descendants()
+    end_descendants_at_exit()
     watch = Watch(
         descriptor=memory_file("quorate-watch"),
         name=escaped(name),

@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 from quorate.chaos.simulation.hosts.node import SimulatedNode
-from quorate.cluster.clock import ANSWER_MS, TOLERANCE_MS
+from quorate.cluster.clock import CLOCK_REPLY_MS, TOLERANCE_MS
 from quorate.cluster.state_machine.rule_versions import DATES_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask
 from tests.chaos.simulation.findings_stage import Stage
@@ -48,7 +48,7 @@ def test_the_leader_waits_for_the_clock_that_decides(stage: Stage) -> None:
 def test_readings_from_before_the_jump_do_not_count(stage: Stage) -> None:
     leader, *followers = formed(stage)
     leaders = stage.leaders()
-    late_seconds = ANSWER_MS / 1000 + 0.1
+    late_seconds = CLOCK_REPLY_MS / 1000 + 0.1
     for follower in followers:
         stage.do("slow_way", follower.name, leader.name, late_seconds, late_seconds)
     stage.do("skew_all", HOUR_MS)
@@ -63,6 +63,6 @@ def test_a_silent_follower_delays_a_write_only_briefly(stage: Stage) -> None:
     stage.isolate(silent)
     stage.do("skew", leader.name, HOUR_MS)
 
-    date_ms = date_of_a_new_task(stage, leader, within=ANSWER_MS / 1000 + 0.05)
+    date_ms = date_of_a_new_task(stage, leader, within=CLOCK_REPLY_MS / 1000 + 0.05)
 
     assert abs(date_ms - right.host.wall_ms()) <= TOLERANCE_MS
