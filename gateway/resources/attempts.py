@@ -11,7 +11,7 @@ from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, M
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.model import SLOTS_MAX
-from quorate.cluster.state_machine.records.durations import BOUNDS_MS, Plain
+from quorate.cluster.state_machine.records.durations import BOUNDS_MS
 from quorate.cluster.state_machine.rule_versions import (
     BATCH_HANDLERS_FROM,
     CHOSEN_RETRIES_FROM,
@@ -195,7 +195,7 @@ RESULTS = Field(
 COMPLETIONS = Shape("Completions", RESULTS)
 
 
-# A lease token, a result or progress report in the format of its request, and that format.
+# A lease token, an encoded result or progress report, and its content type.
 _Value = tuple[int, bytes, str]
 
 
@@ -385,13 +385,15 @@ def _metrics(service: Service) -> list[Metric]:
         "quorate_task_attempts", "Attempts that completed or failed.", labels=["type", "outcome"]
     )
     for row in service.replica.machine.answer(ListDurations()):
-        waited.add_metric([row.type], _task_buckets(row.waited), row.waited[0] / 1000)
-        ran.add_metric([row.type], _task_buckets(row.ran), row.ran[0] / 1000)
-        attempts.add_metric([row.type, "completed"], sum(row.ran[1]) - row.failed_ever)
+        total_wait_ms, wait_counts = row.waited
+        total_run_ms, run_counts = row.ran
+        waited.add_metric([row.type], _task_buckets(wait_counts), total_wait_ms / 1000)
+        ran.add_metric([row.type], _task_buckets(run_counts), total_run_ms / 1000)
+        attempts.add_metric([row.type, "completed"], sum(run_counts) - row.failed_ever)
         attempts.add_metric([row.type, "failed"], row.failed_ever)
     return [waited, ran, attempts]
 
 
-def _task_buckets(durations: Plain) -> list[tuple[str, float]]:
+def _task_buckets(counts: Iterable[int]) -> list[tuple[str, float]]:
     bounds = [*(str(bound / 1000) for bound in BOUNDS_MS), "+Inf"]
-    return list(zip(bounds, accumulate(durations[1]), strict=True))
+    return list(zip(bounds, accumulate(counts), strict=True))

@@ -1,4 +1,4 @@
-"""`/audit`: who did which manual or administrative thing, and when."""
+"""`/audit`: the audit trail, which records who took each manual or administrative action."""
 
 from __future__ import annotations
 
@@ -38,10 +38,9 @@ resource = Resource("/audit", since=Feature("the audit trail", AUDIT_FROM))
 
 
 def _read_action(value: object) -> str:
-    """A misspelled action must not look as if nobody had done it."""
-    return field_types.one_of({name: name for name in sorted((*AUDITED_ACTIONS, *READ_ACTIONS))})(
-        value
-    )
+    """Refuse an unknown action. An empty page would suggest that nobody had taken the action."""
+    names = sorted((*AUDITED_ACTIONS, *READ_ACTIONS))
+    return field_types.one_of({name: name for name in names})(value)
 
 
 def _read_actions(value: object) -> tuple[str, ...]:
@@ -64,9 +63,7 @@ BY = Field("by", _check_text, "Only actions of the token with this name. `*` mat
 TARGET = Field("target", _check_text, "Only actions on this id or name, or whose details name it.")
 AFTER = Field("after", CREATED_AFTER.check, "Only actions at this time or later.")
 BEFORE = Field("before", CREATED_AFTER.check, "Only actions before this time.")
-QUERY = queries.query_of(
-    lambda members: members, ACTION, WITHOUT, BY, TARGET, AFTER, BEFORE, *PAGING.fields
-)
+QUERY = queries.fields_query(ACTION, WITHOUT, BY, TARGET, AFTER, BEFORE, *PAGING.fields)
 DAYS = Field("days", field_types.integer(7, 3_660), "How long records are kept.", is_required=True)
 
 

@@ -27,12 +27,7 @@ from quorate.gateway.resources.operations import OVER, started
 from quorate.gateway.resources.previews import preview
 from quorate.gateway.resources.retries import ALONE, KEEP_KEYS, checked_bulk
 from quorate.gateway.resources.search_steps import end_of_search, next_step
-from quorate.gateway.resources.task_filters import (
-    DAMAGED,
-    MEMBERS,
-    filter_of,
-    status_field,
-)
+from quorate.gateway.resources.task_filters import DAMAGED, MEMBERS, filter_of, status_field
 from quorate.gateway.routing.calls import BodyParser, Call
 from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, Route, RouteHandler
 from quorate.gateway.schema import problems
@@ -119,7 +114,7 @@ def action_shape(
 
 
 def selection_of(members: FieldValues) -> TaskFilter:
-    """Check the members of an `action_shape`, and return its filters."""
+    """Validate a body that has an `action_shape`, and return the filter that selects its tasks."""
     wanted = filter_of(members)
     if members[ALL] and wanted._replace(queue=None) != ANY_TASK:
         members.refuse(ALL.name, "cannot be combined with filters other than queue")
@@ -134,7 +129,7 @@ def _action_of(members: FieldValues, kind: OperationKind) -> _Action:
     wanted = selection_of(members)
     if kind is OperationKind.RETRY and wanted.status is None:
         wanted = wanted._replace(status=TaskStatus.FAILED)
-    elif kind is OperationKind.WAKE:  # An index finds these.
+    elif kind is OperationKind.WAKE:  # With this status, the search can use an index.
         wanted = wanted._replace(status=TaskStatus.BLOCKED)
     elif kind is OperationKind.DELETE:
         wanted = wanted._replace(skips_children=not members[WITH_CHILDREN])
@@ -248,7 +243,8 @@ async def _act(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
         command = replace(command, descendants_in=await call.service.deletable_queues())
     if command.over_ms:
         await call.service.check_rules(RESUME_FROM, "an action with over")
-        command = replace(command, total=(await _matches(call.service, command))[0])
+        total, _ = await _matches(call.service, command)
+        command = replace(command, total=total)
     return await started(call, command)
 
 

@@ -74,10 +74,10 @@ RESOURCES = (
     audit.resource,
     login.resource,
 )
-# The routes of calls over `/connect`, by name, and those of them that HTTP serves too.
+# Every route can be called by name over `/connect`. `ROUTES` are those that HTTP serves too.
 CALLS = {route.name: route for resource in RESOURCES for route in resource.routes}
 ROUTES = tuple(route for route in CALLS.values() if route.method != CALL)
-assert len(CALLS) == sum(len(each.routes) for each in RESOURCES), "two routes have the same name"
+assert len(CALLS) == sum(len(r.routes) for r in RESOURCES), "two routes have the same name"
 
 # Fixed paths come first, because `/tasks/{id}` would also match `/tasks/failures`.
 _PATTERNS = [
@@ -88,7 +88,7 @@ _PATTERNS = [
 
 def route_of(method: str, path: str) -> Route | None:
     """The route that serves an HTTP request, if there is one."""
-    found = (
-        each for pattern, each in _PATTERNS if each.method == method and pattern.fullmatch(path)
-    )
-    return next(found, None)
+    for pattern, route in _PATTERNS:
+        if route.method == method and pattern.fullmatch(path):
+            return route
+    return None

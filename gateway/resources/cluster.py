@@ -36,9 +36,7 @@ from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import succeeded
 from quorate.gateway.schema.problems import RETRY_LATER, Problem
 from quorate.gateway.schema.queries import IGNORED_QUERY, STALE, WAIT_SECONDS_MAX
-from quorate.gateway.schema.responses import (
-    Reply,
-)
+from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server import recorded_reads
 from quorate.gateway.server.member_views import url_of
 from quorate.gateway.server.service import Service
@@ -107,14 +105,11 @@ async def all_nodes(service: Service) -> list[types.Node]:
         if view is not None and (trouble := view.get("trouble")):
             view = {**view, "trouble": as_allowed(trouble)}
         shown[id_] = {"id": id_, "url": url, "cluster": view, "error": error}
-    for member in (members := replica.status().members):
-        if (id_ := member.id) == replica.node_id:
-            shown[id_] = {
-                "id": id_,
-                "url": url_of(member, members),
-                "cluster": own_view,
-                "error": None,
-            }
+    members = replica.status().members
+    for member in members:
+        if member.id == replica.node_id:
+            url = url_of(member, members)
+            shown[member.id] = {"id": member.id, "url": url, "cluster": own_view, "error": None}
     return [shown[id_] for id_ in sorted(shown)]
 
 
@@ -127,7 +122,8 @@ async def get_cluster_history(call: Call) -> Reply[types.History]:
 def _own_view(service: Service) -> types.Cluster:
     """This node's own view of the cluster, and the memory and disk space that it uses."""
     replica, installation, backups = service.replica, service.installation, service.backups
-    status, usage, held = replica.status(), replica.usage(), replica.machine.state.of(Maintenance)
+    status, usage = replica.status(), replica.usage()
+    held = replica.machine.state.of(Maintenance)
     return {
         **_shared(service.shared),
         "cluster_id": replica.cluster_id or None,
@@ -137,7 +133,7 @@ def _own_view(service: Service) -> types.Cluster:
         "leader": status.leader,
         "commit_index": status.commit_index,
         "applied_index": status.applied_index,
-        "members": [_member(each, usage.disk_quotas.get(each.id)) for each in status.members],
+        "members": [_member(node, usage.disk_quotas.get(node.id)) for node in status.members],
         "joining": _joining(replica.joining()),
         "received_bytes": replica.received_bytes,
         "quorum": status.has_quorum,
@@ -244,9 +240,7 @@ WITH_EVENTS = Field(
     "`true`: add the events that each entry caused.",
     default="false",
 )
-LOG_QUERY = queries.query_of(
-    lambda members: members, FROM_INDEX, BEFORE_INDEX, queries.LIMIT, WITH_EVENTS
-)
+LOG_QUERY = queries.fields_query(FROM_INDEX, BEFORE_INDEX, queries.LIMIT, WITH_EVENTS)
 
 
 @resource.get(
@@ -436,7 +430,7 @@ def _done(call: Call) -> Reply[types.Success]:
     return succeeded(Committed(None, status.applied_index, status.term))
 
 
-# The caller, and the process.
+# The caller's permissions, and the probes of this process.
 
 
 @resource.get("/access", roles=ALL, scope=OWN_QUEUES)

@@ -1,6 +1,6 @@
 """Read the `error` and the `exception` of a failure, whatever their size and shape.
 
-It refuses nothing: after a refused report, the task would run again and nobody would learn why.
+No value is refused: after a refused report, the task would run again and nobody would learn why.
 """
 
 from __future__ import annotations
@@ -104,8 +104,9 @@ def _exception(value: object) -> bytes:
 
 def _normalized(value: object) -> dict[str, Any]:
     """The stored form. A text or a list is the traceback, and unknown fields are attributes."""
-    given = value if isinstance(value, dict) else {} if value == [] else {"traceback": value}
-    others: dict[str, Any] = {name: inner for name, inner in given.items() if inner is not None}
+    if not isinstance(value, dict):
+        value = {} if value == [] else {"traceback": value}
+    others: dict[str, Any] = {name: inner for name, inner in value.items() if inner is not None}
     exception: dict[str, Any] = {}
     if type_ := _text(others.pop("type", "")):
         is_long = len(type_) > TYPE_CHARACTERS_MAX
@@ -120,12 +121,13 @@ def _normalized(value: object) -> dict[str, Any]:
 
 
 def _fitting(attributes: dict[str, object]) -> dict[str, object]:
-    """The attributes that fit into their limit. A last one counts the others."""
+    """The attributes that fit into their limit, plus one that says how many were omitted."""
     kept: dict[str, object] = {}
     bytes_left = ATTRIBUTES_BYTES_MAX
     for name, value in attributes.items():
         if (size := len(pack((name, value)))) <= bytes_left:
-            kept[name], bytes_left = value, bytes_left - size
+            kept[name] = value
+            bytes_left -= size
     if omitted := len(attributes) - len(kept):
         kept["…"] = f"{omitted:,} of {len(attributes):,} attributes omitted"
     return kept

@@ -95,13 +95,8 @@ async def get_erasure(call: Call, operation_id: str, reading: Reading) -> Reply[
 @resource.metrics
 def _metrics(service: Service) -> list[Metric]:
     count = len(service.replica.machine.state.of(Maintenance).erasing)
-    return [
-        metrics.gauge(
-            "erasures",
-            "Erasures that have not reached the stage `files`. Their tenants get no tasks.",
-            count,
-        )
-    ]
+    description = "Erasures that have not reached the stage `files`. Their tenants get no tasks."
+    return [metrics.gauge("erasures", description, count)]
 
 
 def _shown(node: types.Node, before: int) -> types.ErasedNode:

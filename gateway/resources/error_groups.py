@@ -1,4 +1,8 @@
-"""`/tasks/errors`: what has failed, how often, since when and for whom."""
+"""`/tasks/errors`: failed tasks, grouped by their errors.
+
+The state machine reports *shares*: failed tasks of one queue that have the same cause. A cause is
+an error *group* and a *variant* of it, such as a status code. This module adds up the shares.
+"""
 
 from __future__ import annotations
 
@@ -40,9 +44,9 @@ from quorate.protocol.wire.ids import wall_ms
 resource = Resource("/tasks")
 
 CAUSES_MAX = 20_000  # The tasks with further causes count as `others`.
-STEPS = 60
+STEPS = 60  # The number of intervals in a group's histogram, which responses call `steps`.
 _STEP_MINUTES = (1, 2, 5, 10, 15, 30, 60, 180, 360, 720, 1_440, 10_080)
-# How many variants, types and tenants a group lists. The only group of an answer lists more.
+# How many variants, types and tenants a group lists. A response's only group lists more.
 LISTED, LISTED_ALONE = 5, 50
 _DETAILED_MAX = 100  # Later groups list one of each, which keeps the response small.
 
@@ -59,12 +63,12 @@ _LISTING = QueryParser(_QUERY, lambda query: problems.parse(_QUERY, nested(query
 
 
 class _Variant:
-    """The sum of the shares with one cause. Lists grow much faster than counters do."""
+    """The sum of the shares with one cause. Extending lists is much faster than counting."""
 
     __slots__ = ("last", "queues", "tenants", "times", "types")
 
     def __init__(self) -> None:
-        self.last = (0, "", "")
+        self.last = (0, "", "")  # The time, task id and error of the latest failure.
         self.queues: set[str] = set()
         self.times: list[int] = []
         self.types: list[str] = []
@@ -85,7 +89,7 @@ class _Variant:
 
     @property
     def began_ms(self) -> int:
-        return self.times[0]  # Its group has sorted them.
+        return self.times[0]  # `_Group.add` has sorted the times.
 
 
 class _Group:
@@ -94,7 +98,9 @@ class _Group:
     def __init__(self, name: str) -> None:
         self.name = name
         self.variants: dict[str, _Variant] = {}
-        self.count = self.first_ms = self.began_ms = 0
+        self.count = 0
+        self.first_ms = 0  # The time of the first failure.
+        self.began_ms = 0  # The time at which the newest variant first occurred.
         self.last = (0, "", "")
 
     def add(self, name: str, variant: _Variant) -> None:
@@ -107,7 +113,7 @@ class _Group:
 
 
 class _Sums:
-    """All shares. A monitor's readable queues share no group with its other queues."""
+    """Sums shares by cause. Queues whose content a monitor may read get separate groups."""
 
     def __init__(self, *, names_steps: bool) -> None:
         self.total = 0
@@ -137,7 +143,7 @@ class _Sums:
 
 
 class _Period(NamedTuple):
-    """The intervals of `steps`. They reach back to the first failure."""
+    """The intervals of the histograms. They reach back to the first failure."""
 
     until_ms: int  # Calendar time.
     step_ms: int
@@ -152,7 +158,7 @@ class _Period(NamedTuple):
         return cls((now_ms // step_ms + 1) * step_ms, step_ms, calendar_offset_ms)
 
     def steps(self, times: list[int]) -> list[int]:
-        """This node's clock may be slow, so later failures count in the last interval."""
+        """Count *times* by interval. The last has no end, because this node's clock may be slow."""
         end = self.until_ms - self.calendar_offset_ms
         starts = range(end - STEPS * self.step_ms, end, self.step_ms)
         places = [*map(partial(bisect_left, times), starts), len(times)]
@@ -167,7 +173,7 @@ async def list_error_groups(call: Call, members: FieldValues) -> Reply[types.Err
     request = query, members.get(SORT, "count"), queries.limit_of(members)
     compute = partial(_grouped, service, end_of_search(), *request)
     begun = await service.read(GetEventSpan(), reading)
-    key = request, caller and caller.queues, readable_queues()
+    key = request, None if caller is None else caller.queues, readable_queues()
     listed = await service.shared_reads.get(key, begun.index, compute)
     return Reply(listed, headers=read_headers(begun, reading))
 
@@ -176,7 +182,8 @@ async def _grouped(
     service: Service, until: float, query: ListCauses, sort: str, limit: int
 ) -> types.ErrorGroups:
     answered = await next_step(service, query, 0, until)
-    sums = _Sums(names_steps=service.rules >= FORWARD_RESUME_FROM)  # Actions must find each row.
+    # A variant names its workflow step only if bulk actions can filter by that step.
+    sums = _Sums(names_steps=service.rules >= FORWARD_RESUME_FROM)
     sums.add(answered.value.shares)
     while answered.value.next is not None:
         query = replace(query, cursor=answered.value.next)

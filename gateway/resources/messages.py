@@ -32,14 +32,13 @@ _UNIQUE = "unfinished"
 
 
 def _recipient(value: object) -> dict[str, Any]:
-    """Refuse what a message's task cannot have. `submissions.py` checks the rest."""
+    """Refuse the options that a message's task cannot have. `submissions.py` checks the others."""
     if not isinstance(value, dict):
         raise field_types.refused(f"must be an object, not {field_types.format_value(value)}")
     value = RECIPIENT.without_nulls(value)
     if names := sorted(NOT_OF_RECIPIENT.intersection(value)):
-        raise Invalid(
-            *((f".{name}", "cannot be given for the task of a message") for name in names)
-        )
+        message = "cannot be given for the task of a message"
+        raise Invalid(*((f".{name}", message) for name in names))
     if value.get("unique", _UNIQUE) != _UNIQUE:
         given = field_types.format_value(value["unique"])
         raise Invalid((".unique", f'must be "{_UNIQUE}" for the task of a message, not {given}'))
@@ -81,7 +80,7 @@ def _message_of(body: Body) -> _Message:
 
 
 def _key_of(new: NewTask, message_id: str) -> Idempotency:
-    """An id counts among equal tasks. As for a signal, the data are not compared."""
+    """The idempotency key for a message's id, scoped to equal tasks. The data is not compared."""
     unique = (new.extras or NO_EXTRAS).unique
     assert unique is not None, "the task of a message is always unique"
     scope = [unique.digest, new.spec.queue if unique.in_queue else None, new.spec.tenant]

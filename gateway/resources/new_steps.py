@@ -35,12 +35,7 @@ from quorate.cluster.state_machine.workflows.commands import (
     NewStep,
 )
 from quorate.gateway.resources import polls
-from quorate.gateway.resources.attempts import (
-    COUNTS,
-    EXCEPTION,
-    LEASE_TOKEN,
-    RETRY_AFTER,
-)
+from quorate.gateway.resources.attempts import COUNTS, EXCEPTION, LEASE_TOKEN, RETRY_AFTER
 from quorate.gateway.resources.diagnostics import check_error
 from quorate.gateway.responses.steps import CURSOR, check_step_name, cursor_of
 from quorate.gateway.routing.calls import Body, BodyParser
@@ -261,7 +256,7 @@ def rules_for(command: AddSteps) -> int:
 
 
 def rules_for_replay(replay: int) -> int:
-    """The version of the rules for a request with the newer fields, in this version of replays."""
+    """The version of the rules needed by a request that has *replay*, or other newer fields."""
     return THIRD_REPLAY_FROM if replay >= THIRD_REPLAY else REPLAY_FROM
 
 
@@ -308,7 +303,7 @@ def _outcome(step: FieldValues, place: int, body: Body) -> dict[str, Any]:
         return {"result": bounded(encode(step[RESULT], body.written_in), f"steps[{place}].result")}
     attempt = _attempt(step[ATTEMPT], body) if step.has(ATTEMPT) else None
     if step.has(ERROR):
-        if attempt is not None:  # The step keeps no more, so no more must count against limits.
+        if attempt is not None:  # Only the part that the step keeps may count against limits.
             return {"error": step[ERROR][:EVENT_ERROR_MAX], "attempt": attempt}
         return {"error": step[ERROR], "exception": step[EXCEPTION]}
     if step.has(UNTIL):
@@ -319,8 +314,14 @@ def _outcome(step: FieldValues, place: int, body: Body) -> dict[str, Any]:
 def _attempt(members: FieldValues, body: Body) -> NewAttempt:
     default = body.call.service.defaults.backoff
     backoff = default._replace(**members[BACKOFF]) if members.has(BACKOFF) else None
-    options = members.get(MAX_ATTEMPTS, 0), backoff, members[_AFTER], members[_COUNTS]
-    return NewAttempt(members[NUMBER], *options, members[LIMITS] or ())
+    return NewAttempt(
+        members[NUMBER],
+        max_attempts=members.get(MAX_ATTEMPTS, 0),
+        backoff=backoff,
+        retry_after_ms=members[_AFTER],
+        counts=members[_COUNTS],
+        limits=members[LIMITS] or (),
+    )
 
 
 def _children(given: list[tuple[int, _Child]], body: Body) -> tuple[NewTask, ...]:

@@ -361,7 +361,7 @@ def _items(page: OutputPage) -> list[types.OutputItem]:
 
 
 async def _frames(page: OutputPage) -> bytes:
-    """A page as server-sent events. The id of each is the cursor after it."""
+    """A page as server-sent events. The id of each event is the cursor after it."""
     token, count = page.next.lease_token, page.next.count - len(page.values)
     frames = []
     if page.is_restarted:

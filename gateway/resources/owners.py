@@ -15,7 +15,7 @@ from quorate.protocol.validation import field_types
 from quorate.protocol.validation.fields import Field, FieldValues, Shape
 
 FEATURE = Feature("owners", OWNERS_FROM)
-PROBLEMS = ("owned_by_others", "too_large")  # Of a request that names owners.
+PROBLEMS = ("owned_by_others", "too_large")  # A request that names owners can get these.
 
 _check_owners = field_types.list_of(field_types.text(characters_max=255), items_max=OWNERS_MAX)
 OWNERS = Field(

@@ -50,6 +50,7 @@ def cursor_field(pattern: str, description: str) -> Field[str]:
 
 
 def polling(cursor: Field[str]) -> queries.QueryParser[Poll]:
+    """The query of a long poll: its *cursor*, `wait`, and how fresh the read must be."""
     return queries.query_of(
         lambda members: poll_of(members, cursor), cursor, WAIT, *queries.FRESHNESS
     )
@@ -67,7 +68,7 @@ async def read_news(
     poll: Poll,
     is_news: Callable[[A], bool],
 ) -> QueryResult[A | None]:
-    """Answer *query* after each event of the task, until the answer is news or the wait is over."""
+    """Repeat *query* after each event of the task, until *is_news* holds or the wait is over."""
     until = service.now() + poll.wait_seconds
     with service.notifier.task_changing(task_id) as wakeup:
         answered = await service.read(query, poll.reading)

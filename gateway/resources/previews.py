@@ -1,4 +1,4 @@
-"""What a retry, a cancel or a deletion would reach: the tasks, and the descendants of workflows.
+"""Previews of a retry, cancel or deletion: counts its *reach*, the affected tasks and descendants.
 
 The dashboard and the command line show the `summary`, so that both use the same words.
 """
@@ -35,7 +35,7 @@ IDS_MAX = 100
 SPARED_MAX = 5
 
 _KINDS = (OperationKind.RETRY, OperationKind.CANCEL, OperationKind.DELETE)
-# What becomes of one child in a hidden queue, and of several.
+# What happens to children in queues that the caller cannot see, in the singular and the plural.
 _OF_HIDDEN = {
     OperationKind.DELETE: ("stays in another queue", "stay in other queues"),
     OperationKind.CANCEL: (
@@ -69,16 +69,13 @@ IDS = Field(
 
 
 @resource.get(
-    "/preview",
-    roles=READ + OPERATE,
-    scope=OWN_QUEUES,
-    query=queries.query_of(lambda members: members, ACTION, IDS),
+    "/preview", roles=READ + OPERATE, scope=OWN_QUEUES, query=queries.fields_query(ACTION, IDS)
 )
 async def get_preview(call: Call, query: FieldValues) -> Reply[types.Matching]:
     """Count what an action on the tasks with these ids would reach."""
     caller, count = renewed_caller(), CountReach(query[ACTION], ids=query[IDS])
     roles = OPERATE + SUBMIT if count.action is OperationKind.CANCEL else OPERATE
-    # A token that can do this nowhere learns what it would reach in the queues that it reads.
+    # A token without a role for the action gets the counts for the queues that it may read.
     with nullcontext() if caller is None or caller.roles.isdisjoint(roles) else acting_as(roles):
         visible = await call.service.retryable_queues()
         return Reply(await preview(call.service, replace(count, visible=visible)))
@@ -98,8 +95,9 @@ async def deleted(call: Call, command: DeleteTask | RemoveDead) -> Reply[types.D
 
 
 async def preview(service: Service, query: CountReach, matching: int = 0) -> types.Matching:
-    """The answer to a dry run. *matching* is what `CountTasks` has counted for the filter."""
-    until, seen = service.now() + COUNT_SECONDS, set[int]()
+    """The response to a dry run. *matching* is what `CountTasks` has counted for the filter."""
+    until = service.now() + COUNT_SECONDS
+    seen: set[int] = set()
     answered = await service.read(query, queries.FRESH)
     figures, spared = answered.value.figures, dict.fromkeys(answered.value.spared)
     while answered.value.next is not None and service.now() < until:
@@ -110,8 +108,9 @@ async def preview(service: Service, query: CountReach, matching: int = 0) -> typ
         spared |= dict.fromkeys(answered.value.spared)
     # The two counts may have seen different states.
     tasks = max(matching + figures["named"] - figures["not_own"], figures["workflows"])
-    is_deletion, is_whole = query.action is OperationKind.DELETE, answered.value.next is None
-    answer: types.Matching = {"matching": tasks + figures["children"] * is_deletion}
+    is_whole = answered.value.next is None
+    deleted_children = figures["children"] if query.action is OperationKind.DELETE else 0
+    answer: types.Matching = {"matching": tasks + deleted_children}
     others = figures["skipped"] + figures["of_hidden"] + figures["failed"] + figures["half_undone"]
     if figures["workflows"] or others or spared or not is_whole:
         answer["reach"] = {
@@ -132,7 +131,7 @@ async def preview(service: Service, query: CountReach, matching: int = 0) -> typ
 
 
 async def spared_by_cancel(service: Service, task_id: str) -> list[str]:
-    """The compensations of a task and of its descendants that a cancel lets go on."""
+    """The compensations of a task and of its descendants that keep running after a cancel."""
     with suppress(Problem, QuorateError):  # The cancel has succeeded all the same.
         found = await preview(service, CountReach(OperationKind.CANCEL, ids=(task_id,)))
         return found["reach"].get("spared", []) if "reach" in found else []
@@ -140,10 +139,12 @@ async def spared_by_cancel(service: Service, task_id: str) -> list[str]:
 
 
 def _going_on(names: list[str]) -> str:
-    listed = ", ".join(map(repr, names[:SPARED_MAX])) + " and others" * (len(names) > SPARED_MAX)
-    return (
-        f"the compensations {listed} go on" if names[1:] else f"the compensation {listed} goes on"
-    )
+    listed = ", ".join(map(repr, names[:SPARED_MAX]))
+    if len(names) > SPARED_MAX:
+        listed += " and others"
+    if len(names) > 1:
+        return f"the compensations {listed} go on"
+    return f"the compensation {listed} goes on"
 
 
 def _summary(tasks: int, figures: Counter[Figure], action: OperationKind, *, is_whole: bool) -> str:
@@ -161,14 +162,14 @@ def _summary(tasks: int, figures: Counter[Figure], action: OperationKind, *, is_
     cancelled = "cancelled first, and may then compensate"
     parts = (
         (figures["compensating"], "is compensating", "are compensating"),
-        (figures["unfinished"] * is_deletion, f"is {cancelled}", f"are {cancelled}"),
+        (figures["unfinished"] if is_deletion else 0, f"is {cancelled}", f"are {cancelled}"),
         (figures["failed"], "failed child is not undone", "failed children are not undone"),
         (figures["half_undone"], f"has {_HALF_UNDONE}", f"have {_HALF_UNDONE}"),
         (figures["hidden"], f"more child {one}", f"more children {many}"),
         (figures["of_hidden"], f"is the child of {other}", f"are children of {other}"),
         (figures["skipped"], "matching child is skipped", "matching children are skipped"),
     )
-    told = [first, *[counted(*part) for part in parts if part[0]]]
+    told = [first, *[counted(count, *words) for count, *words in parts if count]]
     return "; ".join(told if is_whole else [*told, "not all children were counted"])
 
 

@@ -54,9 +54,7 @@ from quorate.gateway.schema.response_sizes import (
     fitting_count,
     text_bytes_max,
 )
-from quorate.gateway.schema.responses import (
-    Reply,
-)
+from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.measurements import OTHER
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
@@ -307,7 +305,7 @@ def _slot_metrics(service: Service) -> list[Metric]:
 
 
 def _task_counts(queues: Iterable[QueueView], totals: Mapping[TaskStatus, int]) -> Metric:
-    """The tasks of each of *queues*, and the rest of *totals* as those of all other queues."""
+    """Task counts by queue and status. What is left of *totals* gets the label `OTHER`."""
     tasks = GaugeMetricFamily(
         "quorate_queue_tasks", "Tasks by queue and status.", labels=["queue", "status"]
     )

@@ -1,6 +1,7 @@
-"""The calls by which `quorate resubmit` sends workflows and keys, over `/connect`.
+"""The calls over `/connect` by which `quorate resubmit` copies workflows and keys from a backup.
 
-A part is a packed command. One that no backup can have given never gets into the log.
+A workflow arrives in *parts*, each a packed `Resubmit` command. The client builds these commands,
+so this module checks them: a part that cannot have come from a backup never gets into the log.
 """
 
 from __future__ import annotations

@@ -41,13 +41,14 @@ IDS = Field(
 async def read_results(call: Call, body: FieldValues) -> Reply[types.TaskResults]:
     """Get the results of those tasks that have completed. It does not wait."""
     found: types.TaskResults = {"results": [], "left_out": []}
-    reading, room_bytes = FRESH, PAYLOAD_BYTES_MAX
+    reading = FRESH
+    room_bytes = PAYLOAD_BYTES_MAX
     for task_id in dict.fromkeys(body[IDS]):
         if room_bytes <= 0:
             found["left_out"].append(task_id)
             continue
         answered = await call.service.read(GetTask(task_id), reading)
-        if reading is FRESH:  # The later reads are at least as new.
+        if reading is FRESH:  # Only the first read has to ask the leader.
             reading = Reading(Consistency.STALE, answered.index)
         view = answered.value
         if view is None or view.status is not TaskStatus.COMPLETED:

@@ -1,6 +1,6 @@
-"""What a resume would do: the workflows in groups, each with its lists of steps.
+"""Previews of a resume: groups the workflows, and lists the steps that would run again or stay.
 
-The dashboard and the command line show the same texts of the response.
+The response has finished sentences, so that the dashboard and the command line use the same words.
 """
 
 from __future__ import annotations
@@ -72,11 +72,12 @@ _DISCARDED_SIGNALS = (
 
 
 class _Group:
-    """Candidates that a resume treats alike. The first stands for all of them."""
+    """Candidates that a resume treats alike. The first one is the example for all of them."""
 
     def __init__(self, first: Candidate) -> None:
-        self.first, self.count = first, 0
-        self._signalled: list[str] = []
+        self.first = first
+        self.count = 0
+        self._signalled: list[str] = []  # The ids of the first candidates that have signals.
 
     def add(self, task: Candidate) -> None:
         self.count += 1
@@ -104,23 +105,23 @@ class _Group:
 
 
 class Survey:
-    """Collects the candidates of one resume, whose options *retry* has. Ancestors come first."""
+    """Collects the candidates of a resume with the options of *retry*. Add ancestors first."""
 
     def __init__(self, retry: Retry) -> None:
-        self.parents: dict[str, None] = {}  # Those that are resumed, and have children.
-        self.excluded: dict[str, int] = {}  # The numbers of those that would reach a hidden queue.
+        self.parents: dict[str, None] = {}  # The ids of resumed tasks that have children.
+        self.excluded: dict[str, int] = {}  # Task id -> number, if it would reach a hidden queue.
         self.arrival = 0  # For `ActOnTasks.ended_by`.
         self._retry = retry
-        self._counts = Counter[str | None]()
+        self._counts = Counter[str | None]()  # By `Candidate.left_out`; None means resumed.
         self._groups: dict[tuple[object, ...], _Group] = {}
-        self._reason: str | None = None
+        self._reason: str | None = None  # Why the first skipped task was skipped.
         self._warning = _WARNING if retry.from_step and not retry.goes_forward else None
         self._overrides_cancel = False
-        self._oldest_runs: dict[str, str] = {}  # This and the next: by schedule.
-        self._waiting_runs: dict[str, dict[str, None]] = {}
+        self._oldest_runs: dict[str, str] = {}  # Schedule -> the id of its oldest run.
+        self._waiting_runs: dict[str, dict[str, None]] = {}  # Schedule -> runs that would overlap.
         self._revived: set[str] = set()  # The tasks that become unfinished.
-        self._oldest_number: int | None = None  # Of those.
-        self._dependants: list[str] = []
+        self._oldest_number: int | None = None  # The lowest task number among the revived tasks.
+        self._dependants: list[str] = []  # See `find_dependants`.
 
     def add(self, task: Candidate) -> None:
         """Count *task*, unless the resume of one of its ancestors takes care of it."""
@@ -163,14 +164,16 @@ class Survey:
 
     def shown(self, remarks: Iterable[str] = ()) -> types.ResumePreview:
         """The response. Its summary ends with *remarks*."""
-        groups, counts = sorted(self._groups.values(), key=lambda e: -e.count), self._counts
+        counts = self._counts
+        groups = sorted(self._groups.values(), key=lambda group: -group.count)
         shown = [group.shown(discards_signals=self._retry.discards_signals) for group in groups]
         resumed = [each for each in shown if each["resumed"] and (each["again"] or each["stay"])]
         if self._retry.from_step is None:  # The others only finish their compensations.
             resumed = [each for each in resumed if each["group"] is None]
         discards = any(each["discarded_signals"] or each["signalled"] for each in resumed)
-        advice = _DISCARDED_SIGNALS * discards + _REFUSED_SIGNALS
-        warning = " ".join(filter(None, (_OVERRIDES * self._overrides_cancel, self._warning)))
+        advice = _DISCARDED_SIGNALS + _REFUSED_SIGNALS if discards else _REFUSED_SIGNALS
+        cancel_warning = _OVERRIDES if self._overrides_cancel else None
+        warning = " ".join(filter(None, (cancel_warning, self._warning)))
         return {
             "summary": "; ".join([*self._summary(), *remarks]),
             "matching": counts[None],
@@ -227,21 +230,23 @@ class Survey:
         )
         start = "" if step is None else f" from {step!r}"
         resumed = f"{counted(counts[None], 'task', 'tasks')} would be resumed{start}"
-        return [resumed, *[f"{counted(*each)} left out" for each in left_out if each[0]]]
+        remarks = [f"{counted(count, *words)} left out" for count, *words in left_out if count]
+        return [resumed, *remarks]
 
 
 async def of_task(service: Service, retry: Retry) -> types.ResumePreview:
-    """The preview of a resume by id. Any refusal but that of a compensated workflow is raised."""
+    """Preview a resume by id. A refusal is raised, unless the workflow has compensated."""
     answered = await service.read(PreviewResume(retry), queries.FRESH)
     task = known(answered.value, "task", retry.task_id, {})
     if task.left_out == "skipped" and task.refused is not None:
         raise of_refusal(task.refused, {})
     survey, remarks = Survey(retry), []
-    survey.add(task._replace(run=None))  # Whoever names a run may let it overlap.
+    survey.add(task._replace(run=None))  # A resume by id ignores a schedule's ban on overlaps.
     if task.left_out is None and (found := await retry_previews.read(service, retry)):
         retry_previews.check(retry, found)
         remarks = retry_previews.fates(list(found.children))
-        remarks += [retry_previews.OF_BACKUP] * found.is_from_backup
+        if found.is_from_backup:
+            remarks.append(retry_previews.OF_BACKUP)
     await survey.find_dependants(service)
     return survey.shown(remarks)
 
@@ -260,12 +265,11 @@ async def of_filter(service: Service, command: ActOnTasks) -> Survey:
         began = service.now()
         for task in answered.value.tasks:
             await _add_or_exclude(service, survey, command, task)
-        until += service.now() - began
+        until += service.now() - began  # These checks do not count against the time limit.
         if answered.value.next is None:
-            break
+            return survey
         query = replace(query, cursor=answered.value.next)
         answered = await next_step(service, query, answered.index, until)
-    return survey
 
 
 async def _add_or_exclude(
@@ -290,4 +294,4 @@ async def _add_or_exclude(
 
 
 def _cut(names: tuple[str, ...]) -> list[str]:
-    return [*names[:NAMES_MAX], "…"] if names[NAMES_MAX:] else list(names)
+    return [*names[:NAMES_MAX], "…"] if len(names) > NAMES_MAX else list(names)

@@ -99,7 +99,7 @@ async def resume(call: Call, task_id: str, body: FieldValues) -> Reply[types.Ret
     "/{id}/resume-preview",
     roles=READ + OPERATE,
     scope=OWN_QUEUES,
-    query=queries.query_of(lambda members: members, FROM_STEP, _QUERIED_KEEP_KEYS, SIGNALS),
+    query=queries.fields_query(FROM_STEP, _QUERIED_KEEP_KEYS, SIGNALS),
     problems=["task_unknown", "not_retryable"],
 )
 async def get_resume_preview(
@@ -181,9 +181,10 @@ async def resume_tasks(call: Call, request: tuple[ActOnTasks, bool]) -> Reply[ty
 
 
 def _only_group(found: types.ResumePreview) -> str:
-    """No workflow has the empty group."""
+    """Return the preview's single group. If it has none, return "", which matches no workflow."""
     groups = found["groups"]
-    if count := groups[1:] and len(groups) + found["other_groups"]:
+    if len(groups) > 1:
+        count = len(groups) + found["other_groups"]
         told = "; ".join(map(_told, groups))
         raise Problem(
             "compensations_differ",

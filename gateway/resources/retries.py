@@ -93,7 +93,8 @@ AFTER_STEP = Field("from", check_step_name, "The step, as in a retry.", is_requi
 )
 async def retry(call: Call, task_id: str, body: FieldValues) -> Reply[types.RetriedTask]:
     """Retry a failed, cancelled or expired task, with new attempts. Completed steps are kept."""
-    start, discards = body.get(FROM_STEP, None), body.get(SIGNALS, None) == "discard"
+    start = body.get(FROM_STEP, None)
+    discards = body.get(SIGNALS, None) == "discard"
     anew, keeps_keys = tuple(body[ANEW]), body[KEEP_KEYS]
     if keeps_keys and start is not None:
         raise invalid([FieldError(KEEP_KEYS.name, "cannot be combined with from")])
@@ -105,7 +106,7 @@ async def retry(call: Call, task_id: str, body: FieldValues) -> Reply[types.Retr
 
 
 async def committed(call: Call, command: Retry) -> Reply[types.RetriedTask]:
-    """Commit a `checked` retry, and say which keys and signals it changes."""
+    """Commit a retry that has passed `checked`. The reply names the keys or signals concerned."""
     task_id, start, discards = command.task_id, command.from_step, command.discards_signals
     if start is None:
         return await _plain_retry(call, command)
@@ -123,7 +124,7 @@ async def committed(call: Call, command: Retry) -> Reply[types.RetriedTask]:
 async def checked(call: Call, command: Retry) -> Retry:
     """Refuse a retry that names or reaches the wrong children, and add the token's queues.
 
-    The state machine comes to those children only during the replay, and then stops the retry.
+    The state machine finds those children only during the replay, and then stops the retry.
     """
     if command.anew or command.keeps_keys:
         await call.service.check_rules(THIRD_REPLAY_FROM, "a retry with anew or keep_keys")
@@ -172,7 +173,7 @@ async def _check_descendants(call: Call, task_id: str, ids: tuple[str, ...]) -> 
     "/{id}/retry-preview",
     roles=READ + OPERATE,
     scope=OWN_QUEUES,
-    query=queries.query_of(lambda members: members, FROM_STEP, PREVIEWED_ANEW),
+    query=queries.fields_query(FROM_STEP, PREVIEWED_ANEW),
     problems=["task_unknown", "not_retryable"],
 )
 async def get_retry_preview(
@@ -184,7 +185,7 @@ async def get_retry_preview(
 
 
 async def as_operator(call: Call, task_id: str) -> AbstractContextManager[object]:
-    """Lets a preview see the queues that the action would, if the caller may take the action."""
+    """A context in which a preview acts as `operate`, if the caller has that role for the task."""
     if (caller := renewed_caller()) is not None and caller.grants:
         task = (await call.service.read(GetStatus(task_id), queries.FRESH)).value
         if task is not None and caller.has_in(OPERATE, task.queue):
@@ -209,7 +210,7 @@ async def _preview(call: Call, task_id: str, query: FieldValues) -> Reply[types.
     "/{id}/later-signals",
     roles=READ + OPERATE,
     scope=OWN_QUEUES,
-    query=queries.query_of(lambda members: members, AFTER_STEP, *queries.FRESHNESS),
+    query=queries.fields_query(AFTER_STEP, *queries.FRESHNESS),
     problems=["task_unknown"],
 )
 async def get_later_signals(

@@ -47,9 +47,9 @@ OF_BACKUP = (
 async def read(
     service: Service, retry: Retry, reading: Reading = queries.FRESH
 ) -> RetryPreview | None:
-    """The preview for the current caller. It has a `next` if the time was too short.
+    """Read the preview for the current caller. If time runs out, it is partial and has a `next`.
 
-    That of a restricted token is always whole, because it decides whether the retry is allowed.
+    A token for only some queues gets a complete preview, which decides whether it may retry.
     """
     caller, until = renewed_caller(), service.now() + COUNT_SECONDS
     query = PreviewRetry(replace(retry, visible=None if caller is None else caller.queues))
@@ -57,7 +57,8 @@ async def read(
     first = answered.value
     if first is None:
         return None
-    children, discarded, place = list[Child](), first.discarded, first.next
+    children: list[Child] = []
+    discarded, place = first.discarded, first.next
     end = end_of_search()
     while place is not None and (query.retry.visible or service.now() < until):
         query = replace(query, place=place)
@@ -65,26 +66,25 @@ async def read(
         if answered.value is None:  # The token has lost the queue.
             return None
         children += answered.value.children
-        discarded, place = discarded + answered.value.discarded, answered.value.next
+        discarded += answered.value.discarded
+        place = answered.value.next
     return first._replace(children=tuple(children), discarded=discarded, next=place)
 
 
 def check(retry: Retry, found: RetryPreview) -> None:
-    """Refuse a retry that reaches a hidden child, or that would make an erased one anew."""
+    """Refuse a retry that reaches a child in a hidden queue, or would recreate an erased child."""
     anew = frozenset(retry.anew)
     for child in found.children:
         if child.status == "hidden" and (child.action != "stay" or child.id in anew):
-            detail = (
-                f"the retry of {retry.task_id} would reach the child of the step {child.step!r}"
-            )
-            raise Problem("forbidden", f"{detail}, which is in a queue that the token may not use")
+            what = f"the retry of {retry.task_id} would reach the child of the step {child.step!r}"
+            raise Problem("forbidden", f"{what}, which is in a queue that the token may not use")
         if child.id in anew and child.stake >= ERASURE_AT_STAKE:
             what = "was erased" if child.stake == ERASED else "has a descendant that was erased"
             raise invalid([FieldError("anew", f"{child.id} {what}, so it cannot start anew")])
 
 
 async def confined(service: Service, command: Bulk) -> Bulk:
-    """Return a retry by filters that keeps to the queues of the caller's token.
+    """Restrict a bulk retry to the queues of the caller's token.
 
     Raises:
         Problem: 403 if it would reach a hidden child at which the state machine does not stop.
@@ -114,7 +114,7 @@ async def confined(service: Service, command: Bulk) -> Bulk:
 
 
 def shown(retry: Retry, found: RetryPreview, new_keys: list[str]) -> types.RetryPreview:
-    """The response. The children that may surprise come before those that have simply failed."""
+    """Build the response. Unusual children come before the failed ones that are simply resumed."""
     children = [e for e in found.children if not e.is_completed or e.status == "erased"]
     children.sort(key=lambda each: (each.status, each.action) == ("failed", "resume"))
     return {
@@ -144,10 +144,12 @@ def _shown_child(child: Child) -> types.PreviewedChild:
 
 
 def fates(children: list[Child]) -> list[str]:
-    """What becomes of these uncompleted children, in words."""
+    """Describe what the retry does with these uncompleted children."""
     parts = []
-    for (status, action), count in Counter([(e.status, e.action) for e in children]).items():
-        word, (one, many) = "missing" if status == "gone" else status, _ACTIONS[action]
+    counts = Counter((child.status, child.action) for child in children)
+    for (status, action), count in counts.items():
+        word = "missing" if status == "gone" else status
+        one, many = _ACTIONS[action]
         parts.append(counted(count, f"{word} child {one}", f"{word} children {many}"))
     resumed = [each for each in children if each.action == "resume" and not each.is_revived]
     if count := sum(each.has_compensated for each in resumed):
@@ -165,11 +167,10 @@ def _summary(retry: Retry, found: RetryPreview, children: list[Child]) -> str:
     if count := len(found.ancestors):
         parts.append(counted(count, "failed ancestor goes on too", "failed ancestors go on too"))
     if found.undone is not None:
+        or_cancel = ", or from 'cancel' if that is earlier" if found.was_cancelled else ""
         parts.append(
             f"it has compensated with {found.undone!r}, and does not go back: to start over, resume"
-            " from the first step that was undone"
-            + ", or from 'cancel' if that is earlier"
-            * found.was_cancelled
+            f" from the first step that was undone{or_cancel}"
         )
     if found.kept_before_compensation is not None:
         kept, undoing = found.kept_before_compensation
@@ -191,7 +192,7 @@ def _summary(retry: Retry, found: RetryPreview, children: list[Child]) -> str:
         parts.append("what the children that are gone have done is repeated")
     elif not (found.discarded or found.is_from_backup) and found.next is None:
         parts.append("no completed step runs again")
-    if retry.from_step is not None or any(e.action == "anew" and e.stake for e in children):
+    if retry.from_step is not None or any(c.action == "anew" and c.stake for c in children):
         parts.append(
             "what starts over gets new step keys, even a function that has failed after its effect"
         )

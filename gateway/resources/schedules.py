@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from itertools import islice
 from typing import NamedTuple, cast
@@ -51,9 +51,7 @@ from quorate.gateway.schema import metrics, problems, queries
 from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
 from quorate.gateway.schema.queries import FRESH, READING, STALE, PageRequest, Reading
 from quorate.gateway.schema.response_sizes import fitting_count
-from quorate.gateway.schema.responses import (
-    Reply,
-)
+from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.gateway.submitting import submissions
 from quorate.gateway.submitting.routes import submitted_reply
@@ -210,10 +208,9 @@ def _put_of(body: Body) -> _Put:
     members = SCHEDULE.read(body.value)
     _check_timing(members)
     problems.raise_errors(members)
-    where = f"{TASK.name}."
-    rules = _rules(body.call.service)
+    service = body.call.service
     task = submissions.scheduled_task(
-        members[TASK], body.call.service.defaults, body.written_in, rules, where=where
+        members[TASK], service.defaults, body.written_in, _rules(service), where=f"{TASK.name}."
     )
     timing = Timing(
         cron=members.get(CRON, ()),
@@ -247,9 +244,6 @@ def _check_timing(members: FieldValues) -> None:
 def _rules(service: Service) -> int:
     """The version of the rules for a schedule's task. Earlier versions refuse all schedules."""
     return max(service.rules, SCHEDULES_FROM)
-
-
-# Responses.
 
 
 # Routes.
@@ -444,7 +438,9 @@ async def _changed(
 
 
 def _change(*, is_new: bool, is_unchanged: bool) -> types.ScheduleChange:
-    return {"change": "created" if is_new else "none" if is_unchanged else "updated"}
+    if is_new:
+        return {"change": "created"}
+    return {"change": "none" if is_unchanged else "updated"}
 
 
 def _ended(command: PutSchedule) -> ScheduleView:
@@ -499,12 +495,11 @@ async def _all_shown(views: Sequence[ScheduleView]) -> list[types.Schedule]:
 
 
 def _schedule(view: ScheduleView) -> types.Schedule:
-    """A schedule as clients get it."""
     definition, last = view.definition, view.last
     timing = definition.timing
     return {
         "name": view.name,
-        "cron": timing.cron[0] if len(timing.cron) == 1 else list(timing.cron) or None,
+        "cron": timing.cron[0] if len(timing.cron) == 1 else (list(timing.cron) or None),
         "every": number(timing.every_ms),
         "timezone": timing.timezone,
         "task": _task(definition),
@@ -548,7 +543,6 @@ def _next(view: ScheduleView) -> Sequence[int]:
     if not _is_unplanned(view):
         return () if view.is_paused else view.occurrences[:NEXT_SHOWN]
     try:
-        found: Iterable[int] = moments(view.definition.timing, after_ms=view.after_ms)
-        return tuple(islice(found, NEXT_SHOWN))
+        return tuple(islice(moments(view.definition.timing, after_ms=view.after_ms), NEXT_SHOWN))
     except ValueError:  # This host does not know the time zone.
         return ()

@@ -22,7 +22,7 @@ SEARCH_SECONDS = 60.0  # Time limit for requests that have to examine all tasks.
 async def next_step(service: Service, query: Query[A], index: int, until: float) -> QueryResult[A]:
     """Run the next step of a search. If the log has grown, pause for as long as the step took.
 
-    *index* is that of the previous step.
+    *index* is the log index that the previous step has read, and *until* the search's deadline.
 
     Raises:
         Problem: the search has taken too long, or the node is stopping.
@@ -53,7 +53,6 @@ async def counted(
     step: Any = replace(query, elapsed_ms=ahead_ms)
     answered = await next_step(service, step, 0, until)
     while not answered.value.is_done:
-        answered = await next_step(
-            service, replace(step, cursor=answered.value), answered.index, until
-        )
+        step = replace(step, cursor=answered.value)
+        answered = await next_step(service, step, answered.index, until)
     return answered.value

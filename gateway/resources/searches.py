@@ -33,12 +33,7 @@ from quorate.gateway import time_slices
 from quorate.gateway.access.redaction import has_several_grants, readable_queues
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.search_steps import end_of_search, next_step
-from quorate.gateway.resources.task_filters import (
-    PARAMETERS,
-    WITHOUT_STATUS,
-    filter_of,
-    nested,
-)
+from quorate.gateway.resources.task_filters import PARAMETERS, WITHOUT_STATUS, filter_of, nested
 from quorate.gateway.resources.tasks import FORCE
 from quorate.gateway.responses.tasks import serialize_task, tasks_fitting
 from quorate.gateway.routing.calls import Call
@@ -65,11 +60,7 @@ PAGE_SECONDS = 2.0  # After this time, a page is returned even if it is not full
 LIMIT_SMALL = 100
 
 PAGING = queries.paging_by_number("t", limit=queries.LIST_LIMIT)
-CHILDREN = Field(
-    "children",
-    FORCE.check,
-    "`false` leaves out the children of other tasks.",
-)
+CHILDREN = Field("children", FORCE.check, "`false` leaves out the children of other tasks.")
 FAILED_CHILDREN = Field(
     "children",
     FORCE.check,
@@ -138,7 +129,8 @@ async def list_failures(call: Call, members: FieldValues) -> Reply[types.Failure
             break
         query = replace(query, cursor=answered.value.next)
         answered = await next_step(call.service, query, answered.index, until)
-    failures = [_shown_group(each) for each in sorted(groups.values(), key=lambda e: -e.last_ms)]
+    newest_first = sorted(groups.values(), key=lambda group: -group.last_ms)
+    failures = [_shown_group(group) for group in newest_first]
     listed: types.Failures = {
         "failures": failures,
         "count": len(failures),
@@ -150,7 +142,6 @@ async def list_failures(call: Call, members: FieldValues) -> Reply[types.Failure
 
 
 def _shown_group(view: FailureGroup) -> types.FailureGroup:
-    """Failed tasks of one type whose errors have the same pattern."""
     shown: types.FailureGroup = {
         "type": view.type,
         "error": view.error,
@@ -188,23 +179,20 @@ async def _page(
 
 async def _found(service: Service, query: ListTasks, reading: Reading) -> QueryResult[TaskPage]:
     """Search until the page is full, no tasks are left, or `PAGE_SECONDS` have passed."""
-    until = asyncio.get_running_loop().time() + PAGE_SECONDS
+    loop = asyncio.get_running_loop()
+    until = loop.time() + PAGE_SECONDS
     answered = await page(service, lambda limit: replace(query, limit=limit), query.limit, reading)
     tasks, following = answered.value
-    while following is not None and len(tasks) < query.limit and _is_before(until):
+    while following is not None and len(tasks) < query.limit and loop.time() < until:
         more = replace(query, limit=query.limit - len(tasks), cursor=following)
         answered = await next_step(service, more, answered.index, end_of_search())
         found = answered.value.tasks
         fitting = tasks_fitting((*tasks, *found), ANSWER_BYTES_MAX) if found else len(tasks)
         if fitting < len(tasks) + len(found):
-            if fitting > len(tasks):
+            if fitting > len(tasks):  # Read only those that fit, to get the cursor after them.
                 more = replace(more, limit=fitting - len(tasks))
                 answered = await service.read(more, Reading(Consistency.STALE, answered.index))
                 tasks, following = (*tasks, *answered.value.tasks), answered.value.next
             break
         tasks, following = (*tasks, *found), answered.value.next
     return replace(answered, value=TaskPage(tasks, following))
-
-
-def _is_before(until: float) -> bool:
-    return asyncio.get_running_loop().time() < until

@@ -1,7 +1,8 @@
-"""Saves beginnings and results of functions from the `add_steps` calls of one WebSocket message.
+"""A fast path for the `add_steps` calls of one WebSocket message.
 
-The calls share an asyncio task and a batch of proposals. Each has its own command, and gets the
-reply that `steps.add_steps` would give.
+It takes the calls that save only the beginning or the result of one function. They share an asyncio
+task and a batch of proposals. Each call has its own command, and gets the reply that
+`steps.add_steps` would give. A call whose outcome is None is left to that handler.
 """
 
 from __future__ import annotations
@@ -66,7 +67,7 @@ def fits(call: Called) -> bool:
     step = steps[0]
     if type(step) is not dict:
         return False
-    return "attempt" not in step if "result" in step else step.get("attempt") == {}
+    return ("attempt" not in step) if "result" in step else (step.get("attempt") == {})
 
 
 async def save(service: Service, calls: Sequence[Called], roles: Roles) -> list[Outcome]:
@@ -92,12 +93,13 @@ async def save(service: Service, calls: Sequence[Called], roles: Roles) -> list[
 
 
 def _command(call: Called) -> AddSteps | None:
-    """None for an invalid call. No result is too large, because only small frames are grouped."""
+    """Return None if the call is invalid. No result is too large: only small frames are grouped."""
     try:
         saving = msgspec.convert(call.members, _Saving)
         (step,) = saving.steps
         inputs = None if step.inputs is msgspec.UNSET else INPUTS.check.read(step.inputs)
-        result, attempt = (pack(step.result), None) if step.attempt is None else (None, _FIRST)
+        result = pack(step.result) if step.attempt is None else None
+        attempt = None if step.attempt is None else _FIRST
         return AddSteps(
             TASK_ID.read(saving.id),
             LEASE_TOKEN.check.read(saving.lease_token),
@@ -131,7 +133,7 @@ def _outcome(
 
 
 def _is_small(page: StepPage, new: NewStep) -> bool:
-    """Whether *page* only repeats the call. Others must wait for the loop and the send buffer."""
+    """Whether *page* has only the new step. Larger pages must wait for the loop and send buffer."""
     if page.more or page.progress or page.discarded or page.warnings or not page.steps:
         return False
     step = page.steps[0]

@@ -103,7 +103,7 @@ async def get_steps(call: Call, task_id: str, poll: Poll) -> Reply[types.StepPag
     page = serialize_page(known(answered.value, "task", task_id, headers))
     if call.service.shared.monitor_steps and hides_content():
         view = (await call.service.read(GetTask(task_id), STALE)).value
-        page["type"] = known(view, "task", task_id, headers).type  # It decides which names stay.
+        page["type"] = known(view, "task", task_id, headers).type  # Redaction depends on the type.
     return Reply(page, headers=headers)
 
 
@@ -153,7 +153,7 @@ _SIGNAL_STEP = re.compile(rf"{SIGNAL_PREFIX}{SIGNAL_NAME}#[1-9][0-9]*")
 
 
 def _awaited(value: object) -> str:
-    """A step's name. No signal would ever get a name of another form than `_SIGNAL_STEP`."""
+    """Validate the name of an awaited step. A malformed name of a signal would wait forever."""
     name = check_step_name.read(value)
     if name.startswith(SIGNAL_PREFIX) and not _SIGNAL_STEP.fullmatch(name):
         raise field_types.refused(
@@ -273,7 +273,7 @@ IN_MAINTENANCE = Field(
 )
 SIGNAL = Shape("Signal", DATA, SIGNAL_ID, IN_MAINTENANCE)
 
-_Sent = tuple[bytes, str, str | None, bool]  # The data, its format, and the other two fields.
+_Sent = tuple[bytes, str, str | None, bool]  # The data, its format, `id` and `in_maintenance`.
 
 
 def _signal_of(body: Body) -> _Sent:
@@ -304,8 +304,9 @@ def _signal_of(body: Body) -> _Sent:
 )
 async def signal(call: Call, task_id: str, name: str, sent: _Sent) -> Reply[types.Signalled]:
     """Send a signal to an unfinished task."""
-    command = Signal(task_id, name, *sent[:3], in_maintenance=sent[3])
-    if command.in_maintenance:
+    payload, content_type, signal_id, in_maintenance = sent
+    command = Signal(task_id, name, payload, content_type, signal_id, in_maintenance=in_maintenance)
+    if in_maintenance:
         if (caller := renewed_caller()) is not None:
             caller.check_roles(ADMIN)
         await call.service.check_rules(RESUME_FROM, "a signal with in_maintenance")

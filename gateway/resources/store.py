@@ -82,10 +82,6 @@ resource = Resource(
 )
 
 
-def _query(*fields: Field[object]) -> queries.QueryParser[FieldValues]:
-    return queries.query_of(lambda members: members, *fields)
-
-
 # Writing.
 
 VALUE = Field("value", field_types.anything, "Any value; 1 MiB at most.", is_required=True)
@@ -165,7 +161,8 @@ async def put_key(call: Call, bucket: str, key: str, put: _Put) -> Reply[types.K
     """Store a value."""
     lingers = put.lingers and not call.service.notifier.is_watched(bucket, key)
     committed = await call.service.propose(put.at(bucket, key), may_linger=lingers)
-    (version, count), headers = committed.reply, write_headers(committed)
+    version, count = committed.reply
+    headers = write_headers(committed)
     if version != MISSING:
         return Reply({"stored": True, "version": version, "count": count}, 200, headers)
     page = (await call.service.read_after(ReadKeys(bucket, ((key, None),)), committed.index)).value
@@ -191,7 +188,7 @@ DELETED_VERSION = Field(
     retry=RetrySafety.IF_NAMED,
     is_audited=False,
     inner_key=KEY,
-    query=_query(DELETED_VERSION, WRITE_ID),
+    query=queries.fields_query(DELETED_VERSION, WRITE_ID),
     problems=["cluster_full"],
 )
 async def delete_key(
@@ -211,7 +208,7 @@ async def delete_key(
     scope=OWN_QUEUES,
     retry=RetrySafety.IF_NAMED,
     is_audited=True,
-    query=_query(WRITE_ID),
+    query=queries.fields_query(WRITE_ID),
     problems=["cluster_full"],
 )
 async def clear_bucket(call: Call, bucket: str, query: FieldValues) -> Reply[types.BucketCleared]:
@@ -224,13 +221,12 @@ async def clear_bucket(call: Call, bucket: str, query: FieldValues) -> Reply[typ
 
 
 def _shown(view: KeyView) -> types.StoreEntry:
-    expires_ms = view.expires_at_ms
     return {
         "key": view.key,
         "value": stored(view.payload, view.content_type),
         "version": view.version,
         "bytes": view.size,
-        "expires_at": None if expires_ms is None else timestamps.format_ms(expires_ms),
+        "expires_at": timestamps.format_ms(view.expires_at_ms),
         "evictable": view.is_evictable,
         "final": view.is_final,
     }
@@ -249,7 +245,7 @@ KNOWN_VERSION = Field(
     roles=STORE + READ,
     scope=OWN_QUEUES,
     inner_key=KEY,
-    query=_query(WAIT, KNOWN_VERSION, *queries.FRESHNESS),
+    query=queries.fields_query(WAIT, KNOWN_VERSION, *queries.FRESHNESS),
     problems=["key_unknown"],
 )
 async def get_key(call: Call, bucket: str, key: str, query: FieldValues) -> Reply[types.StoreEntry]:
@@ -259,7 +255,8 @@ async def get_key(call: Call, bucket: str, key: str, query: FieldValues) -> Repl
     answered = await _read_changes(service, changed, query[WAIT], reading)
     if not answered.value.views:
         answered = await service.read_after(ReadKeys(bucket, ((key, None),)), answered.index)
-    (view,), headers = answered.value.views, read_headers(answered, reading)
+    (view,) = answered.value.views
+    headers = read_headers(answered, reading)
     found = known(view if view.version else None, "key", f"{key} in {bucket}", headers)
     return Reply(_shown(found), headers=headers)
 
@@ -297,13 +294,13 @@ async def read_keys(call: Call, bucket: str, body: FieldValues) -> Reply[types.C
 async def _read_changes(
     service: Service, query: ReadKeys, wait_ms: int, reading: Reading
 ) -> QueryResult[KeyPage]:
-    """Answer *query* after each change of its keys, until it finds one or the wait is over."""
+    """Repeat *query* after each change of its keys, until it finds a change or the wait is over."""
     until = service.now() + min(wait_ms / 1000, WAIT_SECONDS_MAX)
     answered = await service.read(query, reading)
     while query.known and not answered.value.views:
         if service.is_stopping or service.now() >= until:
             break
-        # No entry is applied between the answer and this subscription, because nothing is awaited.
+        # No entry is applied between the read and this subscription, because nothing is awaited.
         with service.notifier.keys_changing(query.bucket, dict(query.known)) as wakeup:
             async with while_allowed(lambda caller: caller.check_queue(query.bucket)):
                 await wakeup.wait(until)
@@ -333,7 +330,7 @@ VALUES = Field(
     "/{bucket}",
     roles=STORE + READ,
     scope=OWN_QUEUES,
-    query=_query(PREFIX, VALUES, *KEY_PAGING.fields),
+    query=queries.fields_query(PREFIX, VALUES, *KEY_PAGING.fields),
 )
 async def list_keys(call: Call, bucket: str, query: FieldValues) -> Reply[types.KeyPage]:
     """List the keys of a bucket in order, with their values."""

@@ -74,7 +74,7 @@ def _check_arguments() -> Check[tuple[tuple[str, str], ...]]:
 
     def read(value: object) -> tuple[tuple[str, str], ...]:
         if isinstance(value, dict):
-            value = {n: str(v) if isinstance(v, int | float) else v for n, v in value.items()}
+            value = {k: str(v) if isinstance(v, int | float) else v for k, v in value.items()}
         return texts(value)
 
     scalar = {"type": ["string", "number", "boolean"], "maxLength": 1_024}
@@ -82,7 +82,7 @@ def _check_arguments() -> Check[tuple[tuple[str, str], ...]]:
 
 
 def _check_true(value: object) -> bool:
-    """`false` would read as "only the others", and must not select all tasks."""
+    """Refuse `false`: the caller would mean "only the other tasks", but would select all tasks."""
     if value is not True:
         raise field_types.refused("must be true, or be left out")
     return True
@@ -179,13 +179,13 @@ _RELATED = (
 )
 WITHOUT_STATUS = (*_RELATED, *_DATES, META_PARAMETERS, *_TEXTS, ARGUMENT_PARAMETERS)
 PARAMETERS = (STATUS, *WITHOUT_STATUS)  # The query parameters of a list of tasks.
-# The fields in the body of an action.
-MEMBERS = (*_RELATED, *_DATES, META, *_TEXTS, ARGUMENTS)
+MEMBERS = (*_RELATED, *_DATES, META, *_TEXTS, ARGUMENTS)  # For the body of an action.
 
 
 def nested(query: Mapping[str, object]) -> dict[str, object]:
     """Return *query* with one object for its parameters `meta.NAME`, and one for the arguments."""
-    others, objects = {}, dict[str, dict[str, object]]()
+    others = {}
+    objects: dict[str, dict[str, object]] = {}
     for name, text in query.items():
         field, dot, member = name.partition(".")
         if dot and field in (META.name, ARGUMENTS.name):

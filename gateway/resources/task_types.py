@@ -101,7 +101,8 @@ async def set_type_options(call: Call, body: FieldValues) -> Reply[types.TypeCha
     if any(each.batch for each in command.options):
         await service.check_rules(BATCH_HANDLERS_FROM, "types with batch")
     stored = (await service.replica.read(GetTypeOptions(command.types))).value
-    old, new = ({each.type: each for each in side} for side in (stored, command.options))
+    old = {entry.type: entry for entry in stored}
+    new = {entry.type: entry for entry in command.options}
     differing = sorted(type_ for type_ in command.types if old.get(type_) != new.get(type_))
     changes: types.TypeChanges = {"changed": differing, "options": []}
     for type_ in differing:
@@ -115,9 +116,10 @@ async def set_type_options(call: Call, body: FieldValues) -> Reply[types.TypeCha
 def _differences(old: TypeOptions, new: TypeOptions) -> Iterator[types.OptionChange]:
     shows = {option.name: (option.attribute, option.show) for option in OF_TYPE}
     for name, (attribute, show) in (shows | {"batch": ("batch", _show_batching)}).items():
-        values = getattr(old, attribute), getattr(new, attribute)
-        if values[0] != values[1]:
-            before, after = (None if value is None else show(value) for value in values)
+        old_value, new_value = getattr(old, attribute), getattr(new, attribute)
+        if old_value != new_value:
+            before = None if old_value is None else show(old_value)
+            after = None if new_value is None else show(new_value)
             yield {"type": new.type, "option": name, "old": before, "new": after}
 
 
@@ -180,10 +182,10 @@ async def set_encryption_rule(call: Call, body: FieldValues) -> Reply[types.Succ
 
 
 def allowed_for_worker(call: Call, command: SetTypeOptions) -> SetTypeOptions | None:
-    """What the caller may store of the options that it registers.
+    """Limit the type options that a worker registers to those that its token may store.
 
     Options affect all queues, so only a token for all queues may set them. `notify` submits tasks,
-    so a token without that role cannot set it: the type then keeps the `notify` that it has.
+    so a token without the role `submit` cannot set it: the type then keeps its stored `notify`.
     """
     caller = current_caller()
     if caller is not None and caller.is_limited:
@@ -198,9 +200,9 @@ def allowed_for_worker(call: Call, command: SetTypeOptions) -> SetTypeOptions | 
 
 
 def not_in_effect(call: Call, options: tuple[TypeOptions, ...]) -> list[str]:
-    """The types for which this node knows other options than these.
+    """The types whose stored options, as this node knows them, differ from *options*.
 
-    Options that name a hidden queue always count as such, so that a guess reveals no queue.
+    Options that name a hidden queue always count as different, so that a guess reveals no queue.
     """
     types = tuple(each.type for each in options)
     stored = {

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from prometheus_client.core import Metric
 
@@ -22,27 +22,19 @@ from quorate.cluster.state_machine.idempotency.records import KEYS_MAX, Keys
 from quorate.cluster.state_machine.records.sizes import KEY_BYTES
 from quorate.cluster.state_machine.rule_versions import STEPS_FROM
 from quorate.cluster.state_machine.searches.queries import GetStatus, GetTask, TaskView
-from quorate.cluster.state_machine.tasks.commands import (
-    Accepted,
-    Cancel,
-    DeleteTask,
-)
+from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel, DeleteTask
 from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline, TaskTimeline
 from quorate.gateway.access.roles import MONITOR, OPERATE, SUBMIT
 from quorate.gateway.access.scopes import unknown_task
 from quorate.gateway.resources.previews import deleted, spared_by_cancel
-from quorate.gateway.responses.tasks import (
-    serialize_task,
-)
+from quorate.gateway.responses.tasks import serialize_task
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource, path_id
 from quorate.gateway.schema import metrics, positions, queries
 from quorate.gateway.schema.outcomes import known, read_headers, write_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import READING, STALE, WAIT_SECONDS_MAX, Reading
-from quorate.gateway.schema.responses import (
-    Reply,
-)
+from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server import recorded_reads
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
@@ -52,12 +44,12 @@ from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.offload import run_on_thread
 from quorate.protocol.wire.retry_safety import RetrySafety
 
-if TYPE_CHECKING:
-    pass
-
 
 async def _merged_into(service: Service, alias: str, problem: Problem, method: str) -> str | None:
-    """The task that a debounced row of an outbox has joined. A read may get a later one."""
+    """Resolve the id that an outbox gave to a debounced submission to the task that it joined.
+
+    For a GET, a later task of the same debounced key counts too.
+    """
     if problem.code != "task_unknown":
         return None
     merged = (await service.read(GetMerged(alias, must_have_joined=method != "GET"), STALE)).value
@@ -93,7 +85,7 @@ async def get_task(call: Call, task_id: str, wait: tuple[float, Reading]) -> Rep
     answered = await _task_when_ended(call, task_id, wait_seconds, reading)
     headers = read_headers(answered, reading)
     view = known(answered.value, "task", task_id, headers)
-    if view.result_bytes and call.is_of_older_client:  # It would take the null for the result.
+    if view.result_bytes and call.is_of_older_client:  # It would mistake null for the result.
         raise Problem(
             "too_large",
             f"the result of task {task_id} has {view.result_bytes:,} bytes, and this client can "
@@ -153,7 +145,7 @@ FORCE = Field(
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=True,
-    query=queries.query_of(lambda members: members, FORCE),
+    query=queries.fields_query(FORCE),
     statuses=[202],
     problems=["task_unknown", "not_cancellable", "upgrade_pending"],
 )
@@ -201,7 +193,7 @@ async def _task_when_ended(
         return await call.service.read(GetTask(task_id), reading)
     until = asyncio.get_running_loop().time() + wait_seconds
     with call.service.notifier.task_ending(task_id) as wakeup:
-        first = await call.service.read(GetStatus(task_id), reading)  # A waiter holds no bodies.
+        first = await call.service.read(GetStatus(task_id), reading)  # It loads no payloads.
         if first.value is not None and not first.value.status.is_final:
             async with call.service.while_visible(
                 GetStatus(task_id, skips_archive=True), unknown_task(task_id)
@@ -286,22 +278,15 @@ def _metrics(service: Service) -> list[Metric]:
 
 
 def _archive_metrics(archive: Archive) -> Iterator[Metric]:
-    for name, what, tasks, keys in (
-        (
-            "records",
-            "Ended `tasks` and idempotency `keys` in the archive.",
-            archive.tasks,
-            archive.keys,
-        ),
-        ("bytes", "The archive's part of stored_bytes.", archive.task_bytes, archive.key_bytes),
-        (
-            "memory_bytes",
-            "The archive's part of state_bytes.",
-            archive.task_memory,
-            archive.key_memory,
-        ),
-    ):
-        yield metrics.gauges(f"archive_{name}", what, "kind", {"tasks": tasks, "keys": keys})
+    def by_kind(name: str, description: str, tasks: int, keys: int) -> Metric:
+        return metrics.gauges(name, description, "kind", {"tasks": tasks, "keys": keys})
+
+    description = "Ended `tasks` and idempotency `keys` in the archive."
+    yield by_kind("archive_records", description, archive.tasks, archive.keys)
+    description = "The archive's part of stored_bytes."
+    yield by_kind("archive_bytes", description, archive.task_bytes, archive.key_bytes)
+    description = "The archive's part of state_bytes."
+    yield by_kind("archive_memory_bytes", description, archive.task_memory, archive.key_memory)
 
 
 def _key_metrics(keys: Keys) -> Iterator[Metric]:

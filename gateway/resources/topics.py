@@ -38,9 +38,8 @@ PUBLICATION = Shape("Publication", DATA)
 
 
 def _content_of(body: Body) -> bytes:
-    return bounded(
-        pack(problems.parse(PUBLICATION, body.value)[DATA]), "data", bytes_max=MESSAGE_BYTES_MAX
-    )
+    fields = problems.parse(PUBLICATION, body.value)
+    return bounded(pack(fields[DATA]), "data", bytes_max=MESSAGE_BYTES_MAX)
 
 
 @resource.route(
@@ -119,7 +118,9 @@ async def subscribe(call: Call, subscriber: _Subscriber) -> Reply[types.Messages
 
 
 async def _page(service: Service, subscriber: _Subscriber) -> types.Messages:
-    buffer, (prefix, cursor, seconds) = service.replica.topics.buffer, subscriber
+    """Wait for the next messages. A cursor from another node or an earlier start gives a gap."""
+    buffer = service.replica.topics.buffer
+    prefix, cursor, seconds = subscriber
     own = f"m{service.start_id}-"
     position, is_gap = buffer.end, cursor is not None
     if cursor is not None and cursor.startswith(own):
@@ -127,7 +128,8 @@ async def _page(service: Service, subscriber: _Subscriber) -> types.Messages:
     until = service.now() + seconds
     while True:
         await time_slices.next_step()
-        subscriber.check(caller := renewed_caller())
+        caller = renewed_caller()
+        subscriber.check(caller)
         page = buffer.page(prefix, position)
         messages: list[types.Message] = [
             {"topic": topic, "data": Stored(content, Format.MSGPACK)}
@@ -144,8 +146,8 @@ async def _page(service: Service, subscriber: _Subscriber) -> types.Messages:
 async def _frames(page: types.Messages) -> bytes:
     """A page as server-sent events.
 
-    Until its end, the id is a cursor of no node. So a subscriber that has received only a part of
-    the page continues with a gap, and gets no message twice.
+    The page begins with an id that no node accepts, and ends with its real cursor. So a subscriber
+    that has received only a part of the page continues with a gap, and gets no message twice.
     """
     frames = [b"id: m00000000-0\n\n"] if page["messages"] else []
     if page["gap"]:

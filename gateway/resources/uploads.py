@@ -75,10 +75,8 @@ async def add_chunk(call: Call, body: FieldValues) -> Reply[types.Upload]:
     with nullcontext() if body[RESULT_OF] is None else acting_as(WORK):  # No quota limits a result.
         committed = await commit_chunk(call.service, command, is_stream=False)
     size, digest = committed.reply
-    return Reply(
-        {"upload": tickets.format_ticket(body[ID], digest), "size": size},
-        headers=write_headers(committed),
-    )
+    ticket = tickets.format_ticket(body[ID], digest)
+    return Reply({"upload": ticket, "size": size}, headers=write_headers(committed))
 
 
 @resource.route(
@@ -103,7 +101,7 @@ async def drop_upload(call: Call, body: FieldValues) -> Reply[types.Success]:
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=False,
-    query=queries.query_of(lambda members: members, OF, WANTED, STEP, *queries.FRESHNESS),
+    query=queries.fields_query(OF, WANTED, STEP, *queries.FRESHNESS),
 )
 async def task_chunk(call: Call, task_id: str, query: FieldValues) -> Reply[types.Chunk]:
     """Get one chunk of a task's data or result."""
@@ -125,7 +123,7 @@ async def task_chunk(call: Call, task_id: str, query: FieldValues) -> Reply[type
 async def read_unless_large(
     service: Service, query: GetChunk, reading: Reading
 ) -> QueryResult[Chunk]:
-    """Read a value like any other record. Of a large one, get all but the content.
+    """Read a chunk of a value. If the value is large, the result has no content yet.
 
     Raises:
         Problem: 404 if there is no such task, result or chunk.
@@ -134,7 +132,7 @@ async def read_unless_large(
 
 
 async def read_large(service: Service, query: GetChunk, *, is_stream: bool) -> QueryResult[Chunk]:
-    """Read a chunk that `read_unless_large` has skipped, or a later one, when it is its turn.
+    """Read a chunk that `read_unless_large` has skipped, or a later one. Readers take turns.
 
     Raises:
         Problem: as `read_unless_large`, or `overloaded`.

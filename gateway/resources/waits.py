@@ -25,8 +25,8 @@ from quorate.protocol.wire.ids import wall_ms
 
 resource = Resource("/tasks")
 
-GROUPS_MAX = 10_000  # While it counts. The tasks of further groups are only summed.
-_QUERY = queries.query_of(lambda members: members, QUEUE, TYPE, queries.LIMIT, *queries.FRESHNESS)
+GROUPS_MAX = 10_000  # A count keeps this many groups. Further tasks only add to `others`.
+_QUERY = queries.fields_query(QUEUE, TYPE, queries.LIMIT, *queries.FRESHNESS)
 
 
 @resource.get("/waits", roles=MONITOR, scope=OWN_QUEUES, query=_QUERY)

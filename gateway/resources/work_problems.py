@@ -53,17 +53,13 @@ _OBSERVE_SECONDS = 10.0
 _SCRAPE_SECONDS = 5.0  # Half of the time for which Prometheus waits by default.
 
 
-def _members(members: FieldValues) -> FieldValues:
-    return members
-
-
-@_get("/problems", query=queries.query_of(_members, queries.LIMIT, *queries.FRESHNESS))
+@_get("/problems", query=queries.fields_query(queries.LIMIT, *queries.FRESHNESS))
 async def list_work_problems(call: Call, members: FieldValues) -> Reply[types.WorkProblems]:
     """List the problems of tasks, queues, schedules and workers, the most serious first."""
     return await _reply(call, members, _problems, queries.limit_of(members, LIMIT))
 
 
-@_get("/waiting", query=queries.query_of(_members, QUEUE, queries.LIMIT, *queries.FRESHNESS))
+@_get("/waiting", query=queries.fields_query(QUEUE, queries.LIMIT, *queries.FRESHNESS))
 async def get_waiting_tasks(call: Call, members: FieldValues) -> Reply[types.WaitingTasks]:
     """Count the pending tasks by what they wait for, and by tenant."""
     limit = queries.limit_of(members, LIMIT)
@@ -72,7 +68,7 @@ async def get_waiting_tasks(call: Call, members: FieldValues) -> Reply[types.Wai
 
 @resource.metrics
 async def _metrics(service: Service) -> list[Metric]:
-    """If the count takes too long, the other metrics must still arrive."""
+    """Give up if the count takes too long, so that the other metrics still arrive."""
     try:
         async with asyncio.timeout(_SCRAPE_SECONDS):
             return [listing.metric(await _computed(service, STALE, _problems, LIMIT))]
@@ -81,7 +77,7 @@ async def _metrics(service: Service) -> list[Metric]:
 
 
 async def observe_progress(service: Service) -> None:
-    """Keep observing, so that the list is right even if nobody has asked for it lately."""
+    """Observe progress regularly, so that the list of problems is right even if rarely read."""
     query = CountTroubles(observations=service.observations, only_observes=True)
     while True:
         await asyncio.sleep(_OBSERVE_SECONDS)
@@ -102,7 +98,7 @@ async def _reply(
 async def _computed(
     service: Service, reading: Reading, compute: Callable[..., Awaitable[T]], *arguments: object
 ) -> T:
-    """With many tasks, stale reads share an answer for a while."""
+    """Run *compute*. If there are many tasks, stale reads reuse its result for a while."""
     tasks = sum(service.replica.machine.state.tables.tally.by_status.values())
     may_reuse = tasks > EXAMINED_MAX and reading.consistency is STALE.consistency
     key = compute, arguments, reading, renewed_caller()
@@ -117,11 +113,12 @@ async def _problems(service: Service, limit: int) -> types.WorkProblems:
     for key, group in census.result.retrying.items():
         await time_slices.next_step()
         incidents.of(group.error).add_retrying(key, group)
-    # They are read first, so that a task that fails meanwhile does not look like an old one.
+    # Read the symptoms first, so that a task that fails meanwhile does not look like an old one.
     symptoms = (await next_step(service, GetSymptoms(now_ms), 0, until)).value
     recent = TaskFilter(finished_from_ms=now_ms + offset_ms - _INCIDENT_MS)
     for kind in {each.kind for each in symptoms.counts} & {DEAD_LETTERS, FAILED_CHILDREN}:
-        query, index = ListCauses(recent, of_children=kind == FAILED_CHILDREN), 0
+        query = ListCauses(recent, of_children=kind == FAILED_CHILDREN)
+        index = 0
         while True:
             answered = await next_step(service, query, index, until)
             await time_slices.convert_all(
@@ -155,11 +152,11 @@ async def _waiting(service: Service, queue: str | None, limit: int) -> types.Wai
                 "type_count": len(each.types),
                 "types": listing.most_common(each.types),
             }
-            for reason, each in nlargest(limit, reasons.items(), key=lambda e: e[1].count)
+            for reason, each in nlargest(limit, reasons.items(), key=lambda item: item[1].count)
         ],
         "tenant_count": len(tenants),
         "tenants": [
             {"tenant": tenant, "count": each.count, "oldest_seconds": age(each)}
-            for tenant, each in nlargest(limit, tenants.items(), key=lambda e: e[1].count)
+            for tenant, each in nlargest(limit, tenants.items(), key=lambda item: item[1].count)
         ],
     }

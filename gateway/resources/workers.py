@@ -53,7 +53,7 @@ from quorate.gateway.routing.resource import (
     path_id,
 )
 from quorate.gateway.schema import metrics, problems, queries
-from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
+from quorate.gateway.schema.outcomes import known, read_headers, succeeded, unknown, write_headers
 from quorate.gateway.schema.queries import (
     IGNORED_QUERY,
     READING,
@@ -61,9 +61,7 @@ from quorate.gateway.schema.queries import (
     PageRequest,
     Reading,
 )
-from quorate.gateway.schema.responses import (
-    Reply,
-)
+from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting.submissions import type_options_of
@@ -387,14 +385,13 @@ async def list_workers(call: Call, page: PageRequest[int]) -> Reply[types.Worker
 async def register(call: Call, registration: Registration) -> Reply[types.Session]:
     """Register a worker, which starts its session."""
     session, options, abilities = registration
-    allowed = options and allowed_for_worker(call, options)
+    allowed = None if options is None else allowed_for_worker(call, options)
     await call.service.learn_of_audit()
-    async with call.service.registrations.registering(
-        allowed, session.worker_id, call.service.audited
-    ):
+    registrations = call.service.registrations
+    async with registrations.registering(allowed, session.worker_id, call.service.audited):
         committed = await call.service.propose(session)
     if not abilities.are_set_on(session):
-        call.service.registrations.enable(session.worker_id, abilities)
+        registrations.enable(session.worker_id, abilities)
     lease_ms = round(call.service.lease_seconds * 1000)
     registered: types.Session = {
         "worker_id": committed.reply.worker_id,
@@ -422,11 +419,12 @@ async def get_worker_work(call: Call, worker_id: str, reading: Reading) -> Reply
     """Tell whether a worker still has work, and otherwise count the tasks that remain for it."""
     answered = await call.service.read(GetWorker(worker_id), reading)
     headers = read_headers(answered, reading)
-    known(answered.value, "worker", worker_id, headers)
+    if answered.value is None:
+        raise unknown("worker", worker_id, headers)
     census = await counted(call.service, CountRemaining(worker_id), end_of_search())
-    found: Remaining = known(
-        census.result if census.result.is_known else None, "worker", worker_id, headers
-    )
+    found: Remaining = census.result
+    if not found.is_known:
+        raise unknown("worker", worker_id, headers)
     counts = found.counts
     remaining: types.RemainingTasks = {
         "delayed": counts["delayed"],

@@ -12,7 +12,7 @@ _OF_THE_ENTRY = ("position", "index", "term", "time", "date")
 
 
 def serialize_event(happened: Event, cluster_prefix: str, date_ms: int | None) -> types.Event:
-    """Convert the event *happened* to its API form. Fields that do not apply are null.
+    """Convert an event to its API form. Fields that do not apply are null.
 
     `time` is cluster time, in milliseconds.
     """
@@ -40,6 +40,6 @@ def serialize_event(happened: Event, cluster_prefix: str, date_ms: int | None) -
 
 
 def serialize_in_entry(happened: Event) -> dict[str, object]:
-    """An event without what its log entry says. Older readers expect a step or key in `error`."""
+    """An event without its log entry's fields. Older readers expect a step or key in `error`."""
     shown = {**serialize_event(happened, "", None), "error": happened.error}
     return {name: value for name, value in shown.items() if name not in _OF_THE_ENTRY}

@@ -1,4 +1,4 @@
-"""The options of a task as responses show them. They follow from the table of options."""
+"""Serializes the options of a task, as the table `task_options.OPTIONS` describes them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _DEPENDENT = tuple((option.name, option.needs) for option in _RETURNED if option
 
 
 def returned_options(task: StoredOptions) -> dict[str, object]:
-    """The options of a task as responses show them. One that does not apply is None."""
+    """The options of a task as responses show them. An option that does not apply is None."""
     shown = _returned_of_spec(task.spec).copy()
     if task.spec.notify is not None:  # It depends on the caller, so it must not come from a cache.
         shown["notify"] = _visible_notify(task.spec.notify)

@@ -5,11 +5,7 @@ from __future__ import annotations
 import re
 from typing import cast
 
-from quorate.cluster.state_machine.step_values import (
-    StepCursor,
-    StepPage,
-    StepView,
-)
+from quorate.cluster.state_machine.step_values import StepCursor, StepPage, StepView
 from quorate.gateway.responses.tasks import described_exception
 from quorate.gateway.schema.response_sizes import stored_bytes, text_bytes_max
 from quorate.gateway.schema.responses import stored
@@ -67,7 +63,7 @@ def serialize_page(page: StepPage) -> types.StepPage:
 
 
 def page_bytes_max(page: StepPage) -> int:
-    """An estimate as in `response_sizes.py`."""
+    """Estimate the size of *page* in a response, as `response_sizes.py` describes."""
     size = stored_bytes(page.progress) + sum(text_bytes_max(name) for name, _ in page.discarded)
     size += sum(map(text_bytes_max, page.warnings))
     size += sum(text_bytes_max(name) + text_bytes_max(inputs) for name, inputs in page.resumable)

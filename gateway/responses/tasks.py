@@ -15,9 +15,7 @@ from quorate.cluster.state_machine.searches.queries import TaskView
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.responses.options import returned_options
 from quorate.gateway.schema.response_sizes import AROUND_BYTES_MAX, fitting_count, stored_bytes
-from quorate.gateway.schema.responses import (
-    stored,
-)
+from quorate.gateway.schema.responses import stored
 from quorate.protocol import types
 from quorate.protocol.wire import timestamps, trace_context
 from quorate.protocol.wire.encoding import Format, Stored, decode_stored, pack
@@ -44,7 +42,7 @@ def serialize_task(view: TaskView) -> types.Task:
     progress = stored(view.progress, view.progress_content_type)
     last_progress, checkpoint = (None, None) if progress is None else split_progress(progress)
     counts = None if view.warnings and not _has_steps(view) else view.step_counts
-    shown: types.Task = {
+    return {
         "id": view.id,
         "type": view.type,
         "data": stored(view.payload, view.content_type, view.payload_bytes),
@@ -79,11 +77,10 @@ def serialize_task(view: TaskView) -> types.Task:
         "warnings": list(view.warnings),
         **_optional_fields(view),
     }
-    return shown
 
 
 def serialize_like(new: NewTask, other: TaskView, other_shown: types.Task) -> types.Task:
-    """`serialize_task` for the task of *new*, which has the same `likeness` as *other*."""
+    """Serialize *new* quickly, by copying the response for a task with the same `likeness`."""
     shown = other_shown.copy()
     shown["id"], shown["data"] = new.id, Stored(new.payload, other.content_type)
     if new.extras != other.extras:

@@ -1,1 +1,1 @@
-"""The means to declare a resource: its routes, their calls, and their OpenAPI document."""
+"""What is needed to declare a resource: its routes, their calls, and their OpenAPI document."""

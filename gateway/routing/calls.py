@@ -117,7 +117,7 @@ class Call(ABC):
 
     @abstractmethod
     async def parse(self, parser: BodyParser[T]) -> T:
-        """Decode the body, and return what *parser* makes of it.
+        """Decode the body, and convert it with *parser*.
 
         Raises:
             Problem: 400, 408, 413 or 415 if the body cannot be read, or any error of *parser*.
@@ -185,6 +185,7 @@ class HttpCall(Call):
     async def _without_large(
         self, head: bytes, reader: Reader, media: str, parser: BodyParser[T]
     ) -> bytes:
+        """Upload the large field while the body arrives, and return the rest of the body."""
         assert parser.stored is not None, "only a stored field can be large"
         task_id = normalized(self.path.get("id", ""))
         self.upload = RequestUpload(
@@ -216,7 +217,7 @@ class HttpCall(Call):
 
 
 async def exchange(request: web.Request, handler: Handler, service: Service) -> web.Response:
-    """Answer *request*. Check first that the client accepts a format that we can send."""
+    """Run *handler* for *request*, after checking that the client accepts one of our formats."""
     accepted = _accepted(header_of(request))
     call = HttpCall(service, request)
     try:
@@ -233,7 +234,7 @@ async def exchange(request: web.Request, handler: Handler, service: Service) -> 
 
 
 def formats_of(request: web.Request) -> tuple[Format, Format]:
-    """The formats of the body and the response, for a request that `exchange` has answered."""
+    """The formats of the body and the response, for a request that `exchange` has served."""
     return _WRITTEN_IN[_media_of(request, takes_lines=False)], _accepted(header_of(request))
 
 
@@ -349,7 +350,8 @@ class FrameCall(Call):
         Raises:
             Problem: 422 naming each path or query parameter that is missing or has a wrong type.
         """
-        members, has_body = called.members, route.body is not None
+        members = called.members
+        has_body = route.body is not None
         count = len(called.extras) + (0 if has_body else len(members))
         if count > PARAMETERS_MAX:
             said = f"the call has {count:,} parameters, the limit is {PARAMETERS_MAX:,}"

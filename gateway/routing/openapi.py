@@ -35,8 +35,9 @@ DESCRIPTION = (
     "optional field. The field then counts as omitted, unless its schema allows `null` as a value. "
     "A filter of a request that changes tasks cannot be `null`."
 )
+# The problem codes that are common to all routes of a kind.
 _ALWAYS = ("forbidden_host", "starting")
-_JUDGED = ("unauthorized", "forbidden")  # Errors of routes that need a role.
+_JUDGED = ("unauthorized", "forbidden")
 _NEGOTIATED = ("not_acceptable",)
 _WRITING = ("forbidden_origin", "overloaded", "no_quorum", "outcome_unknown")
 _READING = ("overloaded", "no_quorum", "not_caught_up", "out_of_service", "body_unavailable")
@@ -100,6 +101,7 @@ def _problem_codes(route: Route) -> tuple[str, ...]:
 
 
 def _operation(route: Route) -> dict[str, Any]:
+    errors = _refused(_problem_codes(route), but=route.statuses)
     answered = _answered(route.response, _headers(route))
     if route.events is not None:
         answered["content"][EVENT_STREAM] = {"schema": {}}
@@ -112,8 +114,7 @@ def _operation(route: Route) -> dict[str, Any]:
             *_query_parameters(route.query.shape),
             *route.request_headers,
         ],
-        "responses": {str(status): answered for status in route.statuses}
-        | _refused(_problem_codes(route), but=route.statuses),
+        "responses": {str(status): answered for status in route.statuses} | errors,
         "security": _security(route.roles),
     }
     if route.body is not None:
@@ -132,9 +133,8 @@ def _stream(stream: Stream) -> dict[str, Any]:
         "security": _security(stream.roles),
     }
     if "{id}" in stream.path:
-        about["parameters"].insert(
-            0, {"name": "id", "in": "path", "required": True, "schema": uuid.schema}
-        )
+        task_id = {"name": "id", "in": "path", "required": True, "schema": uuid.schema}
+        about["parameters"].insert(0, task_id)
         about |= {
             "operationId": page["operationId"].replace("s_{id}", ""),
             "tags": [stream.path.split("/")[1]],
@@ -220,7 +220,7 @@ def _headers(route: Route) -> Schema:
     """A route's response headers, such as the log index of the state that the response shows."""
     if _is_own(route):
         return {}
-    own = _STALENESS if route.method == "GET" else route.response_headers or {}
+    own = _STALENESS if route.method == "GET" else (route.response_headers or {})
     return {**_STATE_HEADERS, **own}
 
 
@@ -236,7 +236,7 @@ def _answered(response: Any, headers: Schema) -> dict[str, Any]:
 
 
 def _refused(codes: Iterable[str], *, but: Iterable[int] = ()) -> dict[str, Any]:
-    """The error responses, grouped by status."""
+    """The error responses, grouped by status, without the statuses in *but*."""
     by_status: dict[int, list[str]] = defaultdict(list)
     for code in codes:
         by_status[PROBLEM_TYPES[code].status].append(code)

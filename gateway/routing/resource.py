@@ -19,11 +19,7 @@ from typing import Any, NamedTuple, TypeVar, get_args, get_origin, get_type_hint
 from aiohttp import web
 from prometheus_client.core import Metric
 
-from quorate.gateway.access.permits import (
-    acting_as,
-    check_all_queues,
-    renewed_caller,
-)
+from quorate.gateway.access.permits import acting_as, check_all_queues, renewed_caller
 from quorate.gateway.access.redaction import (
     check_parameters,
     hides_content,
@@ -95,8 +91,8 @@ class PathParameter(NamedTuple):
 
     schema: Schema
     read: Callable[[str], str]
-    # Finds the id for which a value stands, after the handler has raised this problem for it.
-    # Its last argument is the route's method.
+    # Called with the value, the handler's problem and the route's method if the handler fails.
+    # If the value is an alias, it returns the real id, with which the handler then runs again.
     resolve: Callable[[Service, str, Problem, str], Awaitable[str | None]] | None = None
 
 
@@ -155,12 +151,12 @@ class Route:
     body: BodyParser[Any] | None = None
     inner_key: PathParameter | None = None  # Reads the second parameter of the path.
     since: Feature = ANY_VERSION
-    statuses: Sequence[int]  # All that have the handler's response as their body.
+    statuses: Sequence[int]  # The statuses whose body is the handler's response.
     problems: Sequence[str]  # Error codes in addition to those common to all routes.
     request_headers: Sequence[Schema] = ()
     response_headers: Schema | None = None
     wrapper: Callable[[Handler], Handler] | None = None
-    events: StreamHandler | None = None  # Answers a client that prefers server-sent events.
+    events: StreamHandler | None = None  # Serves a client that prefers server-sent events.
 
     def __post_init__(self) -> None:
         hints = get_type_hints(self.function, include_extras=True)
@@ -198,14 +194,12 @@ class Route:
 
     @cached_property
     def handler(self) -> Handler:
-        """Checks a call's scope, query, path, body and version, in this order, and answers it."""
+        """Checks a call's scope, query, path, body and version, in this order, and runs it."""
         function = self._audited_function if self.is_audited else self.function
-        query, body = (
-            self.query,
-            _with_fields(self.body) if self.is_audited and self.body else self.body,
-        )
+        query = self.query
+        body = _with_fields(self.body) if self.is_audited and self.body else self.body
         last_to_first = self.path_parameters[::-1]
-        resolve = last_to_first[-1][1].resolve if last_to_first else None
+        resolve = self.resource.key.resolve if self.resource.key and self.path_names else None
         needs_all_queues = self.scope is ALL_QUEUES
         passes_query, passes_body = self._passes_query, self._passes_body
         feature, first_version = self.since
@@ -247,7 +241,7 @@ class Route:
             await check_unlisted(call.service.replica, problem, str(given[0]))
 
     def _redacting(self, handler: Handler) -> Handler:
-        """Let *handler* answer the role `monitor` without content."""
+        """Wrap *handler*, so that its replies to the role `monitor` have no content."""
         response = self.response
 
         def is_hidden() -> bool:
@@ -273,9 +267,9 @@ class Route:
         return answer
 
     async def _with_content(self, handler: Handler, call: Call) -> Reply[Any] | None:
-        """Answer with the caller's grants besides `monitor`, if they cover what the call names.
+        """Run *handler* with the caller's roles other than `monitor`; None if they do not suffice.
 
-        A search for content covers only their queues.
+        A search for content covers only the queues of those roles.
         """
         is_search = searched_content(self.query.shape, call.query, call.service.shared)
         if not (self.path_names or is_search):
@@ -372,11 +366,11 @@ class Resource:
         response_headers: Schema | None = None,
         wrapper: Callable[[Handler], Handler] | None = None,
     ) -> Callable[[RouteHandler[T]], Route]:
-        """Declare a route that changes something. It has the name of its handler.
+        """Declare a route that is not a GET. It has the name of its handler.
 
-        *since* replaces that of the resource. The headers are objects of OpenAPI, and only describe
-        what the handler does. *wrapper* runs around the handler and the parsing of its request.
-        If it *is_audited*, what it proposes through `Service` is recorded under its name.
+        *since* overrides the resource's. The headers are OpenAPI objects, and only document what
+        the handler does. *wrapper* runs around the handler and the parsing of its request.
+        With *is_audited*, the commands proposed through `Service` are recorded under this name.
         """
         since = since or self.since
         return lambda function: self._add(

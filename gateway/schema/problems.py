@@ -88,8 +88,8 @@ PROBLEM_TYPES: Mapping[str, ProblemType] = {
     "expectation_failed": ProblemType(417, "The Expect header is not supported"),
     "invalid": ProblemType(422, "Invalid fields in the request"),
     "not_encrypted": ProblemType(422, "The task's type requires encrypted data"),
-    # An outbox would give up a row after a 409, and a client would retry a 503.
     "tenant_erasing": ProblemType(409, "The task's tenant is being erased"),
+    # An outbox would give up a row after a 409, and a client would retry a 503.
     "type_refused": ProblemType(423, "An operator has refused tasks of this type"),
     "upgrade_required": ProblemType(426, "This path accepts only WebSocket connections"),
     "cluster_full": ProblemType(429, "The memory or disk quota is used up"),
@@ -223,7 +223,8 @@ def of_refusal(refused: Refused, headers: Mapping[str, str]) -> Problem:
     if refused.refusal in _OF_FIELDS:
         errors = [FieldError(*FieldDetail.from_text(refused.detail))]
         return Problem("invalid", refused.detail, errors=errors, headers=headers)
-    return Problem(_code_of(refused.refusal), refused.detail, headers=headers)
+    # A test checks that `PROBLEM_TYPES` has an entry for every refusal of the state machine.
+    return Problem(str(refused.refusal), refused.detail, headers=headers)
 
 
 def of_error(error: QuorateError) -> Problem:
@@ -290,8 +291,3 @@ def too_large(limit: int) -> Problem:
 
 def _unexpected() -> Problem:
     return Problem("internal", "unexpected error; see the node's log for details")
-
-
-def _code_of(refusal: Refusal) -> str:
-    # A test checks that `PROBLEM_TYPES` has an entry for every refusal of the state machine.
-    return str(refusal)

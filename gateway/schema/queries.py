@@ -38,12 +38,17 @@ def query_shape(*fields: Field[Any]) -> Shape:
 
 
 def query_of(convert: Callable[[FieldValues], T_co], *fields: Field[Any]) -> QueryParser[T_co]:
-    """A query with these *fields*. The handler gets what *convert* makes of them."""
+    """A query with these *fields*. The handler gets the result of *convert* for their values."""
     shape = query_shape(*fields)
     return QueryParser(shape, lambda query: convert(problems.parse(shape, query)))
 
 
-# With these, the handler gets no query. `NO_QUERY` refuses any parameter; the other ignores all.
+def fields_query(*fields: Field[Any]) -> QueryParser[FieldValues]:
+    """A query that the handler gets as its validated *fields*."""
+    return query_of(lambda values: values, *fields)
+
+
+# For handlers that take no query: `NO_QUERY` refuses all parameters, `IGNORED_QUERY` ignores them.
 NO_QUERY: QueryParser[Any] = query_of(lambda _members: None)
 IGNORED_QUERY: QueryParser[Any] = QueryParser(query_shape(), lambda _query: None)
 
@@ -133,7 +138,7 @@ class Paging(Generic[C]):
         return PageRequest(limit_of(members, self._limit), cursor, reading_of(members))
 
     def written(self, cursor: C | None) -> str | None:
-        """The `next` of a response."""
+        """Format *cursor* as the field `next` of a response. None means the last page."""
         if cursor is None:
             return None
         return self._prefix + self._write(cursor)

@@ -108,6 +108,7 @@ def _object(forms: Sequence[Any], named: Collection[Any]) -> Schema:
         for name, type_ in get_type_hints(form, include_extras=True).items():
             is_optional = get_origin(type_) is NotRequired
             properties[name] = _inner(get_args(type_)[0] if is_optional else type_, named)
-            required += [] if is_optional else [name]
+            if not is_optional:
+                required.append(name)
     in_all = [name for name in properties if required.count(name) == len(forms)]
     return {"type": "object", "properties": properties} | ({"required": in_all} if in_all else {})

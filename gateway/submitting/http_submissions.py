@@ -1,6 +1,7 @@
-"""Answers the `POST /tasks` requests of many connections together.
+"""A fast path that commits the `POST /tasks` requests of many connections together.
 
-They come from `server/repeated_requests.py`, so a request like each of them has passed the guards.
+The requests come from `server/repeated_requests.py`: each is like an earlier request on its
+connection, which has passed all guards.
 Responses and metrics are those of `routes.submit`, which gets the requests that need more work.
 """
 
@@ -50,7 +51,7 @@ class _Sender(Struct):
     permit: Permit | None
     token: str | None
     written_in: Format
-    accepted: Format
+    accepted: Format  # The format of the responses.
     is_minimal: bool
     last_lines: str  # The last headers of a response with a task.
 
@@ -60,7 +61,7 @@ _Group = Group[_Request]
 
 
 class HttpSubmissions:
-    """The groups of one node."""
+    """Gathers a node's repeated submissions into groups, commits them, and responds."""
 
     def __init__(self, service: Service) -> None:
         self._service = service
@@ -93,8 +94,9 @@ class HttpSubmissions:
         if len(running) > 1:  # One group alone is too small to hold up the loop.
             await time_slices.next_step()
         self._gathering.close(group)
-        if (permit := group.requests[0][0].permit) is not None:
-            set_permit(permit)
+        first_sender, _, _ = group.requests[0]  # All requests of a group have the same token.
+        if first_sender.permit is not None:
+            set_permit(first_sender.permit)
         senders, submissions = _decoded(group)
         headers = await submit_groups.commit(self._service, submissions, ROUTE.roles)
         if len(running) > 1:
@@ -104,7 +106,8 @@ class HttpSubmissions:
     async def _answer(
         self, group: _Group, results: Iterable[tuple[_Sender, Grouped]], headers: Mapping[str, str]
     ) -> None:
-        index, added = int(headers.get(INDEX, 0)), NewTaskResponses(self._service.replica.machine)
+        index = int(headers.get(INDEX, 0))
+        added = NewTaskResponses(self._service.replica.machine)
         response_to = partial(self._response, index, header_lines(headers), added)
         responses, duplicates = [], []
         for sender, each in results:

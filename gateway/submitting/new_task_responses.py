@@ -1,4 +1,4 @@
-"""Shows the tasks that one command has added. Most are alike, so one is copied for the others."""
+"""Serializes the tasks that one command has added. Similar tasks get copies of one response."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class NewTaskResponses:
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
-        self._models: dict[object, tuple[TaskView, types.Task]] = {}  # By likeness.
+        self._models: dict[object, tuple[TaskView, types.Task]] = {}  # By `likeness`.
 
     def shown(self, new: NewTask) -> types.Task | None:
         """The task that was added for *new*, if it is in memory and visible to the caller."""

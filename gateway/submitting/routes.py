@@ -1,4 +1,4 @@
-"""`POST /tasks` and `POST /tasks/batch`. Every faster way must answer as these handlers do."""
+"""`POST /tasks` and `POST /tasks/batch`. The fast paths must respond as these handlers do."""
 
 from __future__ import annotations
 
@@ -13,25 +13,16 @@ from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.debounce.part import GetMerged
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.searches.queries import GetTask
-from quorate.cluster.state_machine.tasks.commands import (
-    Submit,
-    Submitted,
-    SubmittedTask,
-)
+from quorate.cluster.state_machine.tasks.commands import Submit, Submitted, SubmittedTask
 from quorate.gateway.access.roles import SUBMIT
-from quorate.gateway.responses.tasks import (
-    GONE,
-    serialize_task,
-)
+from quorate.gateway.responses.tasks import GONE, serialize_task
 from quorate.gateway.routing import openapi
 from quorate.gateway.routing.calls import Body, BodyParser, Call, Handler
 from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource
 from quorate.gateway.schema.outcomes import INDEX, write_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import STALE
-from quorate.gateway.schema.responses import (
-    Reply,
-)
+from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.gateway.submitting import submissions
 from quorate.protocol import types
@@ -188,14 +179,14 @@ async def submitted_reply(
 
 
 def with_receipt(submitted: SubmittedTask, task: types.Task | None = None) -> types.SubmittedTask:
-    """Complete *task* as the response to its submission. Without it, show only the status."""
+    """Add the fields of a submission's response to *task*, or else to just its id and status."""
     task_id, status, is_duplicate = submitted
     shown: Any = task or {"id": task_id, "status": status or GONE}
     shown["success"], shown["task_id"] = True, task_id
     if is_duplicate:
         shown["duplicate"] = True
-    response: types.SubmittedTask = shown
-    return response
+    receipt: types.SubmittedTask = shown
+    return receipt
 
 
 async def _submitted(service: Service, tasks: tuple[NewTask, ...]) -> Committed[Submitted]:
@@ -216,9 +207,10 @@ async def _submitted(service: Service, tasks: tuple[NewTask, ...]) -> Committed[
 async def _without_aliases(
     service: Service, tasks: tuple[NewTask, ...], problem: Problem
 ) -> tuple[NewTask, ...]:
-    """Let a row of an outbox depend on the tasks that debounced rows have joined.
+    """Replace each dependency that is an alias by the task that its debounced submission joined.
 
-    A relay sends a refused row on its own, and with a key, by which a repetition is still known.
+    Outboxes give out such aliases. Their relays resend a refused row alone and with an idempotency
+    key, so only such a batch is changed. The key still identifies a repetition.
     """
     new, *others = tasks
     if problem.code != "invalid" or others or new.idempotency is None or new.extras is None:

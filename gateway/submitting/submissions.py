@@ -118,9 +118,9 @@ class _Template:
             if name in _OWN_CHECKS and name not in ("id", UPLOAD.name)
         ]
         own = [each for each in own if _is_kept(each, rules)]
-        if "tenant" in members.values:  # Such a task is not derived.
+        if "tenant" in members.values:  # `origin_tenant` applies only without a `tenant`.
             own = [each for each in own if each.name != "origin_tenant"]
-        self.is_plain = not own
+        self.is_plain = not own  # Then `task` has no options to fill in.
         # The names of the unshared options that each record stores, with their indexes in it.
         self.in_spec = [(each.name, each.place) for each in own if each.record is TaskSpec]
         self.in_extras = [(each.name, each.place) for each in own if each.record is Extras]
@@ -130,7 +130,7 @@ class _Template:
     ) -> NewTask:
         """Build a task. The caller must check the size of the payload.
 
-        *own* has the validated values of the unshared options. *key* and *trace* are from headers.
+        *own* has the validated unshared options. *key* and *trace* are from headers.
         """
         task_id = own.get("id") or new_id()
         payload = encode(data, self.written_in)
@@ -237,9 +237,8 @@ def listed_tasks(
         new = _read(item, None, trace, None, defaults, written_in, rules)
         if new is None:
             for name, message in SUBMISSION.read(item).errors:
-                errors.append(
-                    FieldError(f"{path.format(place)}{'.' if name else ''}{name}", message)
-                )
+                suffix = f".{name}" if name else ""
+                errors.append(FieldError(path.format(place) + suffix, message))
             if len(errors) >= ERRORS_MAX:
                 break
         elif len(new.payload) > PAYLOAD_BYTES_MAX:
@@ -350,7 +349,7 @@ def _read(
 def _chosen_digest(
     new: NewTask, given: Iterable[str], own: Mapping[str, Any], data: object
 ) -> bytes:
-    """A digest of the task without its implicit options. *own* has its unshared options."""
+    """A digest of the task without its implicit options."""
     ignored = _NEVER_COMPARED.union(new.spec.implicit or ()) - _ALWAYS_COMPARED
     chosen = {
         name: own[name] if name in own else OPTIONS[name].stored_in(new.spec, NO_EXTRAS)
@@ -391,7 +390,7 @@ def _type_bits(rules: int) -> int:
 
 
 def _completed(name: str, value: Any, defaults: SubmitDefaults) -> Any:
-    """An option's value, with the node's defaults for the members that it omits."""
+    """An option's value, with the node's defaults for the fields that it omits."""
     return defaults.backoff._replace(**value) if name == "backoff" else value
 
 

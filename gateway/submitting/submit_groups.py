@@ -35,8 +35,8 @@ from quorate.tracing.active import active
 if TYPE_CHECKING:
     from quorate.tracing.spans import Commit
 
-# The outcome of one call: its encoded reply, or an error. None means that the call must be run
-# again on its own, outside the group. A handler finishes the call there.
+# The outcome of one call: its encoded reply, an error, or a handler that finishes the call outside
+# the group. None means that the call must be run again on its own.
 Outcome = bytes | Problem | Handler | None
 
 _MSGPACK = Format.MSGPACK
@@ -67,8 +67,8 @@ async def submit(service: Service, calls: Sequence[Called], roles: Roles) -> lis
     outcomes: list[Outcome] = []
     for call, each in zip(calls, group, strict=True):
         if isinstance(result := each.result, SubmittedTask):
-            status, value = 200 if result.is_duplicate else 201, pack(with_receipt(result))
-            outcomes.append(packed_reply(call.number, status, value, index))
+            status = 200 if result.is_duplicate else 201
+            outcomes.append(packed_reply(call.number, status, pack(with_receipt(result)), index))
         else:
             outcomes.append(result)
     return outcomes
@@ -101,7 +101,7 @@ async def commit(service: Service, group: Sequence[Grouped], roles: Roles) -> di
 
 
 def _headers_of(extras: Mapping[str, Any]) -> Mapping[str, str]:
-    """`headers_of` for a call that fits. Usually it has nothing to drop or shorten."""
+    """A faster `headers_of` for a grouped call, which usually has nothing to drop or shorten."""
     has_lists = "tracestate" in extras or "baggage" in extras
     is_usual = not has_lists and type(extras.get("traceparent", "")) is str
     return extras if is_usual else headers_of(extras)
