@@ -208,44 +208,44 @@ _Completion = tuple[_Value, bool, tuple[tuple[str, int], ...] | None]
 
 
 def _result_of(body: Body) -> _Completion:
-    members = problems.parse(COMPLETION, body.value)
-    read = tuple(members.values.get(SIGNALS_READ.name, {}).items()) or None
-    if members.has(UPLOAD):
-        check_null(RESULT.name, members.get(RESULT, None))
-        return (members[LEASE_TOKEN], members[UPLOAD], str(body.written_in)), True, read
-    written = bounded(encode(members.get(RESULT, None), body.written_in), "result")
-    return (members[LEASE_TOKEN], written, str(body.written_in)), False, read
+    fields = problems.parse(COMPLETION, body.value)
+    read = tuple(fields.values.get(SIGNALS_READ.name, {}).items()) or None
+    if fields.has(UPLOAD):
+        check_null(RESULT.name, fields.get(RESULT, None))
+        return (fields[LEASE_TOKEN], fields[UPLOAD], str(body.written_in)), True, read
+    written = bounded(encode(fields.get(RESULT, None), body.written_in), "result")
+    return (fields[LEASE_TOKEN], written, str(body.written_in)), False, read
 
 
 def _progress_of(body: Body) -> _Value:
-    members = problems.parse(REPORT, body.value)
-    written = bounded(encode(members[PROGRESS], body.written_in), "progress")
-    return members[LEASE_TOKEN], written, str(body.written_in)
+    fields = problems.parse(REPORT, body.value)
+    written = bounded(encode(fields[PROGRESS], body.written_in), "progress")
+    return fields[LEASE_TOKEN], written, str(body.written_in)
 
 
 def _failure_of(body: Body) -> _Failure:
     """Read a failure. Details that the cluster's version of the rules lacks are left out."""
-    members, rules = problems.parse(FAILURE, body.value), body.call.service.rules
+    fields, rules = problems.parse(FAILURE, body.value), body.call.service.rules
     for field in (RETRY, STARTED):
-        if not members[COUNTS] and not members[field]:
-            members.refuse(COUNTS.name, f"cannot be false if {field.name} is false")
-    problems.raise_errors(members)
-    is_kept = members[COUNTS] and rules >= EXCEPTIONS_KEPT_FROM
+        if not fields[COUNTS] and not fields[field]:
+            fields.refuse(COUNTS.name, f"cannot be false if {field.name} is false")
+    problems.raise_errors(fields)
+    is_kept = fields[COUNTS] and rules >= EXCEPTIONS_KEPT_FROM
     return partial(
         Fail,
-        lease_token=members[LEASE_TOKEN],
-        error=members.get(ERROR, diagnostics.NO_MESSAGE),
-        retry=members[RETRY],
-        started=members[STARTED] or rules < UNSTARTED_RETRIED_FROM,
-        exception=members[EXCEPTION] if is_kept else None,
-        retry_after_ms=members.get(RETRY_AFTER, None),
-        counts=members[COUNTS],
-        pause=members.get(PAUSE, None),
-        is_cancelled=members[CANCELLED] and rules >= STEPS_FROM,
-        step=members.get(STEP, None),
-        cursor=cursor_of(members[STEP_CURSOR]) if members.has(STEP) else None,
-        has_crashed=members[CRASHED],
-        is_of_batch=members[OF_BATCH] and rules >= BATCH_HANDLERS_FROM,
+        lease_token=fields[LEASE_TOKEN],
+        error=fields.get(ERROR, diagnostics.NO_MESSAGE),
+        retry=fields[RETRY],
+        started=fields[STARTED] or rules < UNSTARTED_RETRIED_FROM,
+        exception=fields[EXCEPTION] if is_kept else None,
+        retry_after_ms=fields.get(RETRY_AFTER, None),
+        counts=fields[COUNTS],
+        pause=fields.get(PAUSE, None),
+        is_cancelled=fields[CANCELLED] and rules >= STEPS_FROM,
+        step=fields.get(STEP, None),
+        cursor=cursor_of(fields[STEP_CURSOR]) if fields.has(STEP) else None,
+        has_crashed=fields[CRASHED],
+        is_of_batch=fields[OF_BATCH] and rules >= BATCH_HANDLERS_FROM,
     )
 
 

@@ -84,8 +84,8 @@ async def get_audit(call: Call, query: FieldValues) -> Reply[types.AuditPage]:
         from_ms=query.get(AFTER, None),
         before_ms=query.get(BEFORE, None),
     )
-    answered = await call.service.read(wanted, page.reading)
-    found = answered.value
+    result = await call.service.read(wanted, page.reading)
+    found = result.value
     shown: types.AuditPage = {
         "records": [_shown(record) for record in found.records],
         "count": len(found.records),
@@ -93,7 +93,7 @@ async def get_audit(call: Call, query: FieldValues) -> Reply[types.AuditPage]:
         "retention_days": found.retention_ms // DAY_MS,
         "dropped": dict(found.dropped),
     }
-    return Reply(shown, headers=read_headers(answered, page.reading))
+    return Reply(shown, headers=read_headers(result, page.reading))
 
 
 @resource.route(

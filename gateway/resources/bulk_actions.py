@@ -113,33 +113,33 @@ def action_shape(
     )
 
 
-def selection_of(members: FieldValues) -> TaskFilter:
+def selection_of(fields: FieldValues) -> TaskFilter:
     """Validate a body that has an `action_shape`, and return the filter that selects its tasks."""
-    wanted = filter_of(members)
-    if members[ALL] and wanted._replace(queue=None) != ANY_TASK:
-        members.refuse(ALL.name, "cannot be combined with filters other than queue")
-    elif not members[ALL] and wanted == ANY_TASK and not members.has_errors:
-        members.refuse("", 'give at least one filter, or "all": true for all tasks')
-    problems.raise_errors(members)
+    wanted = filter_of(fields)
+    if fields[ALL] and wanted._replace(queue=None) != ANY_TASK:
+        fields.refuse(ALL.name, "cannot be combined with filters other than queue")
+    elif not fields[ALL] and wanted == ANY_TASK and not fields.has_errors:
+        fields.refuse("", 'give at least one filter, or "all": true for all tasks')
+    problems.raise_errors(fields)
     return wanted
 
 
-def _action_of(members: FieldValues, kind: OperationKind) -> _Action:
+def _action_of(fields: FieldValues, kind: OperationKind) -> _Action:
     """A retry without a `status` applies to failed tasks only."""
-    wanted = selection_of(members)
+    wanted = selection_of(fields)
     if kind is OperationKind.RETRY and wanted.status is None:
         wanted = wanted._replace(status=TaskStatus.FAILED)
     elif kind is OperationKind.WAKE:  # With this status, the search can use an index.
         wanted = wanted._replace(status=TaskStatus.BLOCKED)
     elif kind is OperationKind.DELETE:
-        wanted = wanted._replace(skips_children=not members[WITH_CHILDREN])
-    operation_id = members.get(OPERATION_ID, "") or new_id()
-    keeps_keys = kind is OperationKind.RETRY and members[KEEP_KEYS]
-    over_ms = members.get(OVER, 0) if kind in (OperationKind.RETRY, OperationKind.RUN_NOW) else 0
+        wanted = wanted._replace(skips_children=not fields[WITH_CHILDREN])
+    operation_id = fields.get(OPERATION_ID, "") or new_id()
+    keeps_keys = kind is OperationKind.RETRY and fields[KEEP_KEYS]
+    over_ms = fields.get(OVER, 0) if kind in (OperationKind.RETRY, OperationKind.RUN_NOW) else 0
     command = ActOnTasks(operation_id, kind, wanted, keeps_keys=keeps_keys, over_ms=over_ms)
-    if kind is OperationKind.RETRY and (members[ONLY_CHILDREN] or wanted.parent is not None):
-        command = replace(command, action=OperationKind.RETRY_CHILDREN, may_be_alone=members[ALONE])
-    return _Action(command, members[DRY_RUN])
+    if kind is OperationKind.RETRY and (fields[ONLY_CHILDREN] or wanted.parent is not None):
+        command = replace(command, action=OperationKind.RETRY_CHILDREN, may_be_alone=fields[ALONE])
+    return _Action(command, fields[DRY_RUN])
 
 
 def _action_route(
@@ -252,13 +252,13 @@ async def _matches(service: Service, command: ActOnTasks) -> tuple[int, Mapping[
     """How many tasks match, and the headers of that read."""
     query = CountTasks(command.action, command.filter, lost=service.replica.reads.lost)
     until = end_of_search()
-    answered = await service.read(query, FRESH)
-    matching = answered.value.matching
-    while answered.value.next is not None:
-        query = replace(query, cursor=answered.value.next)
-        answered = await next_step(service, query, answered.index, until)
-        matching += answered.value.matching
-    return matching, read_headers(answered)
+    result = await service.read(query, FRESH)
+    matching = result.value.matching
+    while result.value.next is not None:
+        query = replace(query, cursor=result.value.next)
+        result = await next_step(service, query, result.index, until)
+        matching += result.value.matching
+    return matching, read_headers(result)
 
 
 async def _count(service: Service, command: ActOnTasks) -> Reply[types.Matching]:

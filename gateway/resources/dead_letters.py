@@ -39,9 +39,9 @@ TYPE = Field("type", check_type, "Only dead letters of this type.")
 FILTER = Shape("DeadFilter", QUEUE, TYPE, retries.KEEP_KEYS, OVER, never_null=(QUEUE, TYPE))
 
 
-def _listing_of(members: FieldValues) -> tuple[ListDead, Reading]:
-    limit, cursor, reading = PAGING.request_of(members)
-    queue, type_ = members.get(task_filters.QUEUE, None), members.get(task_filters.TYPE, None)
+def _listing_of(fields: FieldValues) -> tuple[ListDead, Reading]:
+    limit, cursor, reading = PAGING.request_of(fields)
+    queue, type_ = fields.get(task_filters.QUEUE, None), fields.get(task_filters.TYPE, None)
     return ListDead(queue=queue, type=type_, limit=limit, cursor=cursor), reading
 
 
@@ -54,14 +54,14 @@ async def list_dead_letters(
 ) -> Reply[types.DeadLetterPage]:
     """List dead letters, oldest first."""
     query, reading = listing
-    answered = await searches.page(
+    result = await searches.page(
         call.service, lambda limit: replace(query, limit=limit), query.limit, reading
     )
-    tasks = await time_slices.convert_all(serialize_task, answered.value.tasks)
-    total, following = answered.value.total, PAGING.written(answered.value.next)
+    tasks = await time_slices.convert_all(serialize_task, result.value.tasks)
+    total, following = result.value.total, PAGING.written(result.value.next)
     return Reply(
         {"total": total, "tasks": tasks, "count": len(tasks), "next": following},
-        headers=read_headers(answered, reading),
+        headers=read_headers(result, reading),
     )
 
 

@@ -74,8 +74,8 @@ async def erase_tenant(call: Call, body: FieldValues) -> Reply[types.Started]:
 @resource.get("/{id}", roles=READ, scope=ALL_QUEUES, query=READING, problems=["operation_unknown"])
 async def get_erasure(call: Call, operation_id: str, reading: Reading) -> Reply[types.Erasure]:
     """Get the progress of an erasure. Its stage is `finished` once every member has erased."""
-    answered = await call.service.read(GetErasure(operation_id), reading)
-    view, headers = answered.value, read_headers(answered, reading)
+    result = await call.service.read(GetErasure(operation_id), reading)
+    view, headers = result.value, read_headers(result, reading)
     if view is None:
         raise of_refusal(unknown(operation_id), headers)
     nodes = []

@@ -166,11 +166,11 @@ class _Period(NamedTuple):
 
 
 @resource.get("/errors", roles=MONITOR, scope=OWN_QUEUES, query=_LISTING)
-async def list_error_groups(call: Call, members: FieldValues) -> Reply[types.ErrorGroups]:
+async def list_error_groups(call: Call, fields: FieldValues) -> Reply[types.ErrorGroups]:
     """Group failed tasks of all types by error, and each group by step, status code or name."""
-    service, reading, caller = call.service, queries.reading_of(members), current_caller()
-    query = ListCauses(filter_of(members), of_children=members.get(FAILED_CHILDREN, False))
-    request = query, members.get(SORT, "count"), queries.limit_of(members)
+    service, reading, caller = call.service, queries.reading_of(fields), current_caller()
+    query = ListCauses(filter_of(fields), of_children=fields.get(FAILED_CHILDREN, False))
+    request = query, fields.get(SORT, "count"), queries.limit_of(fields)
     compute = partial(_grouped, service, end_of_search(), *request)
     begun = await service.read(GetEventSpan(), reading)
     key = request, None if caller is None else caller.queues, readable_queues()
@@ -181,16 +181,16 @@ async def list_error_groups(call: Call, members: FieldValues) -> Reply[types.Err
 async def _grouped(
     service: Service, until: float, query: ListCauses, sort: str, limit: int
 ) -> types.ErrorGroups:
-    answered = await next_step(service, query, 0, until)
+    result = await next_step(service, query, 0, until)
     # A variant names its workflow step only if bulk actions can filter by that step.
     sums = _Sums(names_steps=service.rules >= FORWARD_RESUME_FROM)
-    sums.add(answered.value.shares)
-    while answered.value.next is not None:
-        query = replace(query, cursor=answered.value.next)
-        answered = await next_step(service, query, answered.index, until)
-        sums.add(answered.value.shares)
+    sums.add(result.value.shares)
+    while result.value.next is not None:
+        query = replace(query, cursor=result.value.next)
+        result = await next_step(service, query, result.index, until)
+        sums.add(result.value.shares)
     groups = nlargest(limit, await sums.groups(), key=attrgetter(sort, "last"))
-    period = _Period.of(groups, answered.value.calendar_offset_ms)
+    period = _Period.of(groups, result.value.calendar_offset_ms)
     most = LISTED_ALONE if len(groups) == 1 else LISTED
     return {
         "groups": [

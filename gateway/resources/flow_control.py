@@ -33,8 +33,8 @@ def _check_rate() -> Check[Rate | None]:
     check = field_types.or_null(RATE.nested())
 
     def read(value: object) -> Rate | None:
-        members = check(value)
-        return None if members is None else Rate(members[COUNT], members[SECONDS], members[BURST])
+        fields = check(value)
+        return None if fields is None else Rate(fields[COUNT], fields[SECONDS], fields[BURST])
 
     return Check(read, check.schema)
 

@@ -81,27 +81,27 @@ TENANT = Field("tenant", check_tenant, "End only the pause of this tenant.")
 
 
 def _command_of(body: Body) -> SetLimit:
-    members = SETTINGS.read(body.value)
-    if not members.has_errors and members[CONCURRENCY] is None and members[RATE] is None:
-        members.refuse("", "give concurrency, rate, or both")
-    problems.raise_errors(members)
+    fields = SETTINGS.read(body.value)
+    if not fields.has_errors and fields[CONCURRENCY] is None and fields[RATE] is None:
+        fields.refuse("", "give concurrency, rate, or both")
+    problems.raise_errors(fields)
     return SetLimit(
         body.call.path["name"],
-        LimitSettings(members[CONCURRENCY], members[RATE], bool(members[PER])),
-        owners=members[owners.OWNERS],
-        only_if_missing=members[ONLY_IF_MISSING],
+        LimitSettings(fields[CONCURRENCY], fields[RATE], bool(fields[PER])),
+        owners=fields[owners.OWNERS],
+        only_if_missing=fields[ONLY_IF_MISSING],
     )
 
 
 @resource.get("", roles=MONITOR, scope=OWN_QUEUES, query=PAGING.query)
 async def list_limits(call: Call, page: PageRequest[str]) -> Reply[types.LimitPage]:
     """List the limits."""
-    answered = await call.service.read(ListLimits(page.limit, page.cursor), page.reading)
-    sizes = map(_bytes_max, answered.value.limits)
-    if (count := fitting_count(sizes)) < len(answered.value.limits):
-        answered = await call.service.read(ListLimits(count, page.cursor), page.reading)
-    uses = (await call.service.read_after(ListUnknownLimits(), answered.index)).value
-    limits = [_shown(view) for view in answered.value.limits]
+    result = await call.service.read(ListLimits(page.limit, page.cursor), page.reading)
+    sizes = map(_bytes_max, result.value.limits)
+    if (count := fitting_count(sizes)) < len(result.value.limits):
+        result = await call.service.read(ListLimits(count, page.cursor), page.reading)
+    uses = (await call.service.read_after(ListUnknownLimits(), result.index)).value
+    limits = [_shown(view) for view in result.value.limits]
     unknown: list[types.UnknownLimit] = [
         {"name": use.name, "queue": use.queue, "task_id": use.task_id, "type": use.type}
         for use in uses
@@ -110,19 +110,19 @@ async def list_limits(call: Call, page: PageRequest[str]) -> Reply[types.LimitPa
         {
             "limits": limits,
             "count": len(limits),
-            "next": PAGING.written(answered.value.next),
+            "next": PAGING.written(result.value.next),
             "unknown": unknown,
         },
-        headers=read_headers(answered, page.reading),
+        headers=read_headers(result, page.reading),
     )
 
 
 @resource.get("/{name}", roles=MONITOR, scope=OWN_QUEUES, query=READING, problems=["limit_unknown"])
 async def get_limit(call: Call, name: str, reading: Reading) -> Reply[types.Limit]:
     """Get a limit, and how much of it is in use."""
-    answered = await call.service.read(GetLimit(name), reading)
-    headers = read_headers(answered, reading)
-    return Reply(_shown(known(answered.value, "limit", name, headers)), headers=headers)
+    result = await call.service.read(GetLimit(name), reading)
+    headers = read_headers(result, reading)
+    return Reply(_shown(known(result.value, "limit", name, headers)), headers=headers)
 
 
 @resource.route(

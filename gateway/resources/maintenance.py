@@ -41,8 +41,8 @@ TYPE = Field("type", check_type, "The task type.", is_required=True)
 @resource.get("", roles=MONITOR, scope=ALL_QUEUES, query=READING)
 async def get_maintenance(call: Call, reading: Reading) -> Reply[types.Maintenance]:
     """Get the maintenance mode and the refused task types."""
-    answered = await call.service.read(GetMaintenance(), reading)
-    return Reply(_shown(answered.value), headers=read_headers(answered, reading))
+    result = await call.service.read(GetMaintenance(), reading)
+    return Reply(_shown(result.value), headers=read_headers(result, reading))
 
 
 @resource.route(
@@ -115,8 +115,8 @@ def _metrics(service: Service) -> list[Metric]:
 async def _changed(call: Call, command: Command[Noted | Refused]) -> Reply[types.Maintenance]:
     committed = await call.service.propose(command)
     with after_step("the change was made"):
-        answered = await call.service.read_after(GetMaintenance(), committed.index)
-    return Reply(_shown(answered.value), headers=write_headers(committed))
+        result = await call.service.read_after(GetMaintenance(), committed.index)
+    return Reply(_shown(result.value), headers=write_headers(committed))
 
 
 def _shown(view: MaintenanceView) -> types.Maintenance:

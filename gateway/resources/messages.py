@@ -64,18 +64,18 @@ _Message = tuple[NewTask, bytes, str]  # The task, the data and their format.
 
 
 def _message_of(body: Body) -> _Message:
-    members, service = problems.parse(MESSAGE, body.value), body.call.service
+    fields, service = problems.parse(MESSAGE, body.value), body.call.service
     (new,) = submissions.listed_tasks(
-        [(0, members[TASK])],
+        [(0, fields[TASK])],
         body.call.headers,
         service.defaults,
         body.written_in,
         rules=max(service.rules, MESSAGES_FROM),  # Earlier versions refuse the whole request.
         path=TASK.name,
     )
-    if members.has(MESSAGE_ID):
-        new = new._replace(idempotency=_key_of(new, members[MESSAGE_ID]))
-    payload = submissions.bounded(encode(members[DATA], body.written_in), DATA.name)
+    if fields.has(MESSAGE_ID):
+        new = new._replace(idempotency=_key_of(new, fields[MESSAGE_ID]))
+    payload = submissions.bounded(encode(fields[DATA], body.written_in), DATA.name)
     return new, payload, str(body.written_in)
 
 

@@ -261,15 +261,15 @@ def rules_for_replay(replay: int) -> int:
 
 
 def _adding_of(body: Body) -> Adding:
-    members = problems.parse(_NEW_STEPS, body.value)
+    fields = problems.parse(_NEW_STEPS, body.value)
     steps: list[NewStep] = []
     children: list[tuple[int, _Child]] = []
     proposed: list[str] = []
-    for place, step in enumerate(members[STEPS]):
-        if step[COMPENSATES] == CLEANUP and members[REPLAY] < THIRD_REPLAY:
-            message = f"{CLEANUP!r} needs replay {THIRD_REPLAY}, not {members[REPLAY]}"
+    for place, step in enumerate(fields[STEPS]):
+        if step[COMPENSATES] == CLEANUP and fields[REPLAY] < THIRD_REPLAY:
+            message = f"{CLEANUP!r} needs replay {THIRD_REPLAY}, not {fields[REPLAY]}"
             raise problems.invalid([problems.FieldError(f"steps[{place}].compensates", message)])
-        if step[UNCERTAIN] and (members[REPLAY] < THIRD_REPLAY or not step.has(ERROR)):
+        if step[UNCERTAIN] and (fields[REPLAY] < THIRD_REPLAY or not step.has(ERROR)):
             message = f"needs {ERROR.name}, and replay {THIRD_REPLAY}"
             raise problems.invalid([problems.FieldError(f"steps[{place}].uncertain", message)])
         new = partial(NewStep, step[NAME], inputs=step[INPUTS], compensates=step[COMPENSATES])
@@ -281,16 +281,16 @@ def _adding_of(body: Body) -> Adding:
             steps.append(new(**_outcome(step, place, body), is_uncertain=step[UNCERTAIN]))
     return partial(
         AddSteps,
-        lease_token=members[LEASE_TOKEN],
+        lease_token=fields[LEASE_TOKEN],
         steps=tuple(steps),
         tasks=_children(children, body) if children else (),
         content_type=str(body.written_in),
-        cursor=cursor_of(members[KNOWN]),
-        continues=members[CONTINUES],
-        replay=members[REPLAY],
-        warnings=tuple(members[WARNINGS]),
-        untimed_ms=members.get(UNTIMED, 0),
-        has_more=members[MORE],
+        cursor=cursor_of(fields[KNOWN]),
+        continues=fields[CONTINUES],
+        replay=fields[REPLAY],
+        warnings=tuple(fields[WARNINGS]),
+        untimed_ms=fields.get(UNTIMED, 0),
+        has_more=fields[MORE],
         proposed_ids=tuple(proposed) if any(proposed) else (),
     )
 
@@ -311,16 +311,16 @@ def _outcome(step: FieldValues, place: int, body: Body) -> dict[str, Any]:
     return {"sleep_ms": step[SLEEP], "cancel": step.has(CANCELS), "attempt": attempt}
 
 
-def _attempt(members: FieldValues, body: Body) -> NewAttempt:
+def _attempt(fields: FieldValues, body: Body) -> NewAttempt:
     default = body.call.service.defaults.backoff
-    backoff = default._replace(**members[BACKOFF]) if members.has(BACKOFF) else None
+    backoff = default._replace(**fields[BACKOFF]) if fields.has(BACKOFF) else None
     return NewAttempt(
-        members[NUMBER],
-        max_attempts=members.get(MAX_ATTEMPTS, 0),
+        fields[NUMBER],
+        max_attempts=fields.get(MAX_ATTEMPTS, 0),
         backoff=backoff,
-        retry_after_ms=members[_AFTER],
-        counts=members[_COUNTS],
-        limits=members[LIMITS] or (),
+        retry_after_ms=fields[_AFTER],
+        counts=fields[_COUNTS],
+        limits=fields[LIMITS] or (),
     )
 
 

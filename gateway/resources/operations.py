@@ -39,9 +39,9 @@ OVER = Field(
 @resource.get("", roles=MONITOR, scope=OWN_QUEUES, query=READING)
 async def list_operations(call: Call, reading: Reading) -> Reply[types.Operations]:
     """List the unfinished operations, the oldest first. There are 100 at most."""
-    answered = await call.service.read(ListOperations(), reading)
-    shown = [_shown(view) for view in answered.value]
-    return Reply({"operations": shown}, headers=read_headers(answered, reading))
+    result = await call.service.read(ListOperations(), reading)
+    shown = [_shown(view) for view in result.value]
+    return Reply({"operations": shown}, headers=read_headers(result, reading))
 
 
 @resource.get(
@@ -49,11 +49,11 @@ async def list_operations(call: Call, reading: Reading) -> Reply[types.Operation
 )
 async def get_operation(call: Call, operation_id: str, reading: Reading) -> Reply[types.Operation]:
     """Get the progress of a bulk operation, until an hour after it has finished."""
-    answered = await call.service.read(GetOperation(operation_id), reading)
-    headers = read_headers(answered, reading)
-    if answered.value is None:
+    result = await call.service.read(GetOperation(operation_id), reading)
+    headers = read_headers(result, reading)
+    if result.value is None:
         raise of_refusal(unknown(operation_id), headers)
-    return Reply(_shown(answered.value), headers=headers)
+    return Reply(_shown(result.value), headers=headers)
 
 
 @resource.route(
@@ -74,10 +74,10 @@ async def cancel_operation(call: Call, operation_id: str) -> Reply[types.Operati
     """
     committed = await call.service.propose(CancelOperation(operation_id))
     with after_step("the operation has ended"):
-        answered = await call.service.read_after(GetOperation(operation_id), committed.index)
-    if answered.value is None:
+        result = await call.service.read_after(GetOperation(operation_id), committed.index)
+    if result.value is None:
         raise of_refusal(unknown(operation_id), write_headers(committed))
-    return Reply(_shown(answered.value), headers=write_headers(committed))
+    return Reply(_shown(result.value), headers=write_headers(committed))
 
 
 async def started(call: Call, command: Command[Started | Refused]) -> Reply[types.Started]:

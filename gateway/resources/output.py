@@ -113,27 +113,27 @@ class _Emission(NamedTuple):
 
 
 def _emission_of(body: Body) -> _Emission:
-    members = problems.parse(EMISSION, body.value)
-    values, steps = members[VALUES], members[STEPS]
+    fields = problems.parse(EMISSION, body.value)
+    values, steps = fields[VALUES], fields[STEPS]
     if steps and len(steps) != len(values):
         message = f"must have one item for each of the {len(values)} values, not {len(steps)}"
         raise invalid([FieldError(STEPS.name, message)])
-    batch = _batch_of(members, tuple(map(pack, values)), VALUES.name)
+    batch = _batch_of(fields, tuple(map(pack, values)), VALUES.name)
     return _Emission(batch, tuple([step or None for step in steps]))
 
 
 def _logged_of(body: Body) -> _Batch:
-    members = problems.parse(LOGGED, body.value)
-    lines = [pack([line[field] for field in _LINE_FIELDS]) for line in members[LINES]]
-    return _batch_of(members, tuple(lines), LINES.name)
+    fields = problems.parse(LOGGED, body.value)
+    lines = [pack([line[field] for field in _LINE_FIELDS]) for line in fields[LINES]]
+    return _batch_of(fields, tuple(lines), LINES.name)
 
 
-def _batch_of(members: FieldValues, values: tuple[bytes, ...], name: str) -> _Batch:
+def _batch_of(fields: FieldValues, values: tuple[bytes, ...], name: str) -> _Batch:
     size = size_of(values)
     if size > OUTPUT_BYTES_MAX:
         detail = f"the {name} take {size:,} bytes, the limit is {OUTPUT_BYTES_MAX:,}"
         raise Problem("too_large", detail)
-    return members[LEASE_TOKEN], members[OFFSET], values
+    return fields[LEASE_TOKEN], fields[OFFSET], values
 
 
 @resource.route(
@@ -179,9 +179,9 @@ def _appended(committed: Committed[Appended]) -> Reply[types.Appended]:
 @resource.get("/{id}/logs", roles=READ, scope=OWN_QUEUES, query=READING, problems=["task_unknown"])
 async def get_task_logs(call: Call, task_id: str, reading: Reading) -> Reply[types.Logs]:
     """Get the newest 64 KiB of what a task's runs have logged, if their workers keep logs."""
-    answered = await call.service.read(GetLogs(task_id), reading)
-    headers = read_headers(answered, reading)
-    logs = known(answered.value, "task", task_id, headers)
+    result = await call.service.read(GetLogs(task_id), reading)
+    headers = read_headers(result, reading)
+    logs = known(result.value, "task", task_id, headers)
     lines = list(map(_shown_line, logs.lines))
     return Reply({"lines": lines, "dropped": logs.dropped}, headers=headers)
 
@@ -215,11 +215,11 @@ CHANGE_CURSOR = cursor_field(
 )
 async def watch_task(call: Call, task_id: str, poll: Poll) -> Reply[types.TaskChange]:
     """Get a task, or wait until its status, its progress or its steps change."""
-    answered = await read_news(
+    result = await read_news(
         call.service, task_id, GetTask(task_id), poll, lambda now: _version_of(now) != poll.cursor
     )
-    headers = read_headers(answered, poll.reading)
-    view = known(answered.value, "task", task_id, headers)
+    headers = read_headers(result, poll.reading)
+    view = known(result.value, "task", task_id, headers)
     return Reply({"task": serialize_task(view), "next": _version_of(view)}, headers=headers)
 
 
@@ -251,7 +251,7 @@ class _Reader(NamedTuple):
 
 
 _OUTPUT_QUERY = queries.query_of(
-    lambda members: _Reader(poll_of(members, OUTPUT_CURSOR), members[REPLACE]),
+    lambda fields: _Reader(poll_of(fields, OUTPUT_CURSOR), fields[REPLACE]),
     OUTPUT_CURSOR,
     WAIT,
     REPLACE,
@@ -324,11 +324,11 @@ async def _page(
     query = GetOutput(task_id, _cursor_of(poll.cursor), rewinds=reader.rewinds)
     service.measures.output_readers += 1
     try:
-        answered = await read_news(service, task_id, query, poll, _has_news)
+        result = await read_news(service, task_id, query, poll, _has_news)
     finally:
         service.measures.output_readers -= 1
-    headers = read_headers(answered, poll.reading)
-    page = known(answered.value, "task", task_id, headers)
+    headers = read_headers(result, poll.reading)
+    page = known(result.value, "task", task_id, headers)
     if page.missed:
         oldest = _written(page.next)
         raise Problem(

@@ -52,13 +52,13 @@ def cursor_field(pattern: str, description: str) -> Field[str]:
 def polling(cursor: Field[str]) -> queries.QueryParser[Poll]:
     """The query of a long poll: its *cursor*, `wait`, and how fresh the read must be."""
     return queries.query_of(
-        lambda members: poll_of(members, cursor), cursor, WAIT, *queries.FRESHNESS
+        lambda fields: poll_of(fields, cursor), cursor, WAIT, *queries.FRESHNESS
     )
 
 
-def poll_of(members: FieldValues, cursor: Field[str]) -> Poll:
-    seconds = min(members[WAIT] / 1000, WAIT_SECONDS_MAX)
-    return Poll(members.get(cursor, None), seconds, queries.reading_of(members))
+def poll_of(fields: FieldValues, cursor: Field[str]) -> Poll:
+    seconds = min(fields[WAIT] / 1000, WAIT_SECONDS_MAX)
+    return Poll(fields.get(cursor, None), seconds, queries.reading_of(fields))
 
 
 async def read_news(
@@ -71,8 +71,8 @@ async def read_news(
     """Repeat *query* after each event of the task, until *is_news* holds or the wait is over."""
     until = service.now() + poll.wait_seconds
     with service.notifier.task_changing(task_id) as wakeup:
-        answered = await service.read(query, poll.reading)
-        while answered.value is not None and not is_news(answered.value):
+        result = await service.read(query, poll.reading)
+        while result.value is not None and not is_news(result.value):
             if service.is_stopping or service.now() >= until:
                 break
             async with service.while_visible(
@@ -80,6 +80,6 @@ async def read_news(
             ):
                 if not await wakeup.wait(until):
                     break
-            since = Reading(Consistency.STALE, max(answered.index, wakeup.index))
-            answered = await service.read(query, since)
-        return answered
+            since = Reading(Consistency.STALE, max(result.index, wakeup.index))
+            result = await service.read(query, since)
+        return result

@@ -98,17 +98,17 @@ async def preview(service: Service, query: CountReach, matching: int = 0) -> typ
     """The response to a dry run. *matching* is what `CountTasks` has counted for the filter."""
     until = service.now() + COUNT_SECONDS
     seen: set[int] = set()
-    answered = await service.read(query, queries.FRESH)
-    figures, spared = answered.value.figures, dict.fromkeys(answered.value.spared)
-    while answered.value.next is not None and service.now() < until:
-        seen.update(answered.value.counted)
-        query = replace(query, place=answered.value.next, counted=seen)
-        answered = await next_step(service, query, answered.index, end_of_search())
-        figures.update(answered.value.figures)
-        spared |= dict.fromkeys(answered.value.spared)
+    result = await service.read(query, queries.FRESH)
+    figures, spared = result.value.figures, dict.fromkeys(result.value.spared)
+    while result.value.next is not None and service.now() < until:
+        seen.update(result.value.counted)
+        query = replace(query, place=result.value.next, counted=seen)
+        result = await next_step(service, query, result.index, end_of_search())
+        figures.update(result.value.figures)
+        spared |= dict.fromkeys(result.value.spared)
     # The two counts may have seen different states.
     tasks = max(matching + figures["named"] - figures["not_own"], figures["workflows"])
-    is_whole = answered.value.next is None
+    is_whole = result.value.next is None
     deleted_children = figures["children"] if query.action is OperationKind.DELETE else 0
     answer: types.Matching = {"matching": tasks + deleted_children}
     others = figures["skipped"] + figures["of_hidden"] + figures["failed"] + figures["half_undone"]

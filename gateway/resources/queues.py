@@ -120,39 +120,39 @@ SETTINGS = Shape(
 
 
 def _command_of(body: Body) -> SetQueue:
-    members = problems.parse(SETTINGS, body.value)
+    fields = problems.parse(SETTINGS, body.value)
     settings = QueueSettings(
-        max_concurrency=members[MAX_CONCURRENCY],
-        rate=members[RATE],
-        max_length=members[MAX_LENGTH],
-        weight=members[WEIGHT],
-        tenant_concurrency=members[TENANT_CONCURRENCY],
-        tenant_rate=members[TENANT_RATE],
-        tenant_weights=members[TENANT_WEIGHTS],
+        max_concurrency=fields[MAX_CONCURRENCY],
+        rate=fields[RATE],
+        max_length=fields[MAX_LENGTH],
+        weight=fields[WEIGHT],
+        tenant_concurrency=fields[TENANT_CONCURRENCY],
+        tenant_rate=fields[TENANT_RATE],
+        tenant_weights=fields[TENANT_WEIGHTS],
     )
-    return SetQueue(body.call.path["name"], settings, owners=members[owners.OWNERS])
+    return SetQueue(body.call.path["name"], settings, owners=fields[owners.OWNERS])
 
 
 @resource.get("", roles=MONITOR, scope=OWN_QUEUES, query=PAGING.query)
 async def list_queues(call: Call, page: PageRequest[str]) -> Reply[types.QueuePage]:
     """List the queues that have tasks or settings, or are paused."""
-    answered = await call.service.read(ListQueues(page.limit, page.cursor), page.reading)
-    count = fitting_count(map(_bytes_max, answered.value.queues))
-    if count < len(answered.value.queues):
-        answered = await call.service.read(ListQueues(count, page.cursor), page.reading)
-    queues = await _all_shown(call.service, answered.value.queues)
+    result = await call.service.read(ListQueues(page.limit, page.cursor), page.reading)
+    count = fitting_count(map(_bytes_max, result.value.queues))
+    if count < len(result.value.queues):
+        result = await call.service.read(ListQueues(count, page.cursor), page.reading)
+    queues = await _all_shown(call.service, result.value.queues)
     return Reply(
-        {"queues": queues, "count": len(queues), "next": PAGING.written(answered.value.next)},
-        headers=read_headers(answered, page.reading),
+        {"queues": queues, "count": len(queues), "next": PAGING.written(result.value.next)},
+        headers=read_headers(result, page.reading),
     )
 
 
 @resource.get("/{name}", roles=MONITOR, scope=OWN_QUEUES, query=READING)
 async def get_queue(call: Call, name: str, reading: Reading) -> Reply[types.Queue]:
     """Get a queue. An unused queue name returns an empty queue, not an error."""
-    answered = await call.service.read(GetQueue(name), reading)
-    [queue] = await _all_shown(call.service, [answered.value or _empty(name)])
-    return Reply(queue, headers=read_headers(answered, reading))
+    result = await call.service.read(GetQueue(name), reading)
+    [queue] = await _all_shown(call.service, [result.value or _empty(name)])
+    return Reply(queue, headers=read_headers(result, reading))
 
 
 @resource.route(

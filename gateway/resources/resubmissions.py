@@ -183,10 +183,10 @@ _BODY = Shape("WorkflowPart", ID, PART)
 
 
 def _command_of(body: Body) -> Resubmit:
-    members = problems.parse(_BODY, body.value)
-    if members[PART].task_id != members[ID]:
+    fields = problems.parse(_BODY, body.value)
+    if fields[PART].task_id != fields[ID]:
         raise problems.invalid([problems.FieldError(PART.name, "belongs to another workflow")])
-    return members[PART]
+    return fields[PART]
 
 
 @resource.route(
@@ -232,8 +232,8 @@ _KEYS_BODY = Shape("SavedKeys", KEYS, DRY_RUN)
 
 
 def _copy_of(body: Body) -> CopyKeys:
-    members = problems.parse(_KEYS_BODY, body.value)
-    return CopyKeys(members[KEYS], members[DRY_RUN])
+    fields = problems.parse(_KEYS_BODY, body.value)
+    return CopyKeys(fields[KEYS], fields[DRY_RUN])
 
 
 @resource.route(

@@ -155,12 +155,12 @@ class Survey:
         """Find the tasks that were cancelled because a resumed one had failed, at any distance."""
         cursor, index, until = self._oldest_number, 0, end_of_search()
         while cursor is not None:
-            answered = await next_step(service, ListStranded(cursor), index, until)
-            for task_id, dependency in answered.value.tasks:
+            result = await next_step(service, ListStranded(cursor), index, until)
+            for task_id, dependency in result.value.tasks:
                 if dependency in self._revived and task_id not in self._revived:
                     self._revived.add(task_id)
                     self._dependants.append(task_id)
-            cursor, index = answered.value.next, answered.index
+            cursor, index = result.value.next, result.index
 
     def shown(self, remarks: Iterable[str] = ()) -> types.ResumePreview:
         """The response. Its summary ends with *remarks*."""
@@ -236,8 +236,8 @@ class Survey:
 
 async def of_task(service: Service, retry: Retry) -> types.ResumePreview:
     """Preview a resume by id. A refusal is raised, unless the workflow has compensated."""
-    answered = await service.read(PreviewResume(retry), queries.FRESH)
-    task = known(answered.value, "task", retry.task_id, {})
+    result = await service.read(PreviewResume(retry), queries.FRESH)
+    task = known(result.value, "task", retry.task_id, {})
     if task.left_out == "skipped" and task.refused is not None:
         raise of_refusal(task.refused, {})
     survey, remarks = Survey(retry), []
@@ -259,17 +259,17 @@ async def of_filter(service: Service, command: ActOnTasks) -> Survey:
     """
     query = ListResumable(command)
     survey, until = Survey(resumes.retry_of(command, "")), end_of_search()
-    answered = await service.read(query, queries.FRESH)
-    survey.arrival = answered.value.arrival
+    result = await service.read(query, queries.FRESH)
+    survey.arrival = result.value.arrival
     while True:
         began = service.now()
-        for task in answered.value.tasks:
+        for task in result.value.tasks:
             await _add_or_exclude(service, survey, command, task)
         until += service.now() - began  # These checks do not count against the time limit.
-        if answered.value.next is None:
+        if result.value.next is None:
             return survey
-        query = replace(query, cursor=answered.value.next)
-        answered = await next_step(service, query, answered.index, until)
+        query = replace(query, cursor=result.value.next)
+        result = await next_step(service, query, result.index, until)
 
 
 async def _add_or_exclude(

@@ -112,36 +112,36 @@ async def get_resume_preview(
         return Reply(await resume_previews.of_task(call.service, retry))
 
 
-def _choices_of(members: FieldValues) -> dict[str, bool]:
+def _choices_of(fields: FieldValues) -> dict[str, bool]:
     """The keywords of `Retry.resuming`. Without a step, a resume keeps keys and signals anyway."""
-    keeps_keys, signals = members.values.get(KEEP_KEYS.name, False), members.get(SIGNALS, None)
-    has_step = members.has(FROM_STEP)
+    keeps_keys, signals = fields.values.get(KEEP_KEYS.name, False), fields.get(SIGNALS, None)
+    has_step = fields.has(FROM_STEP)
     if signals == "discard" and (keeps_keys or not has_step):
         raise invalid([FieldError(SIGNALS.name, "discard needs from, and no keep_keys")])
     return {"keeps_keys": has_step and keeps_keys, "keeps_signals": has_step and signals == "keep"}
 
 
-async def _retry_of(call: Call, task_id: str, members: FieldValues) -> Retry:
-    retry = Retry.resuming(task_id, members.get(FROM_STEP, None), None, **_choices_of(members))
+async def _retry_of(call: Call, task_id: str, fields: FieldValues) -> Retry:
+    retry = Retry.resuming(task_id, fields.get(FROM_STEP, None), None, **_choices_of(fields))
     if retry.goes_forward:
         await call.service.check_rules(FORWARD_RESUME_FROM, "a resume with keep_keys")
     return retry
 
 
-def _request_of(members: FieldValues) -> tuple[ActOnTasks, bool]:
-    wanted = bulk_actions.selection_of(members)._replace(status=FAILED)
-    choices = _choices_of(members)
+def _request_of(fields: FieldValues) -> tuple[ActOnTasks, bool]:
+    wanted = bulk_actions.selection_of(fields)._replace(status=FAILED)
+    choices = _choices_of(fields)
     command = ActOnTasks(
-        members.get(OPERATION_ID, "") or new_id(),
+        fields.get(OPERATION_ID, "") or new_id(),
         OperationKind.RESUME,
         wanted,
-        over_ms=members.get(OVER, 0),
-        from_step=members.get(FROM_STEP, None),
-        group=members.get(GROUP, None),
+        over_ms=fields.get(OVER, 0),
+        from_step=fields.get(FROM_STEP, None),
+        group=fields.get(GROUP, None),
         keeps_keys=choices["keeps_keys"],
         keeps_signals=choices["keeps_signals"],
     )
-    return command, members[DRY_RUN]
+    return command, fields[DRY_RUN]
 
 
 @resource.route(

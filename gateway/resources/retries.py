@@ -218,9 +218,9 @@ async def get_later_signals(
 ) -> Reply[types.LaterSignals]:
     """List the signals that arrived after a step. A retry from that step would reuse them."""
     reading = queries.reading_of(query)
-    answered = await call.service.read(GetLaterSignals(task_id, query[AFTER_STEP]), reading)
-    headers = read_headers(answered, reading)
-    later = known(answered.value, "task", task_id, headers)
+    result = await call.service.read(GetLaterSignals(task_id, query[AFTER_STEP]), reading)
+    headers = read_headers(result, reading)
+    later = known(result.value, "task", task_id, headers)
     if later.refused is not None:
         raise of_refusal(later.refused, headers)
     return Reply({"signals": list(later.names)}, headers=headers)

@@ -53,8 +53,8 @@ async def read(
     """
     caller, until = renewed_caller(), service.now() + COUNT_SECONDS
     query = PreviewRetry(replace(retry, visible=None if caller is None else caller.queues))
-    answered = await service.read(query, reading)
-    first = answered.value
+    result = await service.read(query, reading)
+    first = result.value
     if first is None:
         return None
     children: list[Child] = []
@@ -62,12 +62,12 @@ async def read(
     end = end_of_search()
     while place is not None and (query.retry.visible or service.now() < until):
         query = replace(query, place=place)
-        answered = await next_step(service, query, answered.index, end)
-        if answered.value is None:  # The token has lost the queue.
+        result = await next_step(service, query, result.index, end)
+        if result.value is None:  # The token has lost the queue.
             return None
-        children += answered.value.children
-        discarded += answered.value.discarded
-        place = answered.value.next
+        children += result.value.children
+        discarded += result.value.discarded
+        place = result.value.next
     return first._replace(children=tuple(children), discarded=discarded, next=place)
 
 
@@ -97,17 +97,17 @@ async def confined(service: Service, command: Bulk) -> Bulk:
     else:
         query = CountReach(command.action, command.filter, may_be_alone=command.may_be_alone)
     query, until = replace(query, visible=visible), end_of_search()
-    first = answered = await service.read(query, queries.FRESH)
+    first = result = await service.read(query, queries.FRESH)
     checked = set[str]()
     while True:
-        for retry in [Retry(each) for each in answered.value.unguarded if each not in checked]:
+        for retry in [Retry(each) for each in result.value.unguarded if each not in checked]:
             checked.add(retry.task_id)
             if found := await read(service, retry, queries.STALE):
                 check(retry, found)
-        if answered.value.next is None:
+        if result.value.next is None:
             break
-        query = replace(query, place=answered.value.next)
-        answered = await next_step(service, query, answered.index, until)
+        query = replace(query, place=result.value.next)
+        result = await next_step(service, query, result.index, until)
     if visible is None:  # Earlier rules have neither field.
         return command
     return replace(command, visible=visible, ended_by=first.value.arrival)

@@ -205,40 +205,40 @@ def _put_of(body: Body) -> _Put:
     Raises:
         Problem: 422 naming each invalid field, or 413 if the task's data is too large.
     """
-    members = SCHEDULE.read(body.value)
-    _check_timing(members)
-    problems.raise_errors(members)
+    fields = SCHEDULE.read(body.value)
+    _check_timing(fields)
+    problems.raise_errors(fields)
     service = body.call.service
     task = submissions.scheduled_task(
-        members[TASK], service.defaults, body.written_in, _rules(service), where=f"{TASK.name}."
+        fields[TASK], service.defaults, body.written_in, _rules(service), where=f"{TASK.name}."
     )
     timing = Timing(
-        cron=members.get(CRON, ()),
-        every_ms=members.get(EVERY, None),
-        timezone=members[TIMEZONE],
-        starts_at_ms=members.get(STARTS_AT, None),
-        ends_at_ms=members.get(ENDS_AT, None),
+        cron=fields.get(CRON, ()),
+        every_ms=fields.get(EVERY, None),
+        timezone=fields[TIMEZONE],
+        starts_at_ms=fields.get(STARTS_AT, None),
+        ends_at_ms=fields.get(ENDS_AT, None),
     )
     definition = Definition(
         timing,
         task.payload,
         task.spec._replace(schedule=body.call.path["name"]),
         task.extras,
-        members[OVERLAP],
-        members[CATCH_UP],
-        members[JITTER],
+        fields[OVERLAP],
+        fields[CATCH_UP],
+        fields[JITTER],
     )
-    return _Put(definition, members[DRY_RUN], members[owners.OWNERS])
+    return _Put(definition, fields[DRY_RUN], fields[owners.OWNERS])
 
 
-def _check_timing(members: FieldValues) -> None:
-    if members.has_errors:
+def _check_timing(fields: FieldValues) -> None:
+    if fields.has_errors:
         return
-    if members.has(CRON) == members.has(EVERY):
-        members.refuse("", "give either cron or every")
-    starts_at_ms, ends_at_ms = members.get(STARTS_AT, None), members.get(ENDS_AT, None)
+    if fields.has(CRON) == fields.has(EVERY):
+        fields.refuse("", "give either cron or every")
+    starts_at_ms, ends_at_ms = fields.get(STARTS_AT, None), fields.get(ENDS_AT, None)
     if starts_at_ms is not None and ends_at_ms is not None and ends_at_ms < starts_at_ms:
-        members.refuse(ENDS_AT.name, "must not be before starts_at")
+        fields.refuse(ENDS_AT.name, "must not be before starts_at")
 
 
 def _rules(service: Service) -> int:
@@ -252,17 +252,17 @@ def _rules(service: Service) -> int:
 @resource.get("", roles=MONITOR, scope=OWN_QUEUES, query=PAGING.query)
 async def list_schedules(call: Call, page: PageRequest[str]) -> Reply[types.SchedulePage]:
     """List the schedules."""
-    answered = await call.service.read(ListSchedules(page.limit, page.cursor), page.reading)
+    result = await call.service.read(ListSchedules(page.limit, page.cursor), page.reading)
     count = fitting_count(
         definition_bytes(view.definition) + owners.bytes_max(view.owners)
-        for view in answered.value.schedules
+        for view in result.value.schedules
     )
-    if count < len(answered.value.schedules):
-        answered = await call.service.read(ListSchedules(count, page.cursor), page.reading)
-    shown = await _all_shown(answered.value.schedules)
+    if count < len(result.value.schedules):
+        result = await call.service.read(ListSchedules(count, page.cursor), page.reading)
+    shown = await _all_shown(result.value.schedules)
     return Reply(
-        {"schedules": shown, "count": len(shown), "next": PAGING.written(answered.value.next)},
-        headers=read_headers(answered, page.reading),
+        {"schedules": shown, "count": len(shown), "next": PAGING.written(result.value.next)},
+        headers=read_headers(result, page.reading),
     )
 
 
@@ -271,9 +271,9 @@ async def list_schedules(call: Call, page: PageRequest[str]) -> Reply[types.Sche
 )
 async def get_schedule(call: Call, name: str, reading: Reading) -> Reply[types.Schedule]:
     """Get a schedule."""
-    answered = await call.service.read(GetSchedule(name), reading)
-    headers = read_headers(answered, reading)
-    return Reply(await _shown(known(answered.value, "schedule", name, headers)), headers=headers)
+    result = await call.service.read(GetSchedule(name), reading)
+    headers = read_headers(result, reading)
+    return Reply(await _shown(known(result.value, "schedule", name, headers)), headers=headers)
 
 
 @resource.route(

@@ -35,9 +35,9 @@ async def next_step(service: Service, query: Query[A], index: int, until: float)
         if began > until:
             detail = f"the search did not finish within {SEARCH_SECONDS:g} s: use more filters"
             raise Problem("overloaded", detail)
-        answered = await service.read(query, Reading(Consistency.STALE, index))
-        await asyncio.sleep(clock.time() - began if answered.index > index else 0)
-    return answered
+        result = await service.read(query, Reading(Consistency.STALE, index))
+        await asyncio.sleep(clock.time() - began if result.index > index else 0)
+    return result
 
 
 def end_of_search() -> float:
@@ -51,8 +51,8 @@ async def counted(
     """Take all steps of a count, and return its `Census`."""
     ahead_ms = max(0, service.replica.cluster_now_ms() - service.replica.machine.cluster_time_ms)
     step: Any = replace(query, elapsed_ms=ahead_ms)
-    answered = await next_step(service, step, 0, until)
-    while not answered.value.is_done:
-        step = replace(step, cursor=answered.value)
-        answered = await next_step(service, step, answered.index, until)
-    return answered.value
+    result = await next_step(service, step, 0, until)
+    while not result.value.is_done:
+        step = replace(step, cursor=result.value)
+        result = await next_step(service, step, result.index, until)
+    return result.value

@@ -79,11 +79,11 @@ _FAILURES_QUERY = queries.query_shape(
 
 
 def _listing_of(query: Mapping[str, object]) -> tuple[ListTasks, Reading]:
-    members = problems.parse(_TASKS_QUERY, nested(query))
-    limit, cursor, reading = PAGING.request_of(members)
-    skips = members.get(CHILDREN, None) is False
-    order = members.get(ORDER, ListTasks().order)
-    return ListTasks(filter_of(members), limit, cursor, skips_children=skips, order=order), reading
+    fields = problems.parse(_TASKS_QUERY, nested(query))
+    limit, cursor, reading = PAGING.request_of(fields)
+    skips = fields.get(CHILDREN, None) is False
+    order = fields.get(ORDER, ListTasks().order)
+    return ListTasks(filter_of(fields), limit, cursor, skips_children=skips, order=order), reading
 
 
 LISTING = QueryParser(_TASKS_QUERY, _listing_of)
@@ -96,28 +96,28 @@ FAILURE_LISTING = QueryParser(
 async def list_tasks(call: Call, listing: tuple[ListTasks, Reading]) -> Reply[types.TaskPage]:
     """List tasks, by default newest first."""
     query, reading = listing
-    answered = await _found(call.service, query, reading)
-    tasks = await time_slices.convert_all(serialize_task, answered.value.tasks)
-    cursor = answered.value.next
+    result = await _found(call.service, query, reading)
+    tasks = await time_slices.convert_all(serialize_task, result.value.tasks)
+    cursor = result.value.next
     listed: types.TaskPage = {"tasks": tasks, "count": len(tasks), "next": PAGING.written(cursor)}
     if cursor is not None and len(tasks) < query.limit and query.order == "newest":
         listed["searched_percent"] = (await call.service.read(GetSearched(cursor), STALE)).value
-    return Reply(listed, headers=read_headers(answered, reading))
+    return Reply(listed, headers=read_headers(result, reading))
 
 
 @resource.get("/failures", roles=MONITOR, scope=OWN_QUEUES, query=FAILURE_LISTING)
-async def list_failures(call: Call, members: FieldValues) -> Reply[types.Failures]:
+async def list_failures(call: Call, fields: FieldValues) -> Reply[types.Failures]:
     """Group failed tasks by type and error, newest first."""
-    limit, reading = queries.limit_of(members), queries.reading_of(members)
+    limit, reading = queries.limit_of(fields), queries.reading_of(fields)
     until_ms = (wall_ms() // FAILURE_STEP_MS + 1) * FAILURE_STEP_MS
-    query = ListFailures(filter_of(members)._replace(status=TaskStatus.FAILED), until_ms=until_ms)
-    query = replace(query, of_children=members.get(FAILED_CHILDREN, False), apart=readable_queues())
+    query = ListFailures(filter_of(fields)._replace(status=TaskStatus.FAILED), until_ms=until_ms)
+    query = replace(query, of_children=fields.get(FAILED_CHILDREN, False), apart=readable_queues())
     until = end_of_search()
-    answered = await call.service.read(query, reading)
+    result = await call.service.read(query, reading)
     groups: dict[tuple[str, str, bool], FailureGroup] = {}
     others = 0
     while True:
-        for group in answered.value.groups:
+        for group in result.value.groups:
             key = group.type, group.pattern, group.is_apart
             if key in groups:
                 groups[key] = joined(groups[key], group)
@@ -125,10 +125,10 @@ async def list_failures(call: Call, members: FieldValues) -> Reply[types.Failure
                 groups[key] = group
             else:
                 others += group.failures
-        if answered.value.next is None:
+        if result.value.next is None:
             break
-        query = replace(query, cursor=answered.value.next)
-        answered = await next_step(call.service, query, answered.index, until)
+        query = replace(query, cursor=result.value.next)
+        result = await next_step(call.service, query, result.index, until)
     newest_first = sorted(groups.values(), key=lambda group: -group.last_ms)
     failures = [_shown_group(group) for group in newest_first]
     listed: types.Failures = {
@@ -138,7 +138,7 @@ async def list_failures(call: Call, members: FieldValues) -> Reply[types.Failure
         "until": timestamps.format_ms(until_ms),
         "step_seconds": FAILURE_STEP_MS // 1000,
     }
-    return Reply(listed, headers=read_headers(answered, reading))
+    return Reply(listed, headers=read_headers(result, reading))
 
 
 def _shown_group(view: FailureGroup) -> types.FailureGroup:
@@ -171,28 +171,28 @@ async def page(
 async def _page(
     service: Service, ask: Callable[[int], Query[P]], limit: int, reading: Reading
 ) -> QueryResult[P]:
-    answered = await service.read(ask(limit), reading)
-    tasks = answered.value.tasks
+    result = await service.read(ask(limit), reading)
+    tasks = result.value.tasks
     count = tasks_fitting(tasks, ANSWER_BYTES_MAX)
-    return answered if count == len(tasks) else await service.read(ask(count), reading)
+    return result if count == len(tasks) else await service.read(ask(count), reading)
 
 
 async def _found(service: Service, query: ListTasks, reading: Reading) -> QueryResult[TaskPage]:
     """Search until the page is full, no tasks are left, or `PAGE_SECONDS` have passed."""
     loop = asyncio.get_running_loop()
     until = loop.time() + PAGE_SECONDS
-    answered = await page(service, lambda limit: replace(query, limit=limit), query.limit, reading)
-    tasks, following = answered.value
+    result = await page(service, lambda limit: replace(query, limit=limit), query.limit, reading)
+    tasks, following = result.value
     while following is not None and len(tasks) < query.limit and loop.time() < until:
         more = replace(query, limit=query.limit - len(tasks), cursor=following)
-        answered = await next_step(service, more, answered.index, end_of_search())
-        found = answered.value.tasks
+        result = await next_step(service, more, result.index, end_of_search())
+        found = result.value.tasks
         fitting = tasks_fitting((*tasks, *found), ANSWER_BYTES_MAX) if found else len(tasks)
         if fitting < len(tasks) + len(found):
             if fitting > len(tasks):  # Read only those that fit, to get the cursor after them.
                 more = replace(more, limit=fitting - len(tasks))
-                answered = await service.read(more, Reading(Consistency.STALE, answered.index))
-                tasks, following = (*tasks, *answered.value.tasks), answered.value.next
+                result = await service.read(more, Reading(Consistency.STALE, result.index))
+                tasks, following = (*tasks, *result.value.tasks), result.value.next
             break
-        tasks, following = (*tasks, *found), answered.value.next
-    return replace(answered, value=TaskPage(tasks, following))
+        tasks, following = (*tasks, *found), result.value.next
+    return replace(result, value=TaskPage(tasks, following))

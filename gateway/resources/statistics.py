@@ -52,10 +52,10 @@ class _Wanted(NamedTuple):
 
 
 def _query_of(table: str, name: Field[str] | None = None, limit: int = 100) -> QueryParser[_Wanted]:
-    def convert(members: FieldValues) -> _Wanted:
-        named = None if name is None else members.get(name, None)
-        query = GetStatistics(table, members[RANGE], members.get(QUEUE, None), named)
-        return _Wanted(query, queries.limit_of(members, limit), queries.reading_of(members))
+    def convert(fields: FieldValues) -> _Wanted:
+        named = None if name is None else fields.get(name, None)
+        query = GetStatistics(table, fields[RANGE], fields.get(QUEUE, None), named)
+        return _Wanted(query, queries.limit_of(fields, limit), queries.reading_of(fields))
 
     filters = (QUEUE,) if name is None else (QUEUE, name)
     return queries.query_of(convert, RANGE, *filters, queries.LIMIT, *queries.FRESHNESS)
@@ -88,8 +88,8 @@ async def get_queue_statistics(call: Call, wanted: _Wanted) -> Reply[types.Queue
 @resource.get("/symptoms", roles=MONITOR, scope=OWN_QUEUES, query=READING)
 async def get_symptoms(call: Call, reading: Reading) -> Reply[types.Symptoms]:
     """Count the work that was not done: failed and expired tasks, and skipped occurrences."""
-    answered = await call.service.read(GetSymptoms(_now_ms(call.service)), reading)
-    return Reply(symptoms.summarize(answered.value), headers=read_headers(answered, reading))
+    result = await call.service.read(GetSymptoms(_now_ms(call.service)), reading)
+    return Reply(symptoms.summarize(result.value), headers=read_headers(result, reading))
 
 
 def _now_ms(service: Service) -> int:
@@ -103,14 +103,14 @@ async def _answer(
 ) -> Reply[T]:
     service, tier = call.service, wanted.query.tier
     await service.check_rules(STATISTICS_FROM, "statistics")
-    answered = await service.read(wanted.query, wanted.reading)
-    view, machine = answered.value, service.replica.machine
+    result = await service.read(wanted.query, wanted.reading)
+    view, machine = result.value, service.replica.machine
     now_ms = _now_ms(service)
     window = Window(RANGES[tier], RANGES_MS[tier], view.step_ms, now_ms, machine.calendar_offset_ms)
 
     async def compute() -> Reply[T]:
         summary = await summarize(view, window, wanted.limit)
-        return Reply(summary, headers=read_headers(answered, wanted.reading))
+        return Reply(summary, headers=read_headers(result, wanted.reading))
 
     key = summarize, wanted, renewed_caller()
     return await service.costly_statistics.get(key, compute, may_reuse=wanted.reading == STALE)

@@ -98,9 +98,9 @@ async def get_steps(call: Call, task_id: str, poll: Poll) -> Reply[types.StepPag
         is_reset = page.after != query.after
         return bool(page.steps) or is_reset or page.status in FINAL or page != first
 
-    answered = await polls.read_news(call.service, task_id, query, poll, is_news)
-    headers = read_headers(answered, poll.reading)
-    page = serialize_page(known(answered.value, "task", task_id, headers))
+    result = await polls.read_news(call.service, task_id, query, poll, is_news)
+    headers = read_headers(result, poll.reading)
+    page = serialize_page(known(result.value, "task", task_id, headers))
     if call.service.shared.monitor_steps and hides_content():
         view = (await call.service.read(GetTask(task_id), STALE)).value
         page["type"] = known(view, "task", task_id, headers).type  # Redaction depends on the type.
@@ -141,9 +141,9 @@ async def page_after_adding(command: AddSteps, index: int, call: Call) -> Reply[
     task_id = command.task_id
     query = GetSteps(task_id, cast("StepCursor | None", command.cursor))
     with after_step("the steps were added"):
-        answered = await call.service.read_after(query, index)
-    headers = read_headers(answered)
-    return Reply(serialize_page(known(answered.value, "task", task_id, headers)), 200, headers)
+        result = await call.service.read_after(query, index)
+    headers = read_headers(result)
+    return Reply(serialize_page(known(result.value, "task", task_id, headers)), 200, headers)
 
 
 # Ending a run.
@@ -248,11 +248,11 @@ async def restart(
     call: Call, task_id: str, given: tuple[FieldValues, Format]
 ) -> Reply[types.Settled]:
     """End a run, and queue the task with no steps but its dependencies and unread signals."""
-    members, written_in = given
+    fields, written_in = given
     page = (await call.service.read(GetSteps(task_id, limit=0), FRESH)).value
-    progress = _with_progress(members[CHECKPOINT], page, written_in)
-    read = tuple(members[SIGNALS_READ].items())
-    command = Restart(task_id, members[LEASE_TOKEN], progress, str(written_in), read)
+    progress = _with_progress(fields[CHECKPOINT], page, written_in)
+    read = tuple(fields[SIGNALS_READ].items())
+    command = Restart(task_id, fields[LEASE_TOKEN], progress, str(written_in), read)
     return settled(await call.service.propose(command))
 
 
@@ -277,9 +277,9 @@ _Sent = tuple[bytes, str, str | None, bool]  # The data, its format, `id` and `i
 
 
 def _signal_of(body: Body) -> _Sent:
-    members = problems.parse(SIGNAL, body.value)
-    payload = bounded(encode(members[DATA], body.written_in), DATA.name)
-    return payload, str(body.written_in), members.get(SIGNAL_ID, None), members[IN_MAINTENANCE]
+    fields = problems.parse(SIGNAL, body.value)
+    payload = bounded(encode(fields[DATA], body.written_in), DATA.name)
+    return payload, str(body.written_in), fields.get(SIGNAL_ID, None), fields[IN_MAINTENANCE]
 
 
 # Over `/connect`, path and body share one map, in which `id` is the signal's.

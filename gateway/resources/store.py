@@ -128,8 +128,8 @@ class _Put(NamedTuple):
 
 
 def _put_of(body: Body) -> _Put:
-    members = problems.parse(PUT, body.value)
-    payload = encode(members[VALUE], body.written_in)
+    fields = problems.parse(PUT, body.value)
+    payload = encode(fields[VALUE], body.written_in)
     if len(payload) > VALUE_BYTES_MAX:
         detail = f"value has {len(payload):,} bytes, the limit is {VALUE_BYTES_MAX:,}"
         raise Problem("too_large", detail)
@@ -137,13 +137,13 @@ def _put_of(body: Body) -> _Put:
         PutKey,
         payload=payload,
         content_type=str(body.written_in),
-        write_id=members[WRITE_ID],
-        ttl_ms=members[TTL],
-        is_evictable=members[EVICTABLE],
-        is_final=members[FINAL],
-        if_version=members[IF_VERSION],
+        write_id=fields[WRITE_ID],
+        ttl_ms=fields[TTL],
+        is_evictable=fields[EVICTABLE],
+        is_final=fields[FINAL],
+        if_version=fields[IF_VERSION],
     )
-    return _Put(members[LINGER], at)
+    return _Put(fields[LINGER], at)
 
 
 @resource.route(
@@ -252,11 +252,11 @@ async def get_key(call: Call, bucket: str, key: str, query: FieldValues) -> Repl
     """Get a value, or wait for it."""
     service, reading = call.service, queries.reading_of(query)
     changed = ReadKeys(bucket, ((key, query[KNOWN_VERSION] if query[WAIT] else None),))
-    answered = await _read_changes(service, changed, query[WAIT], reading)
-    if not answered.value.views:
-        answered = await service.read_after(ReadKeys(bucket, ((key, None),)), answered.index)
-    (view,) = answered.value.views
-    headers = read_headers(answered, reading)
+    result = await _read_changes(service, changed, query[WAIT], reading)
+    if not result.value.views:
+        result = await service.read_after(ReadKeys(bucket, ((key, None),)), result.index)
+    (view,) = result.value.views
+    headers = read_headers(result, reading)
     found = known(view if view.version else None, "key", f"{key} in {bucket}", headers)
     return Reply(_shown(found), headers=headers)
 
@@ -283,12 +283,10 @@ CHANGE_WAIT = Field("wait", field_types.wait_seconds, WAIT.description, default=
 async def read_keys(call: Call, bucket: str, body: FieldValues) -> Reply[types.ChangedKeys]:
     """Get several keys, or wait until one of them changes."""
     query = ReadKeys(bucket, tuple(body[KNOWN].items()))
-    answered = await _read_changes(call.service, query, body[CHANGE_WAIT], FRESH)
-    views, count, has_more = answered.value
+    result = await _read_changes(call.service, query, body[CHANGE_WAIT], FRESH)
+    views, count, has_more = result.value
     entries = list(map(_shown, views))
-    return Reply(
-        {"entries": entries, "count": count, "more": has_more}, 200, read_headers(answered)
-    )
+    return Reply({"entries": entries, "count": count, "more": has_more}, 200, read_headers(result))
 
 
 async def _read_changes(
@@ -296,16 +294,16 @@ async def _read_changes(
 ) -> QueryResult[KeyPage]:
     """Repeat *query* after each change of its keys, until it finds a change or the wait is over."""
     until = service.now() + min(wait_ms / 1000, WAIT_SECONDS_MAX)
-    answered = await service.read(query, reading)
-    while query.known and not answered.value.views:
+    result = await service.read(query, reading)
+    while query.known and not result.value.views:
         if service.is_stopping or service.now() >= until:
             break
         # No entry is applied between the read and this subscription, because nothing is awaited.
         with service.notifier.keys_changing(query.bucket, dict(query.known)) as wakeup:
             async with while_allowed(lambda caller: caller.check_queue(query.bucket)):
                 await wakeup.wait(until)
-        answered = await service.read(query, Reading(Consistency.STALE, wakeup.index))
-    return answered
+        result = await service.read(query, Reading(Consistency.STALE, wakeup.index))
+    return result
 
 
 # Lists.
@@ -336,26 +334,26 @@ async def list_keys(call: Call, bucket: str, query: FieldValues) -> Reply[types.
     """List the keys of a bucket in order, with their values."""
     limit, cursor, reading = KEY_PAGING.request_of(query)
     listing = ListKeys(bucket, limit, cursor, query[PREFIX], query[VALUES])
-    answered = await call.service.read(listing, reading)
-    views, count, has_more = answered.value
+    result = await call.service.read(listing, reading)
+    views, count, has_more = result.value
     page: types.KeyPage = {
         "entries": list(map(_shown, views)),
         "count": count,
         "next": KEY_PAGING.written(views[-1].key if has_more else None),
     }
-    return Reply(page, headers=read_headers(answered, reading))
+    return Reply(page, headers=read_headers(result, reading))
 
 
 @resource.get("", roles=STORE + READ, scope=OWN_QUEUES, query=BUCKET_PAGING.query)
 async def list_buckets(call: Call, asked: PageRequest[str]) -> Reply[types.BucketPage]:
     """List the buckets that have keys, by name."""
-    answered = await call.service.read(ListBuckets(asked.limit, asked.cursor), asked.reading)
-    buckets, cursor = answered.value
+    result = await call.service.read(ListBuckets(asked.limit, asked.cursor), asked.reading)
+    buckets, cursor = result.value
     page: types.BucketPage = {
         "buckets": [{"name": name, "count": count, "bytes": size} for name, count, size in buckets],
         "next": BUCKET_PAGING.written(cursor),
     }
-    return Reply(page, headers=read_headers(answered, asked.reading))
+    return Reply(page, headers=read_headers(result, asked.reading))
 
 
 @resource.metrics

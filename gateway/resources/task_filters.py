@@ -210,33 +210,33 @@ def _parse_variant(text: str | None) -> tuple[str | None, str | None]:
     return step, variant or NO_VARIANT
 
 
-def filter_of(members: FieldValues) -> TaskFilter:
+def filter_of(fields: FieldValues) -> TaskFilter:
     """The filter that a query or body describes."""
-    error, message = members.get(ERROR, None), members.get(ERROR_GROUP, None)
+    error, message = fields.get(ERROR, None), fields.get(ERROR_GROUP, None)
     group, variant = (None, NO_VARIANT) if message is None else cause_of(message)
-    step, named = _parse_variant(members.get(ERROR_VARIANT, None))
+    step, named = _parse_variant(fields.get(ERROR_VARIANT, None))
     return TaskFilter(
-        status=members.get(STATUS, None),
-        queue=members.get(QUEUE, None),
-        type=members.get(TYPE, None),
-        worker_id=members.get(WORKER, None),
-        created_from_ms=members.get(CREATED_AFTER, None),
-        created_before_ms=members.get(CREATED_BEFORE, None),
-        finished_from_ms=members.get(FINISHED_AFTER, None),
-        finished_before_ms=members.get(FINISHED_BEFORE, None),
-        meta=members.get(META, ()),
-        text=members.get(TEXT, None),
+        status=fields.get(STATUS, None),
+        queue=fields.get(QUEUE, None),
+        type=fields.get(TYPE, None),
+        worker_id=fields.get(WORKER, None),
+        created_from_ms=fields.get(CREATED_AFTER, None),
+        created_before_ms=fields.get(CREATED_BEFORE, None),
+        finished_from_ms=fields.get(FINISHED_AFTER, None),
+        finished_before_ms=fields.get(FINISHED_BEFORE, None),
+        meta=fields.get(META, ()),
+        text=fields.get(TEXT, None),
         error=None if error is None else pattern_of(error),
-        code_version=members.get(CODE_VERSION, None),
-        schedule=members.get(SCHEDULE, None),
-        tenant=members.get(TENANT, None),
-        key=members.get(KEY, None),
-        origin=members.get(ORIGIN, None),
-        parent=members.get(PARENT, None),
-        signal=members.get(SIGNAL, None),
-        needs_limit=members.get(NEEDS_LIMIT, None),
-        is_damaged=members.get(DAMAGED, False),
-        arguments=members.get(ARGUMENTS, ()),
+        code_version=fields.get(CODE_VERSION, None),
+        schedule=fields.get(SCHEDULE, None),
+        tenant=fields.get(TENANT, None),
+        key=fields.get(KEY, None),
+        origin=fields.get(ORIGIN, None),
+        parent=fields.get(PARENT, None),
+        signal=fields.get(SIGNAL, None),
+        needs_limit=fields.get(NEEDS_LIMIT, None),
+        is_damaged=fields.get(DAMAGED, False),
+        arguments=fields.get(ARGUMENTS, ()),
         error_group=group,
         error_variant=named or (None if variant == NO_VARIANT else variant),
         error_step=step,

@@ -156,12 +156,12 @@ async def declare_types(call: Call, body: FieldValues) -> Reply[types.SharedType
 @resource.get("/encryption", roles=READ, scope=ALL_QUEUES, query=READING)
 async def list_encryption_rules(call: Call, reading: Reading) -> Reply[types.EncryptionRules]:
     """List the task types that require encryption."""
-    answered = await call.service.read(ListEncryptionRules(), reading)
+    result = await call.service.read(ListEncryptionRules(), reading)
     rules: list[types.EncryptionRule] = [
         {"type": type_, "parameter": parameter, "clear": list(clear)}
-        for type_, parameter, clear in answered.value
+        for type_, parameter, clear in result.value
     ]
-    return Reply({"rules": rules}, headers=read_headers(answered, reading))
+    return Reply({"rules": rules}, headers=read_headers(result, reading))
 
 
 @resource.route(

@@ -68,9 +68,9 @@ WAIT = Field(
 )
 
 
-def _wait_of(members: FieldValues) -> tuple[float, Reading]:
+def _wait_of(fields: FieldValues) -> tuple[float, Reading]:
     """How long to wait for a task's end, in seconds, and how fresh the read must be."""
-    return min(members[WAIT] / 1000, WAIT_SECONDS_MAX), queries.reading_of(members)
+    return min(fields[WAIT] / 1000, WAIT_SECONDS_MAX), queries.reading_of(fields)
 
 
 WAITING = queries.query_of(_wait_of, WAIT, *queries.FRESHNESS)
@@ -82,9 +82,9 @@ WAITING = queries.query_of(_wait_of, WAIT, *queries.FRESHNESS)
 async def get_task(call: Call, task_id: str, wait: tuple[float, Reading]) -> Reply[types.Task]:
     """Get a task, or wait until it ends."""
     wait_seconds, reading = wait
-    answered = await _task_when_ended(call, task_id, wait_seconds, reading)
-    headers = read_headers(answered, reading)
-    view = known(answered.value, "task", task_id, headers)
+    result = await _task_when_ended(call, task_id, wait_seconds, reading)
+    headers = read_headers(result, reading)
+    view = known(result.value, "task", task_id, headers)
     if view.result_bytes and call.is_of_older_client:  # It would mistake null for the result.
         raise Problem(
             "too_large",
@@ -99,9 +99,9 @@ async def get_task(call: Call, task_id: str, wait: tuple[float, Reading]) -> Rep
 )
 async def list_task_events(call: Call, task_id: str, reading: Reading) -> Reply[types.Timeline]:
     """List the events of a task, oldest first."""
-    answered = await call.service.read(GetTimeline(task_id), reading)
-    headers = read_headers(answered, reading)
-    timeline = known(answered.value, "task", task_id, headers)
+    result = await call.service.read(GetTimeline(task_id), reading)
+    headers = read_headers(result, reading)
+    timeline = known(result.value, "task", task_id, headers)
     events = _shown_events(timeline, call.service.cluster_prefix)
     return Reply(
         {"events": events, "count": len(events), "dropped": timeline.dropped}, headers=headers

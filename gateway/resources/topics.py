@@ -80,9 +80,9 @@ class _Subscriber(NamedTuple):
             caller.check_prefix(self.prefix)
 
 
-def _subscriber_of(members: FieldValues) -> _Subscriber:
-    seconds = min(members[WAIT] / 1000, queries.WAIT_SECONDS_MAX)
-    return _Subscriber(members.get(PREFIX, ""), members.get(CURSOR, None), seconds)
+def _subscriber_of(fields: FieldValues) -> _Subscriber:
+    seconds = min(fields[WAIT] / 1000, queries.WAIT_SECONDS_MAX)
+    return _Subscriber(fields.get(PREFIX, ""), fields.get(CURSOR, None), seconds)
 
 
 _QUERY = queries.query_of(_subscriber_of, PREFIX, CURSOR, WAIT)

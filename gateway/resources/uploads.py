@@ -106,10 +106,10 @@ async def drop_upload(call: Call, body: FieldValues) -> Reply[types.Success]:
 async def task_chunk(call: Call, task_id: str, query: FieldValues) -> Reply[types.Chunk]:
     """Get one chunk of a task's data or result."""
     wanted = GetChunk(task_id, query[WANTED], query[OF], query.get(STEP, None))
-    answered = await read_unless_large(call.service, wanted, queries.reading_of(query))
-    if answered.value.is_skipped:
-        answered = await read_large(call.service, wanted, is_stream=False)
-    chunk = answered.value
+    result = await read_unless_large(call.service, wanted, queries.reading_of(query))
+    if result.value.is_skipped:
+        result = await read_large(call.service, wanted, is_stream=False)
+    chunk = result.value
     shown: types.Chunk = {
         "content": chunk.content,
         "chunks": chunk.chunks,
@@ -117,7 +117,7 @@ async def task_chunk(call: Call, task_id: str, query: FieldValues) -> Reply[type
         "digest": chunk.digest.hex(),
         "content_type": chunk.content_type,
     }
-    return Reply(shown, headers=read_headers(answered))
+    return Reply(shown, headers=read_headers(result))
 
 
 async def read_unless_large(
@@ -141,15 +141,15 @@ async def read_large(service: Service, query: GetChunk, *, is_stream: bool) -> Q
         return _existing(query, await service.read(query, queries.STALE))
 
 
-def _existing(query: GetChunk, answered: QueryResult[Chunk | None]) -> QueryResult[Chunk]:
-    chunk = known(answered.value, "task", query.task_id, {})
+def _existing(query: GetChunk, result: QueryResult[Chunk | None]) -> QueryResult[Chunk]:
+    chunk = known(result.value, "task", query.task_id, {})
     if chunk.content is None:
         step = "" if query.step is None else f"step {query.step!r} of "
         what = f"chunk {query.number}" if chunk.chunks else "result"
         if query.step is not None and "#" not in query.step:
             what += f"; a name that was used twice needs its number, as in {query.step}#1"
         raise Problem("result_unknown", f"{step}task {query.task_id} has no {what}")
-    return cast("QueryResult[Chunk]", answered)
+    return cast("QueryResult[Chunk]", result)
 
 
 @resource.metrics

@@ -30,14 +30,14 @@ _QUERY = queries.fields_query(QUEUE, TYPE, queries.LIMIT, *queries.FRESHNESS)
 
 
 @resource.get("/waits", roles=MONITOR, scope=OWN_QUEUES, query=_QUERY)
-async def list_waits(call: Call, members: FieldValues) -> Reply[types.Waits]:
+async def list_waits(call: Call, fields: FieldValues) -> Reply[types.Waits]:
     """Group blocked tasks by their type and the step at which they wait, largest group first.
 
     The node examines all blocked tasks. With `consistency=stale`, it reuses a count that took long
     for up to 30 seconds.
     """
-    query = ListWaits(members.get(QUEUE, None), members.get(TYPE, None), apart=readable_queues())
-    limit, reading = queries.limit_of(members), queries.reading_of(members)
+    query = ListWaits(fields.get(QUEUE, None), fields.get(TYPE, None), apart=readable_queues())
+    limit, reading = queries.limit_of(fields), queries.reading_of(fields)
     return await call.service.counted_waits.get(
         (query, limit, reading, renewed_caller()),
         lambda: _count(call.service, query, limit, reading),
@@ -49,18 +49,18 @@ async def _count(
     service: Service, query: ListWaits, limit: int, reading: Reading
 ) -> Reply[types.Waits]:
     until, counted_ms = end_of_search(), wall_ms()
-    first = answered = await service.read(query, reading)
+    first = result = await service.read(query, reading)
     groups: dict[tuple[object, ...], WaitGroup] = {}
     blocked = 0
     while True:
-        for group in answered.value.groups:
+        for group in result.value.groups:
             blocked += group.tasks
             if len(groups) < GROUPS_MAX or group.key in groups:
                 add(groups, group)
-        if answered.value.next is None:
+        if result.value.next is None:
             break
-        query = replace(query, cursor=answered.value.next)
-        answered = await next_step(service, query, answered.index, until)
+        query = replace(query, cursor=result.value.next)
+        result = await next_step(service, query, result.index, until)
     largest = sorted(groups.values(), key=lambda each: (-each.tasks, each.first_ms))[:limit]
     listed: types.Waits = {
         "waits": [_shown(each) for each in largest],

@@ -120,13 +120,11 @@ async def _problems(service: Service, limit: int) -> types.WorkProblems:
         query = ListCauses(recent, of_children=kind == FAILED_CHILDREN)
         index = 0
         while True:
-            answered = await next_step(service, query, index, until)
-            await time_slices.convert_all(
-                partial(incidents.add_failed, kind), answered.value.shares
-            )
-            if answered.value.next is None:
+            result = await next_step(service, query, index, until)
+            await time_slices.convert_all(partial(incidents.add_failed, kind), result.value.shares)
+            if result.value.next is None:
                 break
-            query, index = replace(query, cursor=answered.value.next), answered.index
+            query, index = replace(query, cursor=result.value.next), result.index
     unchecked = (*symptoms.unchecked, *census.result.unchecked)
     counts = listing.Counts(census.result.found, incidents, symptoms, unchecked, now_ms, offset_ms)
     return await listing.list_problems(counts, limit)

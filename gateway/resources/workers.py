@@ -283,32 +283,32 @@ def registration_of(
     body: object, defaults: SubmitDefaults, *, node: str, rules: int = 0
 ) -> Registration:
     """The session and type options that a worker registers."""
-    members = problems.parse(REGISTRATION, body)
-    worker_id = members.get(WORKER_ID, "") or new_id()
-    types = _distinct(members[TYPES])
+    fields = problems.parse(REGISTRATION, body)
+    worker_id = fields.get(WORKER_ID, "") or new_id()
+    types = _distinct(fields[TYPES])
     is_version_known = rules >= CODE_VERSIONS_FROM
     session = Register(
         worker_id=worker_id,
-        name=members.get(NAME, worker_id),
-        queues=_distinct(members[QUEUES]),
+        name=fields.get(NAME, worker_id),
+        queues=_distinct(fields[QUEUES]),
         types=types,
-        tags=tuple(sorted(set(members[TAGS]))),
-        slots=members[SLOTS],
+        tags=tuple(sorted(set(fields[TAGS]))),
+        slots=fields[SLOTS],
         node=node,
-        code_version=members.get(CODE_VERSION, None) if is_version_known else None,
-        has_child_processes=members[CHILD_PROCESSES] and rules >= HALVING_FROM,
-        runs_steps=members[STEPS] and rules >= STEPS_FROM,
-        takes_large=members[LARGE] and rules >= LARGE_FROM,
-        replay=min(members[REPLAY], newest_replay(rules)),
-        is_round_robin=members[ROUND_ROBIN] and rules >= ROUND_ROBIN_FROM,
+        code_version=fields.get(CODE_VERSION, None) if is_version_known else None,
+        has_child_processes=fields[CHILD_PROCESSES] and rules >= HALVING_FROM,
+        runs_steps=fields[STEPS] and rules >= STEPS_FROM,
+        takes_large=fields[LARGE] and rules >= LARGE_FROM,
+        replay=min(fields[REPLAY], newest_replay(rules)),
+        is_round_robin=fields[ROUND_ROBIN] and rules >= ROUND_ROBIN_FROM,
     )
-    named = members.get(OPTIONS, None)
+    named = fields.get(OPTIONS, None)
     if named is None:
-        return Registration(session, None, _abilities(members))
+        return Registration(session, None, _abilities(fields))
     stated = {type_: fields for type_, fields in named.items() if fields is not None}
     options = tuple(type_options_of(type_, fields, defaults) for type_, fields in stated.items())
     replaced = tuple(type_ for type_ in types if type_ in stated or type_ not in named)
-    return Registration(session, SetTypeOptions(replaced, options), _abilities(members))
+    return Registration(session, SetTypeOptions(replaced, options), _abilities(fields))
 
 
 def _registration_of(body: Body) -> Registration:
@@ -318,40 +318,40 @@ def _registration_of(body: Body) -> Registration:
 
 def poll_of(body: object) -> PollRequest:
     """The parameters of a worker's long poll; `wait` above a minute is capped."""
-    members = problems.parse(WISH, body)
-    wait_seconds = min(members[WAIT] / 1000, WAIT_SECONDS_MAX)
+    fields = problems.parse(WISH, body)
+    wait_seconds = min(fields[WAIT] / 1000, WAIT_SECONDS_MAX)
     return PollRequest(
-        members[WANTED_MAX],
+        fields[WANTED_MAX],
         wait_seconds,
-        members.get(REQUEST_ID, None),
-        _held(members),
-        _abilities(members),
+        fields.get(REQUEST_ID, None),
+        _held(fields),
+        _abilities(fields),
     )
 
 
 def _offering_of(body: Body) -> Offering:
-    members = problems.parse(OFFER, body.value)
-    ahead = tuple((members.get(AHEAD, None) or {}).items())
-    batches = members.get(BATCHES, None) or {}
+    fields = problems.parse(OFFER, body.value)
+    ahead = tuple((fields.get(AHEAD, None) or {}).items())
+    batches = fields.get(BATCHES, None) or {}
     batching = tuple((type_, *each) for type_, each in batches.items())
     return Offering(
-        members[EPOCH],
-        members[OFFERED_SLOTS],
-        _held(members),
+        fields[EPOCH],
+        fields[OFFERED_SLOTS],
+        _held(fields),
         ahead,
-        _abilities(members),
+        _abilities(fields),
         batching,
-        members.get(ARRIVING_AFTER, None),
-        members[AHEAD_TIMEOUTS],
+        fields.get(ARRIVING_AFTER, None),
+        fields[AHEAD_TIMEOUTS],
     )
 
 
-def _abilities(members: FieldValues) -> Abilities:
-    return Abilities(members[STEPS], members[LARGE], members[REPLAY])
+def _abilities(fields: FieldValues) -> Abilities:
+    return Abilities(fields[STEPS], fields[LARGE], fields[REPLAY])
 
 
-def _held(members: FieldValues) -> tuple[int, ...] | None:
-    tokens = members.get(HELD, None)
+def _held(fields: FieldValues) -> tuple[int, ...] | None:
+    tokens = fields.get(HELD, None)
     return None if tokens is None else _distinct(tokens)
 
 
@@ -362,11 +362,11 @@ def _distinct(items: tuple[T, ...]) -> tuple[T, ...]:
 @resource.get("", roles=MONITOR, scope=OWN_QUEUES, query=PAGING.query)
 async def list_workers(call: Call, page: PageRequest[int]) -> Reply[types.WorkerPage]:
     """List workers. Lost workers stay listed for an hour."""
-    answered = await call.service.read(ListWorkers(page.limit, page.cursor), page.reading)
-    workers = await time_slices.convert_all(_shown, answered.value.workers)
+    result = await call.service.read(ListWorkers(page.limit, page.cursor), page.reading)
+    workers = await time_slices.convert_all(_shown, result.value.workers)
     return Reply(
-        {"workers": workers, "count": len(workers), "next": PAGING.written(answered.value.next)},
-        headers=read_headers(answered, page.reading),
+        {"workers": workers, "count": len(workers), "next": PAGING.written(result.value.next)},
+        headers=read_headers(result, page.reading),
     )
 
 
@@ -407,9 +407,9 @@ async def register(call: Call, registration: Registration) -> Reply[types.Sessio
 @resource.get("/{id}", roles=MONITOR, scope=OWN_QUEUES, query=READING, problems=["worker_unknown"])
 async def get_worker(call: Call, worker_id: str, reading: Reading) -> Reply[types.Worker]:
     """Get a worker."""
-    answered = await call.service.read(GetWorker(worker_id), reading)
-    headers = read_headers(answered, reading)
-    return Reply(_shown(known(answered.value, "worker", worker_id, headers)), headers=headers)
+    result = await call.service.read(GetWorker(worker_id), reading)
+    headers = read_headers(result, reading)
+    return Reply(_shown(known(result.value, "worker", worker_id, headers)), headers=headers)
 
 
 @resource.get(
@@ -417,9 +417,9 @@ async def get_worker(call: Call, worker_id: str, reading: Reading) -> Reply[type
 )
 async def get_worker_work(call: Call, worker_id: str, reading: Reading) -> Reply[types.WorkerWork]:
     """Tell whether a worker still has work, and otherwise count the tasks that remain for it."""
-    answered = await call.service.read(GetWorker(worker_id), reading)
-    headers = read_headers(answered, reading)
-    if answered.value is None:
+    result = await call.service.read(GetWorker(worker_id), reading)
+    headers = read_headers(result, reading)
+    if result.value is None:
         raise unknown("worker", worker_id, headers)
     census = await counted(call.service, CountRemaining(worker_id), end_of_search())
     found: Remaining = census.result

@@ -350,26 +350,26 @@ class FrameCall(Call):
         Raises:
             Problem: 422 naming each path or query parameter that is missing or has a wrong type.
         """
-        members = called.members
+        fields = called.members
         has_body = route.body is not None
-        count = len(called.extras) + (0 if has_body else len(members))
+        count = len(called.extras) + (0 if has_body else len(fields))
         if count > PARAMETERS_MAX:
             said = f"the call has {count:,} parameters, the limit is {PARAMETERS_MAX:,}"
             raise invalid([FieldError("", said)])
         errors: list[FieldError] = []
         path = {}
         for name in route.path_names:
-            path[name] = _text(name, members.pop(name, None), errors)
+            path[name] = _text(name, fields.pop(name, None), errors)
         query = {name: value for name, value in called.extras.items() if name not in HEADERS}
         if not has_body:
-            query.update(members)
-            members = {}
+            query.update(fields)
+            fields = {}
         self.service = service
         self.path = path
         self.headers = headers_of(called.extras)
         self.query = _texts(query, errors) if query else query
         self.buffer = buffer
-        self._body = members
+        self._body = fields
         self._protocol = protocol
         self._is_large = is_large
         if errors:

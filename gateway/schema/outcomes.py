@@ -72,10 +72,10 @@ def write_headers(committed: Committed[R]) -> dict[str, str]:
     return {INDEX: str(committed.index), "Quorate-Term": str(committed.term)}
 
 
-def read_headers(answered: QueryResult[A], reading: Reading | None = None) -> dict[str, str]:
+def read_headers(result: QueryResult[A], reading: Reading | None = None) -> dict[str, str]:
     """The log index and term of a read; for a stale read, also how old the state may be."""
-    headers = {INDEX: str(answered.index), "Quorate-Term": str(answered.term)}
+    headers = {INDEX: str(result.index), "Quorate-Term": str(result.term)}
     if reading is not None and reading.consistency is Consistency.STALE:
-        age = answered.staleness_seconds
+        age = result.staleness_seconds
         headers["Quorate-Staleness"] = "inf" if math.isinf(age) else f"{round(age, 3):g}"
     return headers

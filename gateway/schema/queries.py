@@ -83,14 +83,14 @@ LIMIT = Field(
 FRESHNESS = (CONSISTENCY, MIN_INDEX)
 
 
-def reading_of(members: FieldValues) -> Reading:
+def reading_of(fields: FieldValues) -> Reading:
     """How fresh a read must be, from a query that has the fields `FRESHNESS`."""
-    return Reading(members[CONSISTENCY], members.get(MIN_INDEX, 0))
+    return Reading(fields[CONSISTENCY], fields.get(MIN_INDEX, 0))
 
 
-def limit_of(members: FieldValues, default: int = LIST_LIMIT) -> int:
+def limit_of(fields: FieldValues, default: int = LIST_LIMIT) -> int:
     """The size of a page, from a query that has the field `LIMIT`."""
-    return min(members.get(LIMIT, default), LIST_LIMIT_MAX)
+    return min(fields.get(LIMIT, default), LIST_LIMIT_MAX)
 
 
 READING = query_of(reading_of, *FRESHNESS)
@@ -132,10 +132,10 @@ class Paging(Generic[C]):
         self.fields: tuple[Field[Any], ...] = (LIMIT, self._cursor, *FRESHNESS)
         self.query: QueryParser[PageRequest[C]] = query_of(self.request_of, *self.fields)
 
-    def request_of(self, members: FieldValues) -> PageRequest[C]:
+    def request_of(self, fields: FieldValues) -> PageRequest[C]:
         """The page that a query asks for. The query has `fields`, and may have others."""
-        cursor = members.get(self._cursor, None)
-        return PageRequest(limit_of(members, self._limit), cursor, reading_of(members))
+        cursor = fields.get(self._cursor, None)
+        return PageRequest(limit_of(fields, self._limit), cursor, reading_of(fields))
 
     def written(self, cursor: C | None) -> str | None:
         """Format *cursor* as the field `next` of a response. None means the last page."""

@@ -104,21 +104,21 @@ class _Template:
     __slots__ = ("in_extras", "in_spec", "is_plain", "spec", "written_in")
 
     def __init__(
-        self, members: FieldValues, defaults: SubmitDefaults, written_in: Format, rules: int
+        self, fields: FieldValues, defaults: SubmitDefaults, written_in: Format, rules: int
     ) -> None:
-        self.spec = _spec_of(members, defaults, written_in, rules)
-        if members.has(UPLOAD):
+        self.spec = _spec_of(fields, defaults, written_in, rules)
+        if fields.has(UPLOAD):
             if rules < LARGE_FROM:
                 raise upgrade_pending("uploads")
             self.spec = self.spec._replace(is_large=True)
         self.written_in = written_in
         own = [
             OPTIONS[name]
-            for name in members.values
+            for name in fields.values
             if name in _OWN_CHECKS and name not in ("id", UPLOAD.name)
         ]
         own = [each for each in own if _is_kept(each, rules)]
-        if "tenant" in members.values:  # `origin_tenant` applies only without a `tenant`.
+        if "tenant" in fields.values:  # `origin_tenant` applies only without a `tenant`.
             own = [each for each in own if each.name != "origin_tenant"]
         self.is_plain = not own  # Then `task` has no options to fill in.
         # The names of the unshared options that each record stores, with their indexes in it.
@@ -255,11 +255,11 @@ def listed_tasks(
 
 
 def scheduled_task(
-    members: FieldValues, defaults: SubmitDefaults, written_in: Format, rules: int, *, where: str
+    fields: FieldValues, defaults: SubmitDefaults, written_in: Format, rules: int, *, where: str
 ) -> NewTask:
-    """Build a schedule's task from the fields in *members*. *where* is their path in the body."""
-    template = _Template(members, defaults, written_in, rules)
-    new = template.task(members.values, members[DATA], None, None, None)
+    """Build a schedule's task from the fields in *fields*. *where* is their path in the body."""
+    template = _Template(fields, defaults, written_in, rules)
+    new = template.task(fields.values, fields[DATA], None, None, None)
     bounded(new.payload, where + "data")
     return new
 
@@ -281,14 +281,14 @@ def bounded(payload: bytes, field: str, *, bytes_max: int = PAYLOAD_BYTES_MAX) -
     return payload
 
 
-def type_options_of(type_: str, members: FieldValues, defaults: SubmitDefaults) -> TypeOptions:
+def type_options_of(type_: str, fields: FieldValues, defaults: SubmitDefaults) -> TypeOptions:
     """Build the default options for tasks of one type. The caller checks the cluster's version."""
     values = {
         OPTIONS[name].attribute: _completed(name, value, defaults)
-        for name, value in members.values.items()
+        for name, value in fields.values.items()
         if name != BATCHING.name
     }
-    return TypeOptions(type_, **values, batch=members.get(BATCHING, None))
+    return TypeOptions(type_, **values, batch=fields.get(BATCHING, None))
 
 
 def _too_large(payload: bytes, field: str, bytes_max: int) -> Problem:
@@ -330,10 +330,10 @@ def _read(
     packed = pack(shared)
     template = _templates.get((packed, defaults, written_in, rules))
     if template is None:
-        members = SUBMISSION.read(body)
-        if members.errors:
+        fields = SUBMISSION.read(body)
+        if fields.errors:
             return None
-        template = _Template(members, defaults, written_in, rules)
+        template = _Template(fields, defaults, written_in, rules)
         if len(_templates) >= TEMPLATES_MAX:
             _templates.clear()
         if len(packed) <= TEMPLATE_BYTES_MAX:
@@ -362,13 +362,13 @@ def _chosen_digest(
 
 
 def _spec_of(
-    members: FieldValues, defaults: SubmitDefaults, written_in: Format, rules: int
+    fields: FieldValues, defaults: SubmitDefaults, written_in: Format, rules: int
 ) -> TaskSpec:
-    """The record of the shared options in *members*, with defaults filled in."""
-    values: list[Any] = [*TaskSpec(members[TYPE], written_in.value)]
+    """The record of the shared options in *fields*, with defaults filled in."""
+    values: list[Any] = [*TaskSpec(fields[TYPE], written_in.value)]
     policy: list[Any] = [*Policy(defaults.max_attempts, defaults.backoff)]
     left_out = _type_bits(rules)
-    for name, value in members.values.items():
+    for name, value in fields.values.items():
         if option := OPTIONS.get(name):
             left_out &= ~option.bit
             if option.is_shared and _is_kept(option, rules):
@@ -406,15 +406,15 @@ def _key_of(body: object, header: str, rules: int) -> str:
     Raises:
         Problem: 422 with the errors of the body and of the header.
     """
-    members = SUBMISSION.read(body)
+    fields = SUBMISSION.read(body)
     try:
         key = _check_header(header, rules)
-        if members.get(IDEMPOTENCY_KEY, key) != key:
+        if fields.get(IDEMPOTENCY_KEY, key) != key:
             message = f"differs from {IDEMPOTENCY_KEY.name} in the body: send only one of them"
-            members.refuse(HEADER, message)
+            fields.refuse(HEADER, message)
     except Invalid as error:
-        members.refuse(HEADER, error.errors[0][1])
-    problems.raise_errors(members)
+        fields.refuse(HEADER, error.errors[0][1])
+    problems.raise_errors(fields)
     return key
 
 
