@@ -24,7 +24,7 @@ from quorate.cluster.transport.auth import Security, TlsFiles
 PORT_MAX = 65_535
 _PORT_DIGITS_MAX = 5
 SECRET_BYTES_MIN = 16
-SECRET_VARIABLE = "QUORATE_SECRET"  # noqa: S105 - Its name.
+SECRET_VARIABLE = "QUORATE_SECRET"  # noqa: S105 - It is only the variable's name.
 # Byte-order marks, which Windows editors and PowerShell write at the start of a file.
 _MARKS = (BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE)
 
@@ -45,10 +45,7 @@ class Address(NamedTuple):
 
     @property
     def is_loopback(self) -> bool:
-        """Whether only this host can reach the address.
-
-        Of all host names, only `localhost` counts as loopback.
-        """
+        """Whether only this host can reach the address. Of host names, only `localhost` counts."""
         if self.host == "localhost":
             return True
         try:
@@ -148,9 +145,8 @@ def read_secret(path: Path | None, option: str = "--secret-file") -> bytes | Non
     try:
         secret = path.read_bytes().strip()
     except OSError as error:
-        raise ConfigurationError(
-            f"{option} {path} cannot be read: {describe_error(error)}"
-        ) from None
+        reason = describe_error(error)
+        raise ConfigurationError(f"{option} {path} cannot be read: {reason}") from None
     if len(secret) < SECRET_BYTES_MIN:
         raise ConfigurationError(
             f"{option} {path} holds {len(secret)} bytes, but a secret needs at least"

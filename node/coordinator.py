@@ -69,9 +69,8 @@ def explained(address: str, option: str) -> Iterator[None]:
             errno.EADDRNOTAVAIL: "is not an address of this host",
             errno.EACCES: "needs permissions that this user does not have",
         }.get(error.errno or 0, f"cannot be used ({error.strerror})")
-        raise AddressUnavailable(
-            f"{address} {reason}: choose another address with {option}"
-        ) from None
+        message = f"{address} {reason}: choose another address with {option}"
+        raise AddressUnavailable(message) from None
 
 
 STOP_TIMEOUT_SECONDS = 10.0
@@ -122,9 +121,8 @@ async def _run(settings: NodeSettings) -> int:
         if settings.replica.is_single:
             _log.info("serving HTTP at %s, as a single node", settings.http)
         else:
-            _log.info(
-                "serving HTTP at %s and Raft at %s", settings.replica.http, _own_raft(settings)
-            )
+            raft = _own_raft(settings)
+            _log.info("serving HTTP at %s and Raft at %s", settings.replica.http, raft)
         _log_data(settings.replica, is_new=is_new)
         _warn(settings)
         _check_aiohttp()
@@ -145,11 +143,11 @@ async def _run(settings: NodeSettings) -> int:
 
 
 def _log_data(settings: ReplicaSettings, *, is_new: bool) -> None:
-    """Other nodes would refill an empty directory, but nobody refills that of a single node."""
-    data, is_alone = settings.data, len(settings.members) == 1
+    """Log where the data is. An empty directory is stressed if no other node can refill it."""
+    data = settings.data
     if not is_new:
         _log.info("continuing with the data in %s", data)
-    elif is_alone:
+    elif len(settings.members) == 1:
         _log.info("STARTING EMPTY: %s had no data. If it had tasks, its volume is missing", data)
     else:
         _log.info("starting with the empty data directory %s", data)
@@ -176,11 +174,8 @@ def _warn(settings: NodeSettings) -> None:
     authenticator = settings.authenticator
     if authenticator.warning is not None:
         _log.warning("%s", authenticator.warning)
-    if (
-        not authenticator.is_open
-        and not authenticator.peers.can_prove
-        and len(settings.replica.members) > 1
-    ):
+    has_peers = len(settings.replica.members) > 1
+    if has_peers and not authenticator.is_open and not authenticator.peers.can_prove:
         _log.warning(
             "with tokens but without --secret-file, the nodes cannot prove to each other who"
             " they are, so no node can show the other nodes' views of the cluster"
@@ -188,7 +183,7 @@ def _warn(settings: NodeSettings) -> None:
 
 
 def _check_aiohttp() -> None:
-    """Clients and workers do not need a new aiohttp, so the package does not require it."""
+    """Warn of an old aiohttp. The package allows it, because only servers need a new one."""
     if not NOTICES_PARTS:
         _log.warning(
             "with aiohttp %s, this server is slower, and drops a client whose message takes more"
@@ -231,14 +226,9 @@ async def _node(settings: NodeSettings) -> AsyncIterator[Replica]:
         reports=settings.reports,
         authenticator=settings.authenticator,
     )
-    with explained(str(settings.http), "--http"):
-        runner = await serve(
-            app,
-            settings.http.host,
-            settings.http.port,
-            limit=connection_limit(),
-            tls=settings.tls,
-        )
+    http = settings.http
+    with explained(str(http), "--http"):
+        runner = await serve(app, http.host, http.port, limit=connection_limit(), tls=settings.tls)
     try:
         replica = await _start(settings)
     except BaseException:

@@ -20,10 +20,10 @@ from quorate.cluster.system.volumes import describe_error
 from quorate.node import sizes
 
 VARIABLE = "QUORATE_DISK_BYTES_MAX"
-DISK_BYTES_MIN = 16 << 20  # This has room for a few tasks of the maximum size.
+DISK_BYTES_MIN = 16 << 20  # Enough for a few tasks of the maximum size.
 DISK_BYTES_MAX = 1 << 50
-# Releases ignore only this file. They would take any other as proof that the node still has its
-# log (`identity.claim`).
+# The free space is remembered in the lock file, because all releases ignore its content. They would
+# take any other file as proof that the node still has its log (`identity.claim`).
 _FILE = "lock"
 # The free space is measured again if the disk's size has changed by more than this share. Some file
 # systems report a size that varies a little.

@@ -71,10 +71,11 @@ async def _judge(client: Client, step: Object, run: LocalRun) -> Finding | None:
         )
     if (change := await _change(client, child, step, made)) is None:
         return None
-    reason = f"because its {change} changed: resume that child by its id"
     if has_steps:
-        return Finding("stops", f"a retry would stop at the child {name!r}, {reason}")
-    return Finding("warning", f"a retry would not resume the child {name!r}, {reason}")
+        text = f"a retry would stop at the child {name!r}, because its {change} changed"
+        return Finding("stops", f"{text}: resume that child by its id")
+    text = f"a retry would not resume the child {name!r}, because its {change} changed"
+    return Finding("warning", f"{text}: resume that child by its id")
 
 
 def _new_types(run: LocalRun) -> set[str]:

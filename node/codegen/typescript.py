@@ -25,7 +25,7 @@ _IDENTIFIER = re.compile(r"[A-Za-z_$][A-Za-z0-9_$]*")
 _SCALARS = {"integer": "number", "number": "number", "string": "string", "boolean": "boolean"}
 _FORMATS = {"bytes": "Uint8Array", "int64": "bigint", "date-time": "quorate.DateTime"}
 _CHECKED = (*_FORMATS, "date", "time", "duration", "decimal", "uuid", "integer")
-_EXACT_MAX = 2**53
+_EXACT_MAX = 2**53  # JavaScript rounds integers from here on.
 _LIMITS = {"exclusiveMinimum": "gt", "minimum": "ge", "exclusiveMaximum": "lt", "maximum": "le"}
 _LIMITS |= {name: name for name in _LIMITS.values()}  # Pydantic's keywords after a validator.
 _STEPS = _LIMITS | {"multipleOf": "multipleOf"}
@@ -58,14 +58,9 @@ def typescript_of(catalogue: Schema) -> str:
     schemas = _lines((name, writer.definition(each)) for name, each in definitions.items())
     declarations = _lines((name, writer.declaration(each)) for name, each in tasks.items())
     value = f"{{\n  definitions: {{\n{schemas}  }},\n  tasks: {{\n{declarations}  }},\n}}"
-    return "\n".join(
-        [
-            _HEAD,
-            *types,
-            f"export interface Tasks {{\n{members}}}\n",
-            f"export const tasks: quorate.Declarations<Tasks> = {value};\n",
-        ]
-    )
+    interface = f"export interface Tasks {{\n{members}}}\n"
+    constant = f"export const tasks: quorate.Declarations<Tasks> = {value};\n"
+    return "\n".join([_HEAD, *types, interface, constant])
 
 
 class _Writer:
@@ -98,7 +93,7 @@ class _Writer:
         parameters = parts["arguments"]["properties"]
         places = {name: each.get(ENCRYPTED, False) for name, each in parameters.items()}
         marks = {ENCRYPTED: {"members": places}} if any(places.values()) else {}
-        hidden = [name for name, each in parameters.items() if HIDDEN_DEFAULT in each]
+        hidden = _with_hidden_default(parameters)
         return {
             "parameters": list(parameters),
             **({"hiddenDefaults": hidden} if hidden else {}),
@@ -110,7 +105,7 @@ class _Writer:
 
     def definition(self, schema: Schema) -> Schema:
         """What the client needs to know about one class."""
-        hidden = [k for k, each in schema.get("properties", {}).items() if HIDDEN_DEFAULT in each]
+        hidden = _with_hidden_default(schema.get("properties", {}))
         return self.reduced(schema) | ({"hiddenDefaults": hidden} if hidden else {})
 
     def reduced(self, schema: Schema) -> Schema:
@@ -123,7 +118,8 @@ class _Writer:
         for keyword in own.keys() & {"anyOf", "prefixItems"}:
             own[keyword] = list(map(self.reduced, own[keyword]))
         for keyword in own.keys() & {"items", "additionalProperties", "propertyNames"}:
-            own[keyword] = own[keyword] and self.reduced(own[keyword])
+            if own[keyword]:
+                own[keyword] = self.reduced(own[keyword])
         if "properties" in own:
             own["properties"] = {k: self.reduced(v) for k, v in own["properties"].items()}
             if schema.get("additionalProperties") is True:  # Python keeps the unknown fields.
@@ -174,23 +170,26 @@ class _Writer:
             key = f"[key in {self.type_of(names, indent)}]?" if "enum" in names else "[key: string]"
             return f"{{ {key}: {item} }}"
         inner = f"{indent}  "
-        lines = [
-            f"{_comment(each, inner)}{inner}{_key(name)}{mark}: {self.type_of(each, inner)};\n"
-            for name, each in properties.items()
-            for mark in ["" if name in schema.get("required", ()) else "?"]
-        ]
+        lines = []
+        for name, field in properties.items():
+            mark = "" if name in schema.get("required", ()) else "?"
+            comment = _comment(field, inner)
+            lines.append(f"{comment}{inner}{_key(name)}{mark}: {self.type_of(field, inner)};\n")
         return f"{{\n{''.join(lines)}{indent}}}"
 
 
+def _with_hidden_default(properties: Mapping[str, Schema]) -> list[str]:
+    return [name for name, schema in properties.items() if HIDDEN_DEFAULT in schema]
+
+
 def _outline(schema: Schema) -> Schema:
-    """The keywords that the client knows, with one spelling for each. Parts stay as they are."""
+    """The keywords that the client knows, with one spelling for each. It does not recurse."""
     if "format" in schema and isinstance(kinds := schema.get("type"), list) and "null" not in kinds:
         schema = schema | {"type": kinds[0]}  # The client converts the others to it.
     own = _choice(schema) or _structure(schema)
-    if "default" in schema and (
-        _is_exact(schema["default"]) or isinstance(schema["default"], list | dict)
-    ):
-        own["default"] = schema["default"]
+    default = schema.get("default")
+    if "default" in schema and (_is_exact(default) or isinstance(default, list | dict)):
+        own["default"] = default
     if "type" in own and "prefixItems" not in own and (bounds := _bounds(schema)):
         own["bounds"] = bounds
     return own | ({"isAdjusted": True} if ADJUSTED in schema else {})

@@ -1,4 +1,7 @@
-"""Finds classes of a union that one object fits alike, so that Python takes the first."""
+"""Finds classes of a union that the same JSON object fits, so that Python would take the first.
+
+A *tag* is a field whose fixed values (a `Literal` or an enum) tell two such classes apart.
+"""
 
 from __future__ import annotations
 
@@ -12,17 +15,14 @@ TAGS = "x-tags"
 
 
 def mark_tags(schema: Any, definitions: Mapping[str, Schema]) -> Iterator[tuple[str, str]]:
-    """Mark each class that only its tag tells from another. Yield pairs that have none."""
+    """Add `TAGS` to the options that differ only in a tag. Yield the pairs that lack a tag."""
     if isinstance(schema, list | dict):
         for part in schema.values() if isinstance(schema, dict) else schema:
             yield from mark_tags(part, definitions)
     if not isinstance(schema, dict) or not isinstance(schema.get("anyOf"), list):
         return
-    classes = [
-        (option, own)
-        for option in schema["anyOf"]
-        if "properties" in (own := definitions.get(_name(option), {}))
-    ]
+    options = [(option, definitions.get(_name(option), {})) for option in schema["anyOf"]]
+    classes = [(option, definition) for option, definition in options if "properties" in definition]
     for (first, one), (later, other) in combinations(classes, 2):
         ours, theirs = one["properties"], other["properties"]
         needed = {key for each in (first, one, later, other) for key in each.get("required", ())}

@@ -1,1 +1,1 @@
-"""`quorate doctor`: asks the nodes, judges their answers, and writes a bundle for bug reports."""
+"""`quorate doctor`: queries the nodes, judges their state, and writes a bundle for bug reports."""

@@ -1,7 +1,7 @@
 """The bundle for a bug report: one JSON document that its sender can read.
 
-It must have neither tasks' data nor secrets. So it takes numbers, and of all texts only those in
-the fields that are listed here. A text in a field that a later release adds is left out.
+It must contain neither tasks' data nor secrets. So it keeps all numbers, but keeps strings only in
+the fields that are listed here. A string in a field that a later release adds is left out.
 """
 
 from __future__ import annotations
@@ -35,7 +35,6 @@ _PLAIN_LABELS = frozenset({
 
 
 def bundle(survey: Survey, findings: Sequence[Finding]) -> Object:
-    """The content of the bundle."""
     aliases: dict[tuple[str, str], str] = {}
     return {
         "created_at": timestamps.format_ms(survey.now_ms),
@@ -62,7 +61,7 @@ def _node(node: Node, aliases: dict[tuple[str, str], str]) -> Object:
 def _without_texts(value: Any, path: str) -> Any:
     if isinstance(value, dict):
         return {
-            name: _without_texts(each, f"{path}.{name}".lstrip(".")) for name, each in value.items()
+            name: _without_texts(item, f"{path}.{name}".lstrip(".")) for name, item in value.items()
         }
     if isinstance(value, list):
         return [_without_texts(each, path) for each in value]

@@ -27,9 +27,9 @@ _NEED_METRICS = frozenset({"maintenance", "space", "disks", "backups", "tokens"}
 
 
 def examine(survey: Survey) -> list[Finding]:
-    """At least one finding for each check.
+    """Run all checks, and return at least one finding for each.
 
-    If no node answers, or those of several clusters do, there is only the first check.
+    If no node responds, or nodes of several clusters do, only the first check runs.
     """
     is_one_cluster = survey.answering and len(survey.clusters) <= 1
     return [

@@ -1,4 +1,4 @@
-"""The checks of the whole cluster: quorum, versions, states, an operator's stops and workers.
+"""The checks of the whole cluster: links, quorum, versions, settings, hashes, clocks, maintenance.
 
 They do no I/O. A field that older releases lack is read with `get`.
 """
@@ -48,7 +48,7 @@ def nodes(survey: Survey) -> Iterator[Finding]:
 
 
 def _clusters(survey: Survey) -> Iterator[Finding]:
-    """Nothing else can be compared between clusters, so any other advice could be harmful."""
+    """Report nodes of several clusters. They cannot be compared, so other advice could harm."""
     for id_, urls in sorted(survey.clusters.items()):
         message = f"belongs to the cluster {id_}, one of {len(survey.clusters)} at these addresses"
         advice = f"Delete no data. Check --url, or after a restore follow {OLD_NODES}."
@@ -61,14 +61,14 @@ def _clusters(survey: Survey) -> Iterator[Finding]:
 
 
 def _silence(node: Node, survey: Survey) -> Finding:
-    for view in (each.view for each in survey.answering):
+    for view in survey.views:
         for member in view["members"]:
             if member["id"] == node.id and (theirs := member.get("other_cluster")):
                 message = describe_other(theirs, own_id=view["cluster_id"] or "")
                 advice = f"Delete no data, and follow {OLD_NODES}."
                 return Finding(Level.ERROR, message, advice, (node.id,))
     detail = survey.failures.get(node.url or "") or node.error
-    members = (member for each in survey.answering for member in each.view["members"])
+    members = (member for view in survey.views for member in view["members"])
     if any(member["id"] == node.id and member["reachable"] for member in members):
         message = "is connected to the other nodes, but does not answer over HTTP"
         advice = "Add its address to --url. If that does not help, read its log."
@@ -76,7 +76,7 @@ def _silence(node: Node, survey: Survey) -> Finding:
     advice = "Read its log, and start it again. If its disk is lost, replace the node."
     if _is_forming(survey):
         advice = "Read its log, and start it."
-    elif not any(each.view["quorum"] for each in survey.answering):
+    elif not any(view["quorum"] for view in survey.views):
         advice = f"Read its log, and start it again. If its disk is lost, follow {LOST_MAJORITY}."
     return Finding(Level.ERROR, "does not answer", advice, (node.id,), detail)
 
@@ -99,17 +99,16 @@ def _links(node: Node, survey: Survey) -> Iterator[Finding]:
 
 
 def _lag(node: Node, survey: Survey) -> Iterator[Finding]:
-    behind = (
-        max(each.view["commit_index"] for each in survey.answering) - node.view["applied_index"]
-    )
+    behind = max(view["commit_index"] for view in survey.views) - node.view["applied_index"]
     advice = "If it does not catch up, look at its processor, disk and network."
-    so_far = progress(node.view, (each.view for each in survey.answering))
+    so_far = progress(node.view, survey.views)
     is_empty = node.view.get("rules") == FIRST_VERSION and behind > BEHIND_ENTRIES
     if is_empty or node.id in _new_disks(survey):
-        if not any(each.view["quorum"] for each in survey.answering):
+        if not any(view["quorum"] for view in survey.views):
             advice = "Only a leader can send it the data: see `quorum` below."
         message = "has a new disk, and does not vote until it has all data"
-        yield Finding(Level.WARNING, message, advice, (node.id,), so_far and f"it {so_far}")
+        detail = f"it {so_far}" if so_far else None
+        yield Finding(Level.WARNING, message, advice, (node.id,), detail)
     elif so_far and node.view.get("received_bytes") is not None:
         yield Finding(Level.WARNING, f"is catching up, and {so_far}", advice, (node.id,))
     elif behind > BEHIND_ENTRIES:
@@ -117,16 +116,14 @@ def _lag(node: Node, survey: Survey) -> Iterator[Finding]:
 
 
 def _is_forming(survey: Survey) -> bool:
-    return all(node.view.get("forming") for node in survey.answering)
+    return all(view.get("forming") for view in survey.views)
 
 
 def _new_disks(survey: Survey) -> list[str]:
-    """Those that the node with the newest state knows of."""
-    newest = max((node.view for node in survey.answering), key=lambda view: view["applied_index"])
-    views = [newest, *(node.view for node in survey.answering if node.view.get("majority_lost"))]
-    return sorted(
-        {each["id"] for view in views for each in view["members"] if each.get("new_disk")}
-    )
+    """The ids of the members with a new disk, going by the newest view or a lost majority."""
+    views = [survey.newest_view, *(view for view in survey.views if view.get("majority_lost"))]
+    members = (member for view in views for member in view["members"])
+    return sorted({member["id"] for member in members if member.get("new_disk")})
 
 
 def quorum(survey: Survey) -> Iterator[Finding]:
@@ -142,17 +139,16 @@ def quorum(survey: Survey) -> Iterator[Finding]:
         )
         if _is_forming(survey):
             advice = "A new or restored cluster needs all the nodes of --cluster. Start the others."
-        if any(node.view.get("trouble") for node in survey.answering):
+        if any(view.get("trouble") for view in survey.views):
             advice = "The cause is a bug: see `hashes` below."
         yield Finding(Level.ERROR, "there is no leader, so no tasks are accepted", advice)
     elif cut_off := tuple(node.id for node in survey.answering if _is_cut_off(node, survey)):
         advice = "Check the network between the nodes."
         yield Finding(Level.ERROR, "sees no leader with a quorum", advice, cut_off)
-    count = max(len(node.view["members"]) for node in survey.answering)
+    count = max(len(view["members"]) for view in survey.views)
     if count < 3:
-        message = (
-            f"the cluster has {count} {'nodes' if count > 1 else 'node'}, and stops if one fails"
-        )
+        noun = "nodes" if count > 1 else "node"
+        message = f"the cluster has {count} {noun}, and stops if one fails"
         yield Finding(Level.WARNING, message, "Run three nodes: see `quorate cluster add --help`.")
 
 
@@ -162,7 +158,7 @@ def _is_cut_off(node: Node, survey: Survey) -> bool:
     if view["quorum"] or (view.get("forming") and view["leader"]):
         return False
     is_receiving = view.get("received_bytes") is not None
-    return not (is_receiving and any(is_led_by(view, each.view) for each in survey.answering))
+    return not (is_receiving and any(is_led_by(view, other) for other in survey.views))
 
 
 def versions(survey: Survey) -> Iterator[Finding]:
@@ -184,12 +180,12 @@ def versions(survey: Survey) -> Iterator[Finding]:
 
 def _has_newer_rules(node: Node, survey: Survey) -> bool:
     """A node that has yet to reach the cluster's rules reports them as a pending upgrade."""
-    views = [each.view for each in survey.answering]
-    rules = max(view.get("rules", 0) for view in views)
-    current = [view for view in views if view.get("rules", 0) == rules != FIRST_VERSION]
+    rules = max(view.get("rules", 0) for view in survey.views)
+    current = [view for view in survey.views if view.get("rules", 0) == rules != FIRST_VERSION]
     if node.view in current:
         return bool(node.view.get("upgrade_pending"))
-    return any(e.get("upgrade_pending") for e in current if e["version"] == node.view["version"])
+    version = node.view["version"]
+    return any(view.get("upgrade_pending") for view in current if view["version"] == version)
 
 
 def settings(survey: Survey) -> Iterator[Finding]:
@@ -223,9 +219,8 @@ def hashes(survey: Survey) -> Iterator[Finding]:
     older = [node.id for node in survey.answering if "trouble" not in node.view]
     if uncompared := tuple(id_ for id_ in survey.uncompared if id_ in older):
         message = "was never seen at the same log index as another node"
-        yield Finding(
-            Level.UNKNOWN, message, "Try again when the cluster is less busy.", uncompared
-        )
+        advice = "Try again when the cluster is less busy."
+        yield Finding(Level.UNKNOWN, message, advice, uncompared)
 
 
 def clocks(survey: Survey) -> Iterator[Finding]:
@@ -236,15 +231,14 @@ def clocks(survey: Survey) -> Iterator[Finding]:
             error, other = node.clock_ahead_seconds, "this host's"
             if abs(error) <= OWN_CLOCK_SECONDS:
                 continue
-        message = (
-            f"its clock is {duration(abs(error))} {'ahead of' if error > 0 else 'behind'} {other}"
-        )
+        direction = "ahead of" if error > 0 else "behind"
+        message = f"its clock is {duration(abs(error))} {direction} {other}"
         yield Finding(Level.WARNING, message, "Check NTP on the hosts.", (node.id,))
 
 
 def maintenance(survey: Survey) -> Iterator[Finding]:
     """No operator has stopped any work, and the nodes' own work succeeds."""
-    newest = max((node.view for node in survey.answering), key=lambda view: view["applied_index"])
+    newest = survey.newest_view
     if newest.get("maintenance"):
         message = "the cluster is in maintenance mode, and accepts no tasks"
         yield Finding(Level.WARNING, message, "When you are done, run `quorate maintenance off`.")

@@ -1,4 +1,4 @@
-"""What a check says, and how its texts write sizes, durations and addresses.
+"""The findings of the doctor's checks, and the format of sizes, durations and URLs in them.
 
 Only `Finding.detail` may quote what users or other programs have written.
 """
@@ -51,7 +51,7 @@ def merged(findings: Iterable[Finding]) -> list[Finding]:
 
 def size(count: float) -> str:
     """A number of bytes, such as `1.5 GiB`."""
-    unit, factor = next((each for each in _SIZES if count >= each[1]), _SIZES[-1])
+    unit, factor = next(((unit, size) for unit, size in _SIZES if count >= size), _SIZES[-1])
     return f"{count / factor:.1f} {unit}"
 
 

@@ -26,11 +26,11 @@ def _untold(what: str, node: Node) -> Finding:
 
 
 def space(survey: Survey) -> Iterator[Finding]:
-    """The disks have room for the quota, and the quotas have room for new tasks."""
+    """The disks have space for the quota, and the quotas have space for new tasks."""
     for node in survey.answering:
         yield from _free_space(node)
         yield from _own_quotas(node)
-    newest = max((node.view for node in survey.answering), key=lambda view: view["applied_index"])
+    newest = survey.newest_view
     for name, what, option in (
         ("unfinished_bytes", "memory", "--memory-bytes-max"),
         ("unfinished_stored_bytes", "disk space", "--disk-bytes-max"),
@@ -70,7 +70,8 @@ def _own_quotas(node: Node) -> Iterator[Finding]:
 def disks(survey: Survey) -> Iterator[Finding]:
     """The disks sync quickly, and have lost nothing."""
     for node in survey.answering:
-        ids, seconds = (node.id,), node.view.get("sync_seconds") or 0
+        ids = (node.id,)
+        seconds = node.view.get("sync_seconds") or 0
         advice = "Look for other programs that use the disk, and avoid network disks."
         if node.metric("disk_too_slow"):
             yield Finding(Level.ERROR, "its disk is too slow to serve requests", advice, ids)
@@ -93,17 +94,17 @@ def disks(survey: Survey) -> Iterator[Finding]:
 
 def backups(survey: Survey) -> Iterator[Finding]:
     """Some node makes regular backups, and each such node has a recent one."""
-    untold, making, advice = [], 0, "Look for `backup failed` in its log."
+    untold = []
+    has_backups = False
+    advice = "Look for `backup failed` in its log."
     for node in survey.answering:
-        age, interval = (
-            node.view.get(name, node.metric(name))
-            for name in ("backup_age_seconds", "backup_interval_seconds")
-        )
+        age = node.view.get("backup_age_seconds", node.metric("backup_age_seconds"))
+        interval = node.view.get("backup_interval_seconds", node.metric("backup_interval_seconds"))
         if age is None or interval is None:
             if "backup_age_seconds" not in node.view and not node.samples:
                 untold.append(_untold("its backups", node))
             continue
-        making += 1
+        has_backups = True
         if age > BACKUP_INTERVALS * interval:
             message = (
                 f"has made no backup for {duration(age)}, instead of one in {duration(interval)}"
@@ -113,7 +114,7 @@ def backups(survey: Survey) -> Iterator[Finding]:
             message = "the backup that was last due has failed, or is incomplete"
             yield Finding(Level.ERROR, message, advice, (node.id,))
     yield from untold
-    if not making and not untold:
+    if not has_backups and not untold:
         advice = "Give a node --backup-dir, unless you run `quorate backup` regularly."
         yield Finding(Level.WARNING, "no node that answers makes regular backups", advice)
 
@@ -161,7 +162,7 @@ _ACCESS_FAULTS = {
 
 
 def tokens(survey: Survey) -> Iterator[Finding]:
-    """The settings of access work, and no token expires within two weeks, which may be meant."""
+    """The access settings work, and no token expires within two weeks."""
     advice = "Replace it if it is still needed, and delete it from the tokens file."
     for node in survey.answering:
         for name, labels, left, *_ in node.samples:

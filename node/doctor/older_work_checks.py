@@ -1,4 +1,4 @@
-"""The checks of the work for nodes before 0.8, which have no list of problems."""
+"""The checks of tasks and workers for nodes before 0.8, which have no list of problems."""
 
 from __future__ import annotations
 
@@ -63,7 +63,10 @@ def tasks(survey: Survey) -> Iterator[Finding]:
 def workers(survey: Survey) -> Iterator[Finding]:
     """No slot is blocked, and the tasks that have waited long have a worker that could run them."""
     if blocked := survey.blocked_workers:
-        slots = sorted(f"{e['name']}: {e['blocked_slots']} of {e['slots']}" for e in blocked)
+        slots = sorted(
+            f"{worker['name']}: {worker['blocked_slots']} of {worker['slots']}"
+            for worker in blocked
+        )
         advice = (
             "A handler ignores its timeout, or blocks its whole worker. If this lasts, restart the"
             " worker, and use process=True or --restart-when-blocked."
@@ -94,7 +97,8 @@ def _finding(symptom: Object) -> Finding:
     kind, count, groups = symptom["kind"], symptom["count"], symptom["groups"]
     one, many, advice = _TEXTS.get(kind, (kind, kind, None))  # A newer node may know more kinds.
     named = [
-        f"{e['schedule'] or e['type']} in the queue {e['queue']}: {e['count']:,}" for e in groups
+        f"{group['schedule'] or group['type']} in the queue {group['queue']}: {group['count']:,}"
+        for group in groups
     ]
     if others := count - sum(each["count"] for each in groups):
         named.append(f"others: {others:,}")

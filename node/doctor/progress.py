@@ -25,8 +25,9 @@ def progress(view: Object, views: Iterable[Object]) -> str | None:
 
 
 def is_led_by(view: Object, other: Object) -> bool:
-    """A node may not know its leader while that leader's snapshot fills the link."""
+    """Whether *other* is the leader's view. A node that receives a snapshot may know no leader."""
     id_ = other["node_id"]
     if view["leader"] or view.get("received_bytes") is None:
         return bool(view["leader"] == id_)
-    return other["leader"] == id_ and any(e["reachable"] for e in view["members"] if e["id"] == id_)
+    is_reachable = any(member["reachable"] for member in view["members"] if member["id"] == id_)
+    return other["leader"] == id_ and is_reachable

@@ -46,20 +46,20 @@ class Node:
     error: str | None = None  # Why `view` is empty.
     samples: list[Sample] = field(default_factory=list)  # Its metrics.
     needs_token: bool | None = None
-    clock_ahead_seconds: float = 0.0  # Compared with this host's clock, and rather too little.
+    clock_ahead_seconds: float = 0.0  # Compared with this host's clock. It errs towards zero.
     log: list[Object] = field(default_factory=list)  # Its newest entries, if they were wanted.
 
     def metric(self, name: str) -> float | None:
-        """The value of the metric `quorate_NAME`, if the node has shown it."""
+        """The value of the metric `quorate_NAME`, if the node reports it."""
         return next((each.value for each in self.samples if each.name == f"quorate_{name}"), None)
 
 
 @dataclass(slots=True)
 class Survey:
-    """All that was found out."""
+    """What the nodes have reported. A node's *view* is its response to `GET /cluster`."""
 
     nodes: list[Node] = field(default_factory=list)
-    failures: dict[str, str] = field(default_factory=dict)  # Why a given URL gave no answer.
+    failures: dict[str, str] = field(default_factory=dict)  # The error of each URL that failed.
     # The URL of each node that has answered, by its cluster's id and its own.
     clusters: dict[str, dict[str, str]] = field(default_factory=dict)
     hashes: dict[int, dict[str, str]] = field(default_factory=dict)  # By log index and node.
@@ -78,6 +78,16 @@ class Survey:
     def answering(self) -> list[Node]:
         """The nodes whose view is known."""
         return [node for node in self.nodes if node.view]
+
+    @property
+    def views(self) -> list[Object]:
+        """The views of the answering nodes."""
+        return [node.view for node in self.answering]
+
+    @property
+    def newest_view(self) -> Object:
+        """The view of the node that has applied the most of the log."""
+        return max(self.views, key=lambda view: view["applied_index"])
 
     @property
     def uncompared(self) -> list[str]:
@@ -143,7 +153,7 @@ class _Surveyor:
     async def _lack_problems(self, urls: list[str]) -> bool:
         """Read the list of problems. Returns True if all these nodes are too old to have one.
 
-        Other checks must not stand in for a list that is slow, because they would miss its cause.
+        The older checks are no fallback if the request times out: they would miss the cause.
         """
         are_old = True
         for url in urls:
@@ -173,11 +183,8 @@ class _Surveyor:
 
     async def _read_waiting(self, url: str) -> list[Object]:
         page = await self._page(url, "/queues", limit=PAGE_LIMIT)
-        slow = [
-            each
-            for each in page["queues"]
-            if (each["oldest_seconds"] or 0) > LONG_WAIT_SECONDS and not each["paused"]
-        ]
+        active = (queue for queue in page["queues"] if not queue["paused"])
+        slow = [queue for queue in active if (queue["oldest_seconds"] or 0) > LONG_WAIT_SECONDS]
         slow.sort(key=lambda each: (bool(each.get("workers")), -each["oldest_seconds"]))
         self._found.has_more_waiting = bool(page.get("next") or slow[QUEUES_MAX:])
         tasks = [task for queue in slow[:QUEUES_MAX] for task in await self._sample(url, queue)]
@@ -185,7 +192,7 @@ class _Surveyor:
         return [task for task in tasks if (task["run_at"] or "") < due_before]
 
     async def _sample(self, url: str, queue: Object) -> list[Object]:
-        """A list begins with the newest task, so a backlog's oldest need a second request."""
+        """Sample a queue's long waits. Lists begin with the newest, so ask for the oldest too."""
         query = {"status": "pending", "queue": queue["name"], "limit": SAMPLE_TASKS}
         page = await self._page(url, "/tasks", **query, created_before=_ago(LONG_WAIT_SECONDS))
         if not page["next"]:
@@ -215,7 +222,8 @@ class _Surveyor:
         """Get the views of the others through a node, which may reach more than this host."""
         for each in (await self._optional(url, "/cluster/nodes")).get("nodes", ()):
             node = self._node(each["id"])
-            node.url, node.error = each["url"] or node.url, each["error"] or node.error
+            node.url = each["url"] or node.url
+            node.error = each["error"] or node.error
             if each["cluster"] is not None:
                 self._saw(each["cluster"])
 
@@ -243,7 +251,8 @@ class _Surveyor:
         answer = await self._get(url, "/metrics")
         families = text_string_to_metric_families(answer.text)
         samples = [sample for family in families for sample in family.samples]
-        if any(each.labels.get("node_id") == node.id for each in samples):  # A gateway picks any.
+        # A gateway may have passed the request to another node.
+        if any(each.labels.get("node_id") == node.id for each in samples):
             node.samples, node.clock_ahead_seconds = samples, answer.clock_ahead_seconds
 
     async def _read_certificate(self, url: str) -> None:
@@ -267,7 +276,8 @@ class _Surveyor:
             self._found.hashes.setdefault(view["applied_index"], {})[node.id] = view["state_hash"]
 
     async def _view_at(self, url: str) -> Object:
-        answer, view = await self._get(url, "/cluster"), None
+        answer = await self._get(url, "/cluster")
+        view = None
         with contextlib.suppress(ValueError):
             view = json.loads(answer.text)
         if not isinstance(view, dict) or not {"node_id", "members", "state_hash"} <= view.keys():
@@ -277,7 +287,7 @@ class _Surveyor:
         return view
 
     async def _optional(self, url: str, path: str) -> Object:
-        """The answer, or nothing if the release or the token does not allow the request."""
+        """The JSON response, or `{}` if the release or the token does not allow the request."""
         value: Any = None
         with contextlib.suppress(*_FAILURES):
             value = json.loads((await self._get(url, path)).text)

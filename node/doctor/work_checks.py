@@ -1,4 +1,4 @@
-"""Shows the nodes' list of problems. It judges nothing by itself."""
+"""Turns the nodes' list of problems into findings. The nodes do the judging."""
 
 from __future__ import annotations
 
@@ -50,7 +50,8 @@ def _findings(listed: Object, *, of_workers: bool) -> Iterator[Finding]:
 
 
 def _finding(problem: Object, message: str, advice: str, detail: str | None) -> Finding:
-    """Scripts rely on the exit status: work never makes it 1, nor do dead letters with --strict."""
+    # Scripts rely on the exit status. So no problem counts as an error, and a mere warning about
+    # dead letters does not even fail --strict.
     level = _LEVELS.get(problem["level"], Level.WARNING)
     are_dead_letters = problem["kind"] == "failing_tasks" and not problem.get("failed_children")
     is_harmless = level is Level.NOTICE or (level is Level.WARNING and are_dead_letters)

@@ -14,7 +14,7 @@ from quorate.node.local.narration import Narrator
 from quorate.runtime.child_process import Child
 
 _PROGRAM = ("quorate.node.local.application_process",)
-_NAME = "app"  # Of that process, in the output and for its log.
+_NAME = "app"  # The name of that process in the output, and of its log.
 
 
 class Application:
@@ -32,9 +32,8 @@ class Application:
             self._narrator.say("app_failed", f"The application cannot run:\n{report['broken']}")
             return False
         self.example = report["example"]
-        self._tell(
-            [each for each in report["changes"] if tells_unchanged or each["change"] != "unchanged"]
-        )
+        changes = report["changes"]
+        self._tell([row for row in changes if tells_unchanged or row["change"] != "unchanged"])
         if reason := report.get("unapplied"):
             self._narrator.say("schedules_failed", f"The declarations were not applied: {reason}")
         return True

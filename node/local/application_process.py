@@ -1,7 +1,7 @@
 """The process in which `quorate up --app` imports the application and applies its declarations.
 
 `application.py` runs it with the file for its report, the nodes' URLs and the modules. It is a
-process of its own, because a module may start threads and open connections, and may change.
+separate process, because a module may start threads, open connections, and be edited meanwhile.
 """
 
 from __future__ import annotations

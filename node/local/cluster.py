@@ -12,7 +12,6 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
-from types import TracebackType
 from typing import Protocol, Self, TypeVar
 
 from quorate.client.client import Client
@@ -27,7 +26,7 @@ from quorate.runtime.child_process import QUORATE, Child
 
 HTTP_PORT = 5000
 RAFT_PORT = 7600
-_RAFT_PORT_MAX = 65_000  # The highest first port; it leaves room to skip ports that are in use.
+_RAFT_PORT_MAX = 65_000  # The highest first port; it leaves space to skip ports that are in use.
 
 
 def raft_port_for(http_port: int) -> int:
@@ -116,7 +115,7 @@ class LocalCluster:
     def __init__(self, settings: LocalSettings, listener: OutputListener | None = None) -> None:
         self.settings = settings
         self.listener = listener or Silent()
-        # These are no flags, because `programs` may name a release that does not know them.
+        # These are not options, because `programs` may name a release that would reject them.
         self._variables = {
             disk.VARIABLE: str(disk.divided(settings.disk_limit, settings.nodes)),
             NODES_VARIABLE: str(settings.nodes),
@@ -144,12 +143,7 @@ class LocalCluster:
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_exc_info: object) -> None:
         await self.stop()
         self._free_ports()
 
@@ -216,17 +210,15 @@ class LocalCluster:
             for node, there in self.places.items()
         )
         http = f"{HOST}:{place.http_port}"
-        memory_bytes_max = self.settings.memory_bytes_max
-        return await self._start(
-            name,
-            "node",
-            *("--id", name, "--cluster", members, "--http", http),
-            *("--data", str(self.settings.data / name)),
-            *("--lease-seconds", str(self.settings.lease_seconds)),
-            *("--election-seconds", str(self.settings.election_seconds)),
-            *(("--memory-bytes-max", str(memory_bytes_max)) if memory_bytes_max else ()),
-            *(("--reports", str(self.settings.reports)) if self.settings.reports else ()),
-        )
+        options = ["--id", name, "--cluster", members, "--http", http]
+        options += ["--data", str(self.settings.data / name)]
+        options += ["--lease-seconds", str(self.settings.lease_seconds)]
+        options += ["--election-seconds", str(self.settings.election_seconds)]
+        if self.settings.memory_bytes_max:
+            options += ["--memory-bytes-max", str(self.settings.memory_bytes_max)]
+        if self.settings.reports:
+            options += ["--reports", str(self.settings.reports)]
+        return await self._start(name, "node", *options)
 
     async def start_worker(self, name: str) -> Child:
         """Start a worker with the URLs of all nodes, except the nodes that failed to start."""
@@ -240,8 +232,8 @@ class LocalCluster:
         """Wait until all nodes agree on one leader and all workers are listed.
 
         Processes that were killed on purpose are ignored. To rule out other programs on the same
-        ports, each node must have told this process that it is listening, and the cluster must list
-        each worker under the session id that the worker reported to this process.
+        ports, each node must have announced to this process that it listens, and the cluster must
+        list each worker under the session id that the worker announced.
 
         Returns:
             The leader's name.
@@ -292,7 +284,6 @@ class LocalCluster:
         self.children[name].freeze()
 
     def thaw(self, name: str) -> None:
-        """Let a frozen process continue."""
         self.children[name].thaw()
 
     async def stop(self) -> None:
@@ -342,10 +333,10 @@ class LocalCluster:
         sessions = {self.children[name].announcements.get("session") for name in names}
         async with self.client(node) as client:
             try:
-                joined = {w["id"] for w in await client.workers() if w["status"] == "active"}
+                workers = await client.workers()
             except QuorateError:
                 return False
-        return joined.issuperset(sessions)
+        return sessions <= {worker["id"] for worker in workers if worker["status"] == "active"}
 
     def _on_line(self, name: str, line: str) -> None:
         if line.strip():

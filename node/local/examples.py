@@ -72,7 +72,7 @@ def _data_for(handler: Handler[..., Any]) -> Iterator[object]:
             return
         hints = handler.annotations
         members = {name: _sample(hints[name].hint, _DEPTH_MAX) for name in needed}
-        data = members[needed[0]] if is_single else members or None
+        data = members[needed[0]] if is_single else (members or None)
         handler.read(handler.bind(data))
     except Exception:  # noqa: BLE001 - Annotations and validators may raise anything.
         return
@@ -108,12 +108,12 @@ def _sample(hint: Any, depth: int) -> object:
 
 
 def _required_members(hint: Any) -> dict[str, Any] | None:
-    """The types of the members that a record needs, or None if *hint* is not a record's class."""
+    """The types of the fields that a record needs, or None if *hint* is not a record's class."""
     if not isinstance(hint, type):
         return None
     if hasattr(hint, "model_fields"):  # A model of pydantic.
-        fields = hint.model_fields.items()
-        return {each.alias or name: each.annotation for name, each in fields if each.is_required()}
+        items = hint.model_fields.items()
+        return {info.alias or name: info.annotation for name, info in items if info.is_required()}
     if is_typeddict(hint):
         return get_type_hints(hint)
     if not dataclasses.is_dataclass(hint):
