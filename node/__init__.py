@@ -18,12 +18,12 @@ if TYPE_CHECKING:
     from quorate.node.queuesync import Coordinator, Worker
     from quorate.worker.worker import TaskWorker
 else:
-    _OWN = {
+    _LOCAL_HOMES = {
         "Coordinator": "node.queuesync",
         "TaskWorker": "worker.worker",
         "Worker": "node.queuesync",
     }
-    _HOMES = {name: _OWN.get(name) or exports.HOMES[name] for name in __all__}
+    _HOMES = {name: _LOCAL_HOMES.get(name) or exports.HOMES[name] for name in __all__}
 
     def __getattr__(name: str) -> object:
         return exports.load(__name__, _HOMES, name)

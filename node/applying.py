@@ -60,7 +60,7 @@ class ApplyOptions:
 
     def owners(self, modules: Iterable[str]) -> set[str]:
         """The names under which the cluster records these modules."""
-        return {f"{self.application}:{each}" if self.application else each for each in modules}
+        return {f"{self.application}:{name}" if self.application else name for name in modules}
 
 
 @dataclass(slots=True)
@@ -76,7 +76,9 @@ class _Step:
     leaving: set[str] = field(default_factory=set)  # The owners to remove from the item.
 
 
-async def applied(client: Client, modules: Modules, options: ApplyOptions) -> AsyncIterator[Change]:
+async def apply_declarations(
+    client: Client, modules: Modules, options: ApplyOptions
+) -> AsyncIterator[Change]:
     """Apply what the modules declare, and yield each change when it has been made.
 
     Raises:
@@ -84,9 +86,11 @@ async def applied(client: Client, modules: Modules, options: ApplyOptions) -> As
         QuorateError: a request has failed.
     """
     declared = declared_in(modules)
-    plan = _Plan(await _existing(client), options, modules)
-    for key, each in declared.items():
-        plan.declare(key, each, is_change=await _is_change(client, key, each, plan.existing))
+    plan = _Plan(await _read_existing(client), options, modules)
+    for key, declaration in declared.items():
+        plan.declare(
+            key, declaration, is_change=await _is_change(client, key, declaration, plan.existing)
+        )
     steps = plan.finish()
     await _check_token(client, steps)
     # First, because the data of a changed schedule must fit the rule of its type.
@@ -97,8 +101,8 @@ async def applied(client: Client, modules: Modules, options: ApplyOptions) -> As
     for step in steps:
         if not options.dry_run:
             await writer.carry_out(step)
-        is_futile = step.change == "adopted" and not writer.records_owners
-        yield Change(*step.key, "unchanged" if is_futile else step.change, step.note)
+        was_not_adopted = step.change == "adopted" and not writer.records_owners
+        yield Change(*step.key, "unchanged" if was_not_adopted else step.change, step.note)
 
 
 async def apply_types(client: Client, modules: Modules, options: ApplyOptions) -> list[Change]:
@@ -106,16 +110,16 @@ async def apply_types(client: Client, modules: Modules, options: ApplyOptions) -
 
     A refusal is only logged, because most workers set these options when they register.
     """
-    stated = type_options_in(modules)
+    type_options = type_options_in(modules)
     try:
-        body = {"options": stated, "dry_run": options.dry_run}
+        body = {"options": type_options, "dry_run": options.dry_run}
         reply = await client.call("set_type_options", body)
     except RequestRefused as error:
-        if any(stated.values()):
+        if any(type_options.values()):
             log.warning("the options of @task were not applied: %s", error)
         return []
     try:
-        await _declare_types(client, list(stated), options)
+        await _declare_types(client, list(type_options), options)
     except RequestRefused as error:
         if error.code not in ("not_found", "upgrade_pending"):  # The cluster is not just too old.
             log.warning("the application of the task types was not recorded: %s", error)
@@ -159,11 +163,11 @@ def _application_of(owner: str) -> str:
 def renamed_schedules(
     schedules: Iterable[Mapping[str, Any]], modules: Modules, options: ApplyOptions
 ) -> set[str]:
-    """The names of those *schedules* that `applied` would replace by one with another name."""
-    existing = {Key("schedule", each["name"]): {**each} for each in schedules}
+    """The names of those *schedules* that `apply_declarations` would replace by one with another name."""
+    existing = {Key("schedule", schedule["name"]): {**schedule} for schedule in schedules}
     plan = _Plan(existing, options, modules)
-    for key, each in declared_in(modules).items():
-        plan.declare(key, each, is_change=key not in existing)
+    for key, declared in declared_in(modules).items():
+        plan.declare(key, declared, is_change=key not in existing)
     return {step.key.name for step in plan.finish() if step.change == "renamed"}
 
 
@@ -184,7 +188,7 @@ class _Plan:
 
     def declare(self, key: Key, declared: Declared, *, is_change: bool) -> None:
         """Plan for an item that the modules declare."""
-        owners, wanted = self._owners(key), self._options.owners(declared.modules)
+        owners, declaring = self._owners(key), self._options.owners(declared.modules)
         ours = self._our_owners(key)
         others = ", ".join(sorted(owners - ours))
         if is_change and owners and not ours:
@@ -203,10 +207,10 @@ class _Plan:
             change = "shared" if owners else "adopted"
         note = f"also declared in {others}" if others else None
         step = self._steps[key] = _Step(key, change, note)
-        if is_change or (key in self.existing and not wanted <= owners):
+        if is_change or (key in self.existing and not declaring <= owners):
             # A module that has passed the item on to another still has to allow the change.
-            step.body, step.claimed = _body(key, declared.value), wanted | ours
-        step.leaving = ours - wanted
+            step.body, step.claimed = _body(key, declared.value), declaring | ours
+        step.leaving = ours - declaring
         if key.kind == "schedule":
             self._schedules[key] = _body(key, declared.value)
 
@@ -354,14 +358,16 @@ async def _check_token(client: Client, steps: list[_Step]) -> None:
         )
 
 
-async def _existing(client: Client) -> dict[Key, Object]:
+async def _read_existing(client: Client) -> dict[Key, Object]:
     """The limits, the queues that have settings, and the schedules, as the cluster shows them."""
     queues: list[Object] = [{**queue, **queue["settings"]} for queue in await client.queues()]
     unset = Declaration("unset", {})
     return {
-        **{Key("limit", each["name"]): {**each} for each in await client.limits()},
-        **{Key("queue", each["name"]): each for each in queues if not unset.matches(each)},
-        **{Key("schedule", each["name"]): {**each} for each in await client.schedules()},
+        **{Key("limit", limit["name"]): {**limit} for limit in await client.limits()},
+        **{Key("queue", queue["name"]): queue for queue in queues if not unset.matches(queue)},
+        **{
+            Key("schedule", schedule["name"]): {**schedule} for schedule in await client.schedules()
+        },
     }
 
 
@@ -371,10 +377,10 @@ async def _is_change(
     if isinstance(declared.value, Declaration):
         return not declared.value.matches(existing.get(key, {}))
     try:
-        answer = await client.call("put_schedule", _body(key, declared.value) | {"dry_run": True})
+        reply = await client.call("put_schedule", _body(key, declared.value) | {"dry_run": True})
     except InvalidRequest as error:
         raise ConfigurationError(f"the schedule {key.name} is invalid: {error}") from None
-    return bool(answer["change"] != "none")
+    return bool(reply["change"] != "none")
 
 
 def _body(key: Key, value: Declaration | Stated) -> Object:

@@ -69,13 +69,13 @@ class RegularBackups:
     @property
     def age_seconds(self) -> float:
         """The age of this node's newest whole backup. If there is none, the node's uptime."""
-        whole = self._whole()
+        whole = self._whole_backups()
         return _seconds_since(whole[-1].made_ms if whole else self._began_ms)
 
     @property
     def is_failing(self) -> bool:
         """Whether the last attempt failed, or the newest backup is incomplete."""
-        return self._has_failed or any(not each.is_whole for each in self._saved[-1:])
+        return self._has_failed or any(not backup.is_whole for backup in self._saved[-1:])
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
@@ -91,12 +91,12 @@ class RegularBackups:
     async def _run(self) -> None:
         while True:
             try:
-                await self._look()
+                await self._scan_folder()
                 if self._due_in_seconds() <= 0:
                     await self._back_up()
             except Exception as error:  # noqa: BLE001 - Not even a bug may end the backups.
                 _log.error(
-                    "backup failed (last good backup: %s): %s", self._told(), error,
+                    "backup failed (last good backup: %s): %s", self._format_age(), error,
                     exc_info=not isinstance(error, QuorateError),
                 )  # fmt: skip
                 self._has_failed = True
@@ -105,25 +105,27 @@ class RegularBackups:
                 self._has_failed = False
                 await asyncio.sleep(self._due_in_seconds())
 
-    async def _look(self) -> None:
+    async def _scan_folder(self) -> None:
         """Find this node's backups, which may predate a restart."""
         names = await self._thread.call(self._folder.names)
         if not self._replica.cluster_id:  # A new node learns it from the leader.
             index = await self._replica.committed_index(timeout_seconds=LEADER_SECONDS)
             await self._replica.wait_applied(index, timeout_seconds=LEADER_SECONDS)
         # A backup from the future was made by a wrong clock. It must not count as the newest.
-        own = filter(None, map(self._own, names))
+        backups = filter(None, map(self._parse_name, names))
         now_ms = wall_ms()
-        self._saved = sorted(each for each in own if each.made_ms <= now_ms)
+        self._saved = sorted(backup for backup in backups if backup.made_ms <= now_ms)
 
     async def _back_up(self) -> None:
-        await self._clean(self._folder.remove_drafts, lambda name: self._own(name) is not None)
+        await self._clean(
+            self._folder.remove_drafts, lambda name: self._parse_name(name) is not None
+        )
         async with self._replica.copy(timeout_seconds=LEADER_SECONDS) as copy:
             self._saved.append(await self._save(copy, wall_ms()))
         # Incomplete backups never push out whole ones: `keep` whole backups always stay.
         keep = self._settings.keep
-        incomplete = [each for each in self._saved[:-keep] if not each.is_whole]
-        if old := [each.name for each in (*self._whole()[:-keep], *incomplete)]:
+        incomplete = [backup for backup in self._saved[:-keep] if not backup.is_whole]
+        if old := [backup.name for backup in (*self._whole_backups()[:-keep], *incomplete)]:
             await self._clean(self._folder.remove, old)
 
     async def _save(self, copy: copies.SnapshotCopy, made_ms: int) -> _Saved:
@@ -139,7 +141,9 @@ class RegularBackups:
         try:
             await copies.save(copy.parts(), target)
         except BackupIncomplete as error:
-            _log.error("saved %s (last good backup: %s): %s", target.name, self._told(), error)
+            _log.error(
+                "saved %s (last good backup: %s): %s", target.name, self._format_age(), error
+            )
         return _Saved(made_ms, name, is_whole=False)
 
     async def _clean(self, remove: Callable[..., None], which: object) -> None:
@@ -155,22 +159,22 @@ class RegularBackups:
         node, cluster = self._replica.node_id, self._replica.cluster_id
         return f"quorate-{node}-{time}-{cluster}{mark}.backup{end}"
 
-    def _own(self, name: str) -> _Saved | None:
+    def _parse_name(self, name: str) -> _Saved | None:
         """The backup with this name, if this node has made it in this cluster."""
-        found = _NAME.fullmatch(name)
-        if found is None or found["node"] != self._replica.node_id:
+        match = _NAME.fullmatch(name)
+        if match is None or match["node"] != self._replica.node_id:
             return None
-        time = re.sub(r"(....)(..)(..)T(..)(..)", r"\1-\2-\3T\4:\5:", found["time"])
+        time = re.sub(r"(....)(..)(..)T(..)(..)", r"\1-\2-\3T\4:\5:", match["time"])
         made_ms = timestamps.parse(time)
-        if made_ms is None or found["cluster"] not in {None, self._replica.cluster_id}:
+        if made_ms is None or match["cluster"] not in {None, self._replica.cluster_id}:
             return None
-        return _Saved(made_ms, name, is_whole=not found["incomplete"])
+        return _Saved(made_ms, name, is_whole=not match["incomplete"])
 
     def _target(self, name: str) -> Target:
         return age.encrypted(self._folder.target(name), self._settings.recipients)
 
-    def _whole(self) -> list[_Saved]:
-        return [each for each in self._saved if each.is_whole]
+    def _whole_backups(self) -> list[_Saved]:
+        return [backup for backup in self._saved if backup.is_whole]
 
     def _due_in_seconds(self) -> float:
         """The time until the next backup. Repeating an incomplete one early would not help."""
@@ -184,8 +188,8 @@ class RegularBackups:
             pause = pause_seconds(made_ms / 1000, pause, turn=members.index(own_id) / len(members))
         return pause - _seconds_since(made_ms)
 
-    def _told(self) -> str:
-        return f"{self.age_seconds / 3600:.1f} hours old" if self._whole() else "none"
+    def _format_age(self) -> str:
+        return f"{self.age_seconds / 3600:.1f} hours old" if self._whole_backups() else "none"
 
 
 def pause_seconds(made_at: float, interval: float, *, turn: float) -> float:

@@ -12,10 +12,10 @@ CONNECTION_BYTES = 32 << 10  # Memory that an idle WebSocket uses.
 MEMORY_PART = 8  # Idle connections may take an eighth of the memory.
 
 
-def connection_limit(*, files_each: int = 1) -> ConnectionLimit:
-    """Return the connection limit, given that each client needs *files_each* file descriptors."""
+def connection_limit(*, files_per_client: int = 1) -> ConnectionLimit:
+    """Return the connection limit, given that each client needs *files_per_client* file descriptors."""
     files = raise_file_limit()
-    by_files = max(files - FILES_RESERVED, files // 4) // files_each
+    by_files = max(files - FILES_RESERVED, files // 4) // files_per_client
     by_memory = memory_bytes() // MEMORY_PART // CONNECTION_BYTES
     if by_files <= by_memory:
         return ConnectionLimit(by_files, f"`ulimit -n` allows {files:,} open files")

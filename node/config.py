@@ -202,12 +202,12 @@ def parse_tls(certificate: str | None, key: str | None, authority: str | None) -
     Raises:
         ConfigurationError: an option is missing, or its file cannot be used.
     """
-    given = {"--tls-cert": certificate, "--tls-key": key, "--tls-ca": authority}
-    if not any(given.values()):
+    paths = {"--tls-cert": certificate, "--tls-key": key, "--tls-ca": authority}
+    if not any(paths.values()):
         return None
-    for option, path in given.items():
+    for option, path in paths.items():
         if not path:
-            raise ConfigurationError(f"{option} is missing: TLS needs all of {', '.join(given)}")
+            raise ConfigurationError(f"{option} is missing: TLS needs all of {', '.join(paths)}")
         if not Path(path).is_file():
             raise ConfigurationError(f"{option} {path} is not a file")
     files = TlsFiles(str(certificate), str(key), str(authority))
@@ -215,7 +215,7 @@ def parse_tls(certificate: str | None, key: str | None, authority: str | None) -
         Security.of(secret=None, tls=files)
     except OSError as error:  # OpenSSL's errors are OSErrors too.
         raise ConfigurationError(
-            f"the files of {', '.join(given)} cannot be used ({error.strerror}): they must be PEM"
+            f"the files of {', '.join(paths)} cannot be used ({error.strerror}): they must be PEM"
             f" files in UTF-8, with the key that belongs to {certificate}"
         ) from None
     return files

@@ -121,12 +121,12 @@ async def _run(settings: NodeSettings) -> int:
         if settings.replica.is_single:
             _log.info("serving HTTP at %s, as a single node", settings.http)
         else:
-            raft = _own_raft(settings)
+            raft = _raft_address(settings)
             _log.info("serving HTTP at %s and Raft at %s", settings.replica.http, raft)
         _log_data(settings.replica, is_new=is_new)
-        _warn(settings)
+        _warn_of_settings(settings)
         _check_aiohttp()
-        _log_form()
+        _log_build()
         comparing = asyncio.create_task(_compare_members(replica, settings.replica.members))
         try:
             failure = await unless_set(asked_to_stop, replica.wait_failed())
@@ -160,7 +160,7 @@ def _log_data(settings: ReplicaSettings, *, is_new: bool) -> None:
         )
 
 
-def _log_form() -> None:
+def _log_build() -> None:
     if not IS_POSIX:
         _log.warning("%s", FOR_DEVELOPMENT)
     elif advice := compiled.advice():
@@ -169,7 +169,7 @@ def _log_form() -> None:
         _log.debug("this node runs %s", "compiled" if compiled.is_compiled() else "interpreted")
 
 
-def _warn(settings: NodeSettings) -> None:
+def _warn_of_settings(settings: NodeSettings) -> None:
     """Warn about settings that leave the node unprotected or prevent a feature from working."""
     authenticator = settings.authenticator
     if authenticator.warning is not None:
@@ -192,7 +192,7 @@ def _check_aiohttp() -> None:
         )
 
 
-async def _compare_members(replica: Replica, given: Mapping[str, str]) -> None:
+async def _compare_members(replica: Replica, configured: Mapping[str, str]) -> None:
     """Once this node has caught up, log which nodes in `--cluster` are not members.
 
     `--cluster` defines the members only when a cluster is created. Later, the log defines them.
@@ -205,7 +205,7 @@ async def _compare_members(replica: Replica, given: Mapping[str, str]) -> None:
         except (NotCommitted, NotCaughtUp):
             await asyncio.sleep(1)
     members = {member.id for member in replica.status().members}
-    for node_id, address in given.items():
+    for node_id, address in configured.items():
         if node_id not in members:
             _log.warning(
                 "%s is in --cluster, but is not a member of this cluster: add it with"
@@ -247,13 +247,13 @@ async def _node(settings: NodeSettings) -> AsyncIterator[Replica]:
         try:
             await runner.cleanup()
         finally:
-            with _bounded("stopping the replica"):
+            with _log_timeout("stopping the replica"):
                 async with asyncio.timeout(STOP_TIMEOUT_SECONDS):
                     await replica.stop()
 
 
 async def _start(settings: NodeSettings) -> Replica:
-    with explained(settings.replica.raft_bind or _own_raft(settings), "--raft-bind"):
+    with explained(settings.replica.raft_bind or _raft_address(settings), "--raft-bind"):
         try:
             fitted = disk.with_quota(memory.with_buffers(settings.replica), settings.disk_limit)
             return await Replica.start(fitted)
@@ -263,14 +263,14 @@ async def _start(settings: NodeSettings) -> Replica:
 
 
 @contextlib.contextmanager
-def _bounded(what: str) -> Iterator[None]:
+def _log_timeout(what: str) -> Iterator[None]:
     try:
         yield
     except TimeoutError:
         _log.warning("%s timed out after %g s", what, STOP_TIMEOUT_SECONDS)
 
 
-def _own_raft(settings: NodeSettings) -> str:
+def _raft_address(settings: NodeSettings) -> str:
     return settings.replica.members[settings.replica.node_id]
 
 
@@ -292,7 +292,9 @@ async def run_gateway(
     asked_to_stop = stop_signal()
     _check_aiohttp()
     with explained(str(http), "--http"):
-        limit = connection_limit(files_each=2)  # Each client may need its own connection to a node.
+        limit = connection_limit(
+            files_per_client=2
+        )  # Each client may need its own connection to a node.
         proxy = create_proxy(urls, allowed_hosts=allowed_hosts, trust=trust)
         runner = await serve(proxy, http.host, http.port, limit=limit, tls=tls)
     try:

@@ -44,15 +44,15 @@ DiskLimit = int | Percent
 DEFAULT = Percent(80)
 
 
-def parse_limit(written: str) -> DiskLimit:
+def parse_limit(text: str) -> DiskLimit:
     """Read a number of bytes, or a percentage such as `25%`. Raises `ValueError` otherwise."""
-    if re.fullmatch(r"\d+(\.\d+)?%", written) and 0 < float(written[:-1]) <= 100:
-        return Percent(float(written[:-1]))
-    size = sizes.parse_size(written)
+    if re.fullmatch(r"\d+(\.\d+)?%", text) and 0 < float(text[:-1]) <= 100:
+        return Percent(float(text[:-1]))
+    size = sizes.parse_size(text)
     if size is not None and DISK_BYTES_MIN <= size <= DISK_BYTES_MAX:
         return size
     raise ValueError(
-        f"{written!r} is neither a number of bytes from {DISK_BYTES_MIN} to {DISK_BYTES_MAX}, "
+        f"{text!r} is neither a number of bytes from {DISK_BYTES_MIN} to {DISK_BYTES_MAX}, "
         f"{sizes.EXAMPLES}, nor a percentage above 0% and up to 100%"
     )
 

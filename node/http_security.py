@@ -42,10 +42,10 @@ def server_tls_credentials(
     If client certificates are required and none is configured, this process uses its own HTTPS
     certificate as its client certificate.
     """
-    given = replace(Credentials.given(), token=None, token_file=None)
-    if http_tls_client_ca is None or given.client_cert is not None:
-        return given
-    return replace(given, client_cert=str(http_tls_cert), client_key=str(http_tls_key))
+    credentials = replace(Credentials.given(), token=None, token_file=None)
+    if http_tls_client_ca is None or credentials.client_cert is not None:
+        return credentials
+    return replace(credentials, client_cert=str(http_tls_cert), client_key=str(http_tls_key))
 
 
 def node_security(

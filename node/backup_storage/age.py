@@ -24,11 +24,11 @@ Identity = NewType("Identity", object)  # A private key.
 
 SUFFIX = ".age"
 PRIVATE_KEY_START = "AGE-SECRET-KEY-"
-_STARTS = (b"age-encryption.org/", b"-----BEGIN AGE ENCRYPTED FILE-----")
+_MAGIC_PREFIXES = (b"age-encryption.org/", b"-----BEGIN AGE ENCRYPTED FILE-----")
 _IDENTITY_FILE_BYTES_MAX = 1024 * 1024
 
 
-def parse_recipient(written: str) -> Recipient:
+def parse_recipient(text: str) -> Recipient:
     """Read a public key.
 
     Raises:
@@ -36,11 +36,11 @@ def parse_recipient(written: str) -> Recipient:
     """
     pyrage = _pyrage()
     try:
-        return Recipient(pyrage.x25519.Recipient.from_str(written))
+        return Recipient(pyrage.x25519.Recipient.from_str(text))
     except pyrage.RecipientError:
-        shown = repr(written[:80]) if written.startswith("age1") else "the value"
+        quoted = repr(text[:80]) if text.startswith("age1") else "the value"
         raise ConfigurationError(
-            f"{shown} is not an age public key, which has 62 characters and begins with age1."
+            f"{quoted} is not an age public key, which has 62 characters and begins with age1."
             " `age-keygen -y FILE` prints the public key of a private one"
         ) from None
 
@@ -75,7 +75,7 @@ def has_suffix(name: str) -> bool:
 
 def is_encrypted(start: bytes) -> bool:
     """Whether a file that begins with *start* has the age format."""
-    return start.startswith(_STARTS)
+    return start.startswith(_MAGIC_PREFIXES)
 
 
 def encrypted(target: Target, recipients: Sequence[Recipient]) -> Target:

@@ -45,18 +45,18 @@ class Folder(Protocol):
         """Delete the partial files that killed processes left, if *is_own* accepts their name."""
 
 
-def parse(written: str) -> Place:
+def parse(text: str) -> Place:
     """Read a path or a URL.
 
     Raises:
         ConfigurationError: the URL is invalid or not supported.
     """
-    url = _URL.match(written)
+    url = _URL.match(text)
     if url is None:
-        return Path(written)
+        return Path(text)
     if url[0].lower() != s3.SCHEME:
         raise ConfigurationError(f"{url[0]} is not supported: give a path or an s3:// URL")
-    return S3Path.parse(written)
+    return S3Path.parse(text)
 
 
 def folder(place: Place) -> Folder:
@@ -108,7 +108,7 @@ def _parts(source: Place | BinaryIO) -> Generator[bytes, None, None]:
         yield from s3.download(source)
         return
     with (
-        _explained(f"cannot read {name_of(source)}"),
+        _as_storage_error(f"cannot read {name_of(source)}"),
         source.open("rb") if isinstance(source, Path) else nullcontext(source) as file,
     ):
         yield from iter(partial(file.read, READ_BYTES), b"")
@@ -119,7 +119,7 @@ class _LocalFolder:
         self._path = path
 
     def names(self) -> list[str]:
-        with _explained(f"cannot use {self._path}", own_directory=self._path):
+        with _as_storage_error(f"cannot use {self._path}", own_directory=self._path):
             self._path.mkdir(mode=0o700, parents=True, exist_ok=True)
             return [entry.name for entry in self._path.iterdir()]
 
@@ -128,7 +128,7 @@ class _LocalFolder:
 
     def remove(self, names: Iterable[str]) -> None:
         for name in names:
-            with _explained(f"cannot delete {self._path / name}", own_directory=self._path):
+            with _as_storage_error(f"cannot delete {self._path / name}", own_directory=self._path):
                 (self._path / name).unlink(missing_ok=True)
 
     def remove_drafts(self, is_own: Callable[[str], bool]) -> None:
@@ -137,7 +137,7 @@ class _LocalFolder:
 
 
 @contextmanager
-def _explained(failure: str, *, own_directory: Path | None = None) -> Iterator[None]:
+def _as_storage_error(failure: str, *, own_directory: Path | None = None) -> Iterator[None]:
     try:
         yield
     except OSError as error:

@@ -102,10 +102,10 @@ class S3Object(Target):
         return _Upload(self._path)
 
     def is_taken(self) -> bool:
-        with _explained(f"cannot look for {self.name}"), closing(_client()) as client:
-            start = {"Bucket": self._path.bucket, "Prefix": self._path.key}
-            found = _retried(partial(client.list_objects_v2, **start, MaxKeys=1))
-        return any(each["Key"] == self._path.key for each in found.get("Contents", ()))
+        with _as_storage_error(f"cannot look for {self.name}"), closing(_client()) as client:
+            query = {"Bucket": self._path.bucket, "Prefix": self._path.key}
+            listing = _with_retries(partial(client.list_objects_v2, **query, MaxKeys=1))
+        return any(item["Key"] == self._path.key for item in listing.get("Contents", ()))
 
 
 class S3Folder:
@@ -117,17 +117,17 @@ class S3Folder:
         self._has_warned = False
 
     def names(self) -> list[str]:
-        with _explained(f"cannot list {self._path}"), closing(_client()) as client:
+        with _as_storage_error(f"cannot list {self._path}"), closing(_client()) as client:
             return list(dict(self._list(client, "list_objects_v2", "Contents")))
 
     def target(self, name: str) -> Target:
         return S3Object(self._child(name))
 
     def remove(self, names: Iterable[str]) -> None:
-        with _explained(f"cannot delete in {self._path}"), closing(_client()) as client:
+        with _as_storage_error(f"cannot delete in {self._path}"), closing(_client()) as client:
             for name in names:
-                answer = _retried(partial(client.delete_object, **self._child(name).address))
-                if answer.get("DeleteMarker") and not self._has_warned:
+                response = _with_retries(partial(client.delete_object, **self._child(name).address))
+                if response.get("DeleteMarker") and not self._has_warned:
                     self._has_warned = True
                     _log.warning(
                         "the bucket %s has versioning, so it keeps deleted backups, with the data"
@@ -137,7 +137,10 @@ class S3Folder:
                     )
 
     def remove_drafts(self, is_own: Callable[[str], bool]) -> None:
-        with _explained(f"cannot abort uploads in {self._path}"), closing(_client()) as client:
+        with (
+            _as_storage_error(f"cannot abort uploads in {self._path}"),
+            closing(_client()) as client,
+        ):
             find = partial(self._list, client, "list_multipart_uploads", "Uploads")
             if not (uploads := find()):
                 # MinIO finds none by a prefix (minio#20989). Others may allow only the prefix.
@@ -153,18 +156,18 @@ class S3Folder:
     def _list(
         self, client: Any, operation: str, field: str, *, in_whole_bucket: bool = False
     ) -> list[tuple[str, Any]]:
-        narrowing = {} if in_whole_bucket else {"Prefix": self._prefix, "Delimiter": "/"}
-        pages = client.get_paginator(operation).paginate(Bucket=self._path.bucket, **narrowing)
-        found = _retried(lambda: [each for page in pages for each in page.get(field, ())])
-        below = (each for each in found if each["Key"].startswith(self._prefix))
-        named = ((each["Key"].removeprefix(self._prefix), each) for each in below)
-        return [(name, each) for name, each in named if "/" not in name]
+        filters = {} if in_whole_bucket else {"Prefix": self._prefix, "Delimiter": "/"}
+        pages = client.get_paginator(operation).paginate(Bucket=self._path.bucket, **filters)
+        items = _with_retries(lambda: [item for page in pages for item in page.get(field, ())])
+        below = (item for item in items if item["Key"].startswith(self._prefix))
+        named = ((item["Key"].removeprefix(self._prefix), item) for item in below)
+        return [(name, item) for name, item in named if "/" not in name]
 
 
 def download(path: S3Path) -> Iterator[bytes]:
     """Yield the bytes of an object. After a failure, it resumes at the same offset."""
-    with _explained(f"cannot read {path}"), closing(_Download(path)) as reading:
-        while part := _retried(reading.read, is_patient=reading.offset > 0):
+    with _as_storage_error(f"cannot read {path}"), closing(_Download(path)) as reading:
+        while part := _with_retries(reading.read, is_patient=reading.offset > 0):
             yield part
 
 
@@ -198,9 +201,9 @@ class _Download:
 
     def _request(self) -> Any:
         if not self.offset:
-            answer = self._client.get_object(**self._address)
-            self._etag = answer.get("ETag", "*")
-            return answer
+            response = self._client.get_object(**self._address)
+            self._etag = response.get("ETag", "*")
+            return response
         # If a store ignores one of these, the backup's own checksums show it.
         rest = {"Range": f"bytes={self.offset}-", "IfMatch": self._etag}
         return self._client.get_object(**self._address, **rest)
@@ -213,12 +216,14 @@ class _Upload:
         self._failure = f"cannot write {path}"
         self._path = path
         self._mark = new_id()
-        with _explained(self._failure), closing(_client()) as client:
-            marked = {"Metadata": {_MARK: self._mark}}
-            begun = _retried(partial(client.create_multipart_upload, **path.address, **marked))
+        with _as_storage_error(self._failure), closing(_client()) as client:
+            metadata = {"Metadata": {_MARK: self._mark}}
+            upload = _with_retries(
+                partial(client.create_multipart_upload, **path.address, **metadata)
+            )
             # The time limit for connecting is also the one for sending.
             self._client = _client(connect_seconds=SILENCE_SECONDS)
-        self._address = path.address | {"UploadId": begun["UploadId"]}
+        self._address = path.address | {"UploadId": upload["UploadId"]}
         self._parts: list[dict[str, object]] = []
         self._part = io.BytesIO()
         self._size = 0
@@ -226,27 +231,27 @@ class _Upload:
 
     def add(self, part: bytes) -> None:
         rest = memoryview(part)
-        while len(rest) > (room := PART_BYTES - self._part.tell()):
+        while len(rest) > (space := PART_BYTES - self._part.tell()):
             if len(self._parts) + 1 == PARTS_MAX:
                 raise StorageError(
                     f"{self._failure}: a backup in S3 may have at most"
                     f" {PART_BYTES * PARTS_MAX:,} bytes"
                 )
-            self._part.write(rest[:room])
-            rest = rest[room:]
+            self._part.write(rest[:space])
+            rest = rest[space:]
             self._send()
         self._part.write(rest)
 
     def commit(self) -> int:
         self._send()
-        with _explained(self._failure):
-            _retried(self._complete, is_patient=True)
+        with _as_storage_error(self._failure):
+            _with_retries(self._complete, is_patient=True)
         self._is_committed = True
         return self._size
 
     def discard(self) -> None:
         # The error that ended the upload is the one to report.
-        with suppress(StorageError), _explained(self._failure), closing(self._client):
+        with suppress(StorageError), _as_storage_error(self._failure), closing(self._client):
             if not self._is_committed:
                 _abort(self._client, self._address)
 
@@ -261,31 +266,33 @@ class _Upload:
 
     def _has_appeared(self) -> bool:
         try:
-            found = self._client.head_object(**self._path.address)["Metadata"]
+            metadata = self._client.head_object(**self._path.address)["Metadata"]
         except self._client.exceptions.ClientError as error:
             if _is_transient(error):
                 raise
             return False
-        return any(name.lower() == _MARK and value == self._mark for name, value in found.items())
+        return any(
+            name.lower() == _MARK and value == self._mark for name, value in metadata.items()
+        )
 
     def _send(self) -> None:
         content, number = self._part.getvalue(), len(self._parts) + 1  # This makes no copy.
         self._part = io.BytesIO()
         digest = base64.b64encode(hashlib.md5(content, usedforsecurity=False).digest()).decode()
         part = {"PartNumber": number, "Body": content, "ContentMD5": digest}
-        with _explained(self._failure):
+        with _as_storage_error(self._failure):
             send = partial(self._client.upload_part, **self._address, **part)
-            sent = _retried(send, is_patient=True)
-        self._parts.append({"PartNumber": number, "ETag": sent["ETag"]})
+            response = _with_retries(send, is_patient=True)
+        self._parts.append({"PartNumber": number, "ETag": response["ETag"]})
         self._size += len(content)
 
 
 def _abort(client: Any, upload: dict[str, str]) -> None:
     with suppress(client.exceptions.NoSuchUpload):  # An earlier attempt's response was lost.
-        _retried(partial(client.abort_multipart_upload, **upload))
+        _with_retries(partial(client.abort_multipart_upload, **upload))
 
 
-def _retried(request: Callable[[], T], *, is_patient: bool = False) -> T:
+def _with_retries(request: Callable[[], T], *, is_patient: bool = False) -> T:
     """Repeat *request* after transient failures; with *is_patient*, for `PATIENCE_SECONDS` too.
 
     boto3's own retries cannot be given a duration, and do not cover the body of a download.
@@ -335,7 +342,7 @@ def _client(*, connect_seconds: float | None = None) -> Any:
 
 
 @contextmanager
-def _explained(failure: str) -> Iterator[None]:
+def _as_storage_error(failure: str) -> Iterator[None]:
     from botocore import exceptions  # noqa: PLC0415 - As above.
 
     try:

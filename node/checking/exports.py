@@ -85,7 +85,7 @@ def read_export(path: str | os.PathLike[str]) -> SavedTask:
         text = as_utf8(Path(path).read_bytes())
     except OSError as error:
         raise ConfigurationError(f"cannot read {path}: {describe_error(error)}") from None
-    foreign = ConfigurationError(
+    not_an_export = ConfigurationError(
         f"{path} is not a file that `quorate task ID --export` has written"
     )
     try:
@@ -93,10 +93,10 @@ def read_export(path: str | os.PathLike[str]) -> SavedTask:
     except Undecodable as error:
         # UTF-16 that ends within a character still has its zero bytes.
         if f'"{FORMAT}"'.encode() not in text[:200].replace(b"\0", b""):
-            raise foreign from None
+            raise not_an_export from None
         raise ConfigurationError(f"{path} is cut off or damaged: {error}") from None
     if not isinstance(contents, dict) or contents.get("format") != FORMAT:
-        raise foreign
+        raise not_an_export
     if (version := contents.get("version")) != VERSION:
         raise ConfigurationError(
             f"{path} has the format version {version!r}, but this Quorate reads version {VERSION}"

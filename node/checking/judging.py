@@ -60,7 +60,7 @@ def judge_data(program: Program, task: Object) -> list[Finding]:
 
 def can_start(findings: Iterable[Finding]) -> bool:
     """Whether a worker would call the handler, given the findings of `judge_data`."""
-    return all(each.kind not in ("no_handler", "misfit") for each in findings)
+    return all(finding.kind not in ("no_handler", "misfit") for finding in findings)
 
 
 async def judge_steps(program: Program, saved: SavedTask) -> tuple[list[Finding], LocalRun | None]:
@@ -106,7 +106,7 @@ def waits_of(run: LocalRun) -> list[str]:
     return list(dict.fromkeys(name for names in lists for name in names))
 
 
-def listed(names: Iterable[str]) -> str:
+def format_names(names: Iterable[str]) -> str:
     """The first few *names*, for a message."""
     first = list(islice(names, _NAMES_MAX + 1))
     is_cut = len(first) > _NAMES_MAX
@@ -114,7 +114,7 @@ def listed(names: Iterable[str]) -> str:
 
 
 def _format_bases(names: Iterable[str]) -> str:
-    return listed(dict.fromkeys(map(base_of, names)))
+    return format_names(dict.fromkeys(map(base_of, names)))
 
 
 def _dropped(annotation: Annotation, value: object, place: str) -> Iterator[Finding]:
@@ -137,13 +137,13 @@ class _Comparison:
     def __init__(self, saved: SavedTask, run: LocalRun) -> None:
         self._task = saved.task
         self._run = run
-        self._steps = {each["name"]: each for each in saved.steps}
-        self._left = [  # The saved steps that the run has not made.
-            each
-            for name, each in self._steps.items()
+        self._steps = {step["name"]: step for step in saved.steps}
+        self._unused = [  # The saved steps that the run has not made.
+            step
+            for name, step in self._steps.items()
             if is_handler_step(name) and name not in run.made and not name.startswith(TIMER_PREFIX)
         ]
-        self._new = [each for each in run.starts if each.step.name not in self._steps]
+        self._new = [start for start in run.starts if start.step.name not in self._steps]
         # Whether the earlier code had run as far as the saved steps allow.
         self._was_at_rest = self._task["status"] in ("blocked", "completed")
         self._was_at_rest &= not (self._waits_for_dependencies() or self._has_timed_out())
@@ -168,14 +168,14 @@ class _Comparison:
         if self._run.conflict is not None:  # The run only waits for its compensating children.
             yield Finding("stops", f"would stop: {self._run.conflict}")
             return
-        starts = [each for each in map(self._misplaced, self._new) if each is not None]
-        only_waits = all(each.step.name.startswith(_TIMEOUT_PREFIX) for each in self._new)
+        starts = [finding for finding in map(self._misplaced, self._new) if finding is not None]
+        only_waits = all(start.step.name.startswith(_TIMEOUT_PREFIX) for start in self._new)
         if self._was_at_rest and only_waits:  # Another signal comes with another timeout.
             starts = list(self._other_waits()) or starts
         yield from starts
-        if self._left and not starts:
-            names = _format_bases(each["name"] for each in self._left)
-            warning = next(filter(None, map(self._if_renamed, self._new)), "")
+        if self._unused and not starts:
+            names = _format_bases(step["name"] for step in self._unused)
+            warning = next(filter(None, map(self._rename_warning, self._new)), "")
             yield Finding("skips", f"would ignore the saved step {names}{warning}")
         yield from self._warnings()
 
@@ -217,57 +217,59 @@ class _Comparison:
 
     def _failure(self, failed: Failed) -> Iterator[Finding]:
         run = self._run
-        has_passed = self._was_at_rest or self._ahead_of(run.shown) is not None
+        has_passed = self._was_at_rest or self._unused_after(run.seen) is not None
         is_conflict = run.conflict is not None and str(run.conflict) == str(run.error)
         if has_passed or is_conflict or not failed.started:
             yield Finding("stops", f"would stop: {failed.error}")
         elif not (failed.is_snooze or (run.error is not None and is_saved(run.error))):
             yield Finding("fails", f"would fail after its saved steps: {failed.error}")
 
-    def _ahead_of(self, shown: int) -> Object | None:
+    def _unused_after(self, seen: int) -> Object | None:
         """The first unused step that was saved after the outcomes up to position *seen*."""
-        if not self._left:
+        if not self._unused:
             return None
-        ended = (each for each in self._steps.values() if 0 < (each["position"] or 0) <= shown)
-        latest = max((each["added"] for each in ended), default=0)
-        return next((each for each in self._left if each["added"] > latest), None)
+        ended = (step for step in self._steps.values() if 0 < (step["position"] or 0) <= seen)
+        latest = max((step["added"] for step in ended), default=0)
+        return next((step for step in self._unused if step["added"] > latest), None)
 
     def _misplaced(self, start: Start) -> Finding | None:
         """The finding if earlier code has done the work of a new step, or has passed its place."""
         step = start.step
         new = f"{_KINDS[step.kind]} {base_of(step.name)!r}"
-        same = (each for each in self._left if each.get("inputs") == (step.inputs or ""))
+        same = (old for old in self._unused if old.get("inputs") == (step.inputs or ""))
         if (former := next(filter(_has_effect, same), None)) is not None:
             name = base_of(former["name"])
             text = f"would repeat the saved step {name!r} as the {new}: add it to renamed_steps"
             return Finding("repeats", text)
-        if (ahead := self._ahead_of(start.shown)) is not None:
-            place = f" where earlier code came to {base_of(ahead['name'])!r}"
+        if (later := self._unused_after(start.seen)) is not None:
+            place = f" where earlier code came to {base_of(later['name'])!r}"
         elif not self._was_at_rest:
             return None
         elif waits := _format_bases(self._task["blocked_on"]):
             place = f", only after the wait for {waits}"
         else:
             place = ", which the saved run did not have"
-        return Finding("late_step", f"would start the new {new}{place}{self._if_renamed(start)}")
+        return Finding(
+            "late_step", f"would start the new {new}{place}{self._rename_warning(start)}"
+        )
 
-    def _if_renamed(self, start: Start) -> str:
+    def _rename_warning(self, start: Start) -> str:
         """The warning for a new step that may be an unused one with another name and other inputs.
 
         A dry run ends at the new step, so it cannot tell whether the code asks for the other later.
         """
         step = start.step
         alike = [
-            each
-            for each in self._left
-            if each["kind"] == step.kind
-            and each["status"] in (StepStatus.COMPLETED, StepStatus.OPEN)
-            and not each["name"].startswith(_NOT_RENAMED)
+            old
+            for old in self._unused
+            if old["kind"] == step.kind
+            and old["status"] in (StepStatus.COMPLETED, StepStatus.OPEN)
+            and not old["name"].startswith(_NOT_RENAMED)
         ]
         if not alike or step.name.startswith(_NOT_RENAMED):
             return ""
-        ahead = self._ahead_of(start.shown)
-        former = base_of((ahead if ahead is not None and ahead in alike else alike[0])["name"])
+        later = self._unused_after(start.seen)
+        former = base_of((later if later is not None and later in alike else alike[0])["name"])
         return (
             f". If {base_of(step.name)!r} is a new name for {former!r}, it would run twice:"
             " add that to renamed_steps"

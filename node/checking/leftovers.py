@@ -43,7 +43,7 @@ class Leftovers:
 
     def __init__(self, handlers: Mapping[str, Handler[..., Any]]) -> None:
         self._handlers = handlers
-        self._found: dict[tuple[LeftoverKind, str, str], Leftover] = {}
+        self._leftovers: dict[tuple[LeftoverKind, str, str], Leftover] = {}
         self._unseen: list[str] = []  # Why there may be tasks that the check has not seen.
         # The types with a workflow whose replay may have ended early, so its needs are unknown.
         self._incomplete_types: set[str] = set()
@@ -76,7 +76,7 @@ class Leftovers:
     def add_run(self, saved: SavedTask, run: LocalRun) -> None:
         """Note the dry run of a workflow."""
         handler, task_id = self._handlers[saved.task["type"]], saved.task["id"]
-        steps = {each["name"]: each for each in saved.steps}
+        steps = {step["name"]: step for step in saved.steps}
         for name, made in run.made.items():
             if name.startswith(PATCH_PREFIX):
                 patch = name.removeprefix(PATCH_PREFIX)
@@ -87,17 +87,17 @@ class Leftovers:
             names = (*steps, *(saved.page or {}).get("discarded", ()))
             bases = {base_of(name.removeprefix(BEGUN_PREFIX)) for name in names}
             # The key of a function that has not ended is made from the former name.
-            unended = {base_of(each.step.name) for each in run.starts}
+            unended = {base_of(start.step.name) for start in run.starts}
             for former, new in handler.renamed_steps.items():
                 if former in bases or new in unended:
                     self._count_use("renamed_step", handler, former, task_id)
 
     def all(self) -> list[Leftover]:
         """Return the leftovers, sorted by task type, and decide which ones are removable."""
-        for each in self._found.values():
-            each.unknown_because = self._unseen + self._why_unknown(each)
-            each.removable = not (each.count or each.unknown_because)
-        return sorted(self._found.values(), key=attrgetter("type", "kind", "name"))
+        for leftover in self._leftovers.values():
+            leftover.unknown_because = self._unseen + self._why_unknown(leftover)
+            leftover.removable = not (leftover.count or leftover.unknown_because)
+        return sorted(self._leftovers.values(), key=attrgetter("type", "kind", "name"))
 
     def _why_unknown(self, leftover: Leftover) -> list[str]:
         if leftover.kind == "former_name":  # The type of a task is known without a replay.
@@ -111,7 +111,7 @@ class Leftovers:
 
     def _get_or_add(self, kind: LeftoverKind, handler: Handler[..., Any], name: str) -> Leftover:
         key = kind, handler.name, name
-        return self._found.setdefault(key, Leftover(*key))
+        return self._leftovers.setdefault(key, Leftover(*key))
 
     def _count_use(
         self, kind: LeftoverKind, handler: Handler[..., Any], name: str, example: str

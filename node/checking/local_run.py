@@ -51,7 +51,7 @@ class Start(NamedTuple):
     """A step that the run has come to, and that a worker would start."""
 
     step: Single
-    shown: int  # The position of the last outcome that the handler had received by then.
+    seen: int  # The position of the last outcome that the handler had received by then.
 
 
 class LocalRun:
@@ -64,7 +64,7 @@ class LocalRun:
         self.starts: list[Start] = []
         self.made: dict[str, Single] = {}  # The steps that the handler has made, by name.
         self.results: dict[str, ResultType] = {}  # The types to which saved results were converted.
-        self.shown = 0  # The position of the last outcome that the handler has received.
+        self.seen = 0  # The position of the last outcome that the handler has received.
         self.conflict: GiveUp | None = None  # Why the replay would not let the run go on.
         self.unreached: str | None = None  # The unreached compensation, if that is the conflict.
         self.missing_resources: list[str] = []
@@ -154,7 +154,7 @@ class _LocalReplay(Replay):
     def __init__(self, run: LocalRun, journal: Journal, lease: Object, *, is_loaded: bool) -> None:
         super().__init__(journal, lease, is_loaded=is_loaded)
         self._run = run
-        self._shown_before: dict[Wait, int] = {}
+        self._seen_before: dict[Wait, int] = {}
 
     def result_of(self, name: str, returns: ResultType) -> Any:
         value = super().result_of(name, returns)
@@ -163,11 +163,11 @@ class _LocalReplay(Replay):
 
     def begin(self, wait: Wait) -> None:
         super().begin(wait)
-        self._shown_before[wait] = self.shown_position
+        self._seen_before[wait] = self.shown_position
 
     def release(self) -> None:
         run = self._run
-        run.made, run.shown = dict(self.matching.made_steps), self.shown_position
+        run.made, run.seen = dict(self.matching.made_steps), self.shown_position
         run.conflict = self.matching.conflict()
         run.unreached = self.matching.unreached if type(run.conflict) is GiveUp else None
         super().release()
@@ -176,7 +176,7 @@ class _LocalReplay(Replay):
         saved, is_function = self.saved.get(step.name), step.kind == StepKind.FUNCTION
         if saved is None or (is_function and saved.position is None):
             step.is_started = True
-            self._run.starts.append(Start(step, self._shown_before[wait]))
+            self._run.starts.append(Start(step, self._seen_before[wait]))
             if is_function and self._run.runs_functions:
                 self.to_run.append((step, wait))
 
@@ -188,18 +188,18 @@ class _LocalSteps:
         self.added: dict[str, Object] = {}  # What the run has saved, by the step's name.
         self.warnings: list[str] = []
         steps = [] if page is None else page["steps"]
-        self._saved = {each["name"]: each for each in steps}
+        self._saved = {step["name"]: step for step in steps}
         self._last = max((max(step["added"], step["position"] or 0) for step in steps), default=0)
         self._page = {"restarts": 0, **(page or {})}
         self._page.update({"status": "processing", "more": False, "after": "", "next": ""})
 
-    def call(self, _name: str, body: Object, _extras: Object, on_answer: OnAnswer) -> Pending:
+    def call(self, _name: str, body: Object, _extras: Object, on_reply: OnAnswer) -> Pending:
         loop = asyncio.get_running_loop()
         if body.get("wait"):
             return loop.create_future()  # Nobody else changes these steps.
         self.warnings += body.get("warnings", ())
-        steps = [step for each in body.get("steps", ()) if (step := self._add(each))]
-        return loop.call_soon(on_answer, 200, {**self._page, "steps": steps})
+        steps = [step for new in body.get("steps", ()) if (step := self._add(new))]
+        return loop.call_soon(on_reply, 200, {**self._page, "steps": steps})
 
     def _add(self, new: Object) -> Object | None:
         name = new["name"]

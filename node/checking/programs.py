@@ -13,7 +13,7 @@ from quorate.worker.runs.open_resources import WorkerResources
 
 
 @asynccontextmanager
-async def opened(
+async def open_program(
     modules: Iterable[str], handlers: Mapping[str, Handler[..., Any]], *, with_resources: bool
 ) -> AsyncIterator[Program]:
     """Yield the program of *modules*, with its resources and middleware if *with_resources*.
@@ -24,9 +24,9 @@ async def opened(
     if not with_resources:
         yield Program(handlers)
         return
-    found = surroundings_in(modules, handlers.values())
+    surroundings = surroundings_in(modules, handlers.values())
     # An outbox would take its rows from the workers, and could not deliver them.
-    wanted = [each for each in found.resources if not each.__quorate_resource__().is_outbox]
-    async with WorkerResources(wanted, on_failure=lambda: None) as resources:
+    to_open = [item for item in surroundings.resources if not item.__quorate_resource__().is_outbox]
+    async with WorkerResources(to_open, on_failure=lambda: None) as resources:
         await resources.open()
-        yield Program(handlers, resources.values, found.middleware)
+        yield Program(handlers, resources.values, surroundings.middleware)

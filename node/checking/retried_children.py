@@ -24,17 +24,17 @@ from quorate.worker.steps.versions import rules_of
 async def judge_children(client: Client, saved: SavedTask, run: LocalRun) -> list[Finding]:
     """Judge the uncompleted children that the dry run has changed or has not reached."""
     changed = [
-        each
-        for each in saved.steps
-        if each["task_id"] and each["status"] != "completed" and is_handler_step(each["name"])
-        if not _is_recognized(each, run.made.get(each["name"]))
+        step
+        for step in saved.steps
+        if step["task_id"] and step["status"] != "completed" and is_handler_step(step["name"])
+        if not _is_recognized(step, run.made.get(step["name"]))
     ]
     if not (changed and rules_of(saved.task).resumes_children):
         return []
     left_out = await _not_resumed(client, saved.task["id"])
     resumed = [step for step in changed if step["task_id"] not in left_out]
-    found = [await _judge(client, step, run) for step in resumed]
-    return list(dict.fromkeys(filter(None, found)))
+    findings = [await _judge(client, step, run) for step in resumed]
+    return list(dict.fromkeys(filter(None, findings)))
 
 
 def _is_recognized(step: Object, made: Single | None) -> bool:
@@ -50,7 +50,7 @@ async def _not_resumed(client: Client, task_id: str) -> set[str]:
         preview = await client.retry_preview(task_id)
     except RequestRefused:  # For example, only the retry of its parent can resume the task.
         return set()
-    return {each["id"] for each in preview["children"] if each["action"] != "resume"}
+    return {child["id"] for child in preview["children"] if child["action"] != "resume"}
 
 
 async def _judge(client: Client, step: Object, run: LocalRun) -> Finding | None:
@@ -79,7 +79,7 @@ async def _judge(client: Client, step: Object, run: LocalRun) -> Finding | None:
 
 
 def _new_types(run: LocalRun) -> set[str]:
-    return {each.step.request["task"]["type"] for each in run.starts if each.step.kind == "task"}
+    return {start.step.request["task"]["type"] for start in run.starts if start.step.kind == "task"}
 
 
 async def _change(client: Client, child: Object, step: Object, made: Single) -> str | None:
@@ -91,7 +91,7 @@ async def _change(client: Client, child: Object, step: Object, made: Single) -> 
         return None
     try:
         submission = work.submission(*args, **kwargs) if isinstance(work, Handler) else work
-        wanted, _ = kept_with_size(submission.body()["data"], LARGE_BYTES_MAX)
+        new_data, _ = kept_with_size(submission.body()["data"], LARGE_BYTES_MAX)
     except (TypeError, ValueError):
         return "data have"
-    return None if wanted == await client.data(child["id"]) else "data have"
+    return None if new_data == await client.data(child["id"]) else "data have"

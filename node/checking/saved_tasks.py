@@ -37,8 +37,8 @@ class SavedTask(NamedTuple):
         if self.page is None:
             return False
         # Nodes of 0.3 do not send `replay`.
-        has_own = any(is_handler_step(each["name"]) for each in self.page["steps"])
-        return "replay" in self.task or has_own or _waits_for_signal(self.task)
+        has_steps = any(is_handler_step(step["name"]) for step in self.page["steps"])
+        return "replay" in self.task or has_steps or _waits_for_signal(self.task)
 
     def lease(self) -> dict[str, Any]:
         """What a worker would get for the next run."""
@@ -63,7 +63,7 @@ class SavedTask(NamedTuple):
         lost = {
             note["name"] for note in notes if note["added"] > last and note["status"] == "failed"
         }
-        steps = [each for each in self.steps if each["name"] not in lost]
+        steps = [step for step in self.steps if step["name"] not in lost]
         return SavedTask(self.task, {**self.page, "steps": steps})
 
     def before(self, name: str) -> SavedTask:
@@ -72,17 +72,17 @@ class SavedTask(NamedTuple):
         Raises:
             ConfigurationError: it has no such step.
         """
-        by_name = {each["name"]: each for each in self.steps}
+        by_name = {step["name"]: step for step in self.steps}
         start = by_name.get(name) or by_name.get(f"{name}#1")
         if self.page is None or start is None or not is_handler_step(start["name"]):
             known = ", ".join(list(filter(is_handler_step, by_name))[:20]) or "none"
             raise ConfigurationError(f"the task has no step {name!r}; its steps are: {known}")
         steps = [
-            each
-            for each in self.steps
-            if each["added"] < start["added"]
-            or each["kind"] == StepKind.SIGNAL
-            or each["name"].startswith(DEPENDENCY_PREFIX)
+            step
+            for step in self.steps
+            if step["added"] < start["added"]
+            or step["kind"] == StepKind.SIGNAL
+            or step["name"].startswith(DEPENDENCY_PREFIX)
         ]
         # As after a retry from that step, the places before it count as passed.
         earlier = (step for step in steps if step["added"] < start["added"])
@@ -139,20 +139,20 @@ async def _whole_page(client: Client, task_id: str, first: types.StepPage) -> Ob
     while True:
         if page["after"] is None:  # A retry or a restart may have discarded steps meanwhile.
             first, by_name = page, {}
-        by_name.update((each["name"], dict(each)) for each in page["steps"])
+        by_name.update((step["name"], dict(step)) for step in page["steps"])
         if not page["more"]:
             break
         page = await client.steps_page(task_id, cursor=page["next"])
     for name, step in by_name.items():
         if step.pop("result_bytes", None):
             step["result"] = await client.result(task_id, step=name)
-    steps = sorted(by_name.values(), key=lambda each: each["added"])
+    steps = sorted(by_name.values(), key=lambda step: step["added"])
     return {**first, **page, "steps": steps, "after": None, "discarded": first["discarded"]}
 
 
 def _belong_together(task: Object, page: Object) -> bool:
     counts = {name: count for name, count in (task["step_counts"] or {}).items() if count}
-    is_same = counts == dict(Counter(each["status"] for each in page["steps"]))
+    is_same = counts == dict(Counter(step["status"] for step in page["steps"]))
     return is_same and task["status"] == page["status"]
 
 

@@ -17,12 +17,12 @@ from quorate.node.checking.saved_tasks import SavedTask
 from quorate.worker.handler import Handler
 
 _FUNCTIONS_MAX = 500
-_OF_AGENT = re.compile(r" \d+/model \d+#")  # The name of a step in which an agent calls a model.
+_AGENT_STEP = re.compile(r" \d+/model \d+#")  # The name of a step in which an agent calls a model.
 
 
 def may_use_steps(handler: Handler[..., Any], saved: SavedTask) -> bool:
     """Whether it takes a context, has run an agent, or has a way to `Context.current()`."""
-    if handler.has_context or any(_OF_AGENT.search(each["name"]) for each in saved.steps):
+    if handler.has_context or any(_AGENT_STEP.search(step["name"]) for step in saved.steps):
         return True
     return _leads_to_current(handler.function)
 
@@ -30,23 +30,23 @@ def may_use_steps(handler: Handler[..., Any], saved: SavedTask) -> bool:
 @cache
 def _leads_to_current(function: object) -> bool:
     """Search *function*, and the functions that it refers to, for `Context.current`."""
-    found = list(_functions_in(function, set()))
-    for each in found:
-        names = set(_names_in(each.__code__))
+    reachable = list(_functions_in(function, set()))
+    for caller in reachable:
+        names = set(_names_in(caller.__code__))
         if {"Context", "current"} <= names:
             return True
-        used = [each.__globals__.get(name) for name in sorted(names)]
-        used += gc.get_referents(*each.__closure__ or ())  # A cell may be empty.
-        for value in used if len(found) < _FUNCTIONS_MAX else ():
-            found += [other for other in _functions_in(value, names) if other not in found]
+        used = [caller.__globals__.get(name) for name in sorted(names)]
+        used += gc.get_referents(*caller.__closure__ or ())  # A cell may be empty.
+        for value in used if len(reachable) < _FUNCTIONS_MAX else ():
+            reachable += [other for other in _functions_in(value, names) if other not in reachable]
     return False
 
 
 def _names_in(code: CodeType) -> Iterator[str]:
     yield from code.co_names
-    for each in code.co_consts:
-        if isinstance(each, CodeType):
-            yield from _names_in(each)
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _names_in(constant)
 
 
 def _functions_in(value: object, names: set[str]) -> Iterator[FunctionType]:

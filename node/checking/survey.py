@@ -66,9 +66,9 @@ class Survey:
         self._application = application
         self._queues = queues
         self._statuses = (*UNFINISHED, "failed") if with_failed else UNFINISHED
-        self._served = queues_of(program.handlers)
-        self._room = asyncio.Semaphore(WORKFLOWS_MAX)
-        self._large = asyncio.Lock()
+        self._served_queues = queues_of(program.handlers)
+        self._workflow_slots = asyncio.Semaphore(WORKFLOWS_MAX)
+        self._large_task_lock = asyncio.Lock()
 
     @property
     def done(self) -> int:
@@ -83,11 +83,13 @@ class Survey:
         readable = queues_with(access, Role.READ)  # A further grant may list other queues too.
         if readable is not None:
             self.leftovers.add_unseen("the token is not valid for all queues")
-        queues = [each for each in await self._client.queues() if matches(readable, each["name"])]
+        queues = [
+            queue for queue in await self._client.queues() if matches(readable, queue["name"])
+        ]
         schedules: list[Object] = [
-            {**each}
-            for each in await self._client.schedules()
-            if "queue" not in each or matches(readable, each["queue"])
+            {**schedule}
+            for schedule in await self._client.schedules()
+            if "queue" not in schedule or matches(readable, schedule["queue"])
         ]
         self._count(queues)
         self._check_queue_names(queues, schedules)
@@ -102,7 +104,7 @@ class Survey:
                         if not matches(readable, task["queue"]):
                             continue
                         if may_be_workflow(task) or "data_bytes" in task:
-                            await self._room.acquire()
+                            await self._workflow_slots.acquire()
                             group.create_task(self._read_and_check(task))
                         else:
                             self._add(task, self._judge_data(task))
@@ -126,14 +128,14 @@ class Survey:
         """Report unknown queues. The cluster omits empty queues, so the program's count too."""
         declared = declarations_in(list(chain.from_iterable(self._modules.values())))
         known = {
-            *self._served,
-            *(each["name"] for each in queues),
-            *(each.name for each in declared if isinstance(each, Queue)),
-            *(self._queue_of(each["task"]) for each in schedules),
+            *self._served_queues,
+            *(queue["name"] for queue in queues),
+            *(item.name for item in declared if isinstance(item, Queue)),
+            *(self._queue_of(schedule["task"]) for schedule in schedules),
         }
         for name in sorted(set(self._queues) - known):
-            meant = suggestion([name], sorted(known))
-            text = f"neither the cluster nor the program has the queue of this --queue{meant}"
+            hint = suggestion([name], sorted(known))
+            text = f"neither the cluster nor the program has the queue of this --queue{hint}"
             self.findings.add([Finding("unknown_queue", text)], name, "queue", name)
             self.leftovers.add_unseen("a --queue is unknown")
 
@@ -157,14 +159,14 @@ class Survey:
     def _queue_of(self, task: Object) -> str:
         """The queue of a schedule's next task."""
         handler = self._program.handlers.get(task["type"])
-        of_handler = None if handler is None else handler.options.get("queue")
-        return name_of(task.get("queue") or of_handler or DEFAULT_QUEUE)
+        handler_queue = None if handler is None else handler.options.get("queue")
+        return name_of(task.get("queue") or handler_queue or DEFAULT_QUEUE)
 
     def _judge_data(self, task: Object) -> list[Finding]:
         if task.get("body_unavailable"):
             return [Finding("unchecked", "no reachable node has its data")]
         findings = judge_data(self._program, task)
-        if task["queue"] not in self._served and can_start(findings):
+        if task["queue"] not in self._served_queues and can_start(findings):
             text = f"no handler names its queue {task['queue']!r}: a worker needs it in --queues"
             findings.append(Finding("other_queue", text))
         return findings
@@ -180,20 +182,20 @@ class Survey:
         except RequestRefused as error:
             self._add(task, [Finding("unchecked", f"it could not be read: {error.detail}")])
         finally:
-            self._room.release()
+            self._workflow_slots.release()
 
     async def _check_whole(self, task: Object) -> None:
         client = self._client
         first = await client.steps_page(task["id"]) if may_be_workflow(task) else None
-        async with self._large if is_large(task, first) else contextlib.nullcontext():
+        async with self._large_task_lock if is_large(task, first) else contextlib.nullcontext():
             saved = await read_rest(client, task, first)
             if saved.task["status"] not in self._statuses:  # It has ended meanwhile.
                 self.total -= 1
                 return
             findings, run = self._judge_data(saved.task), None
             if saved.is_workflow and can_start(findings):
-                of_steps, run = await judge_steps(self._program, saved)
-                findings += of_steps
+                step_findings, run = await judge_steps(self._program, saved)
+                findings += step_findings
             if run is not None:
                 self.leftovers.add_run(saved, run)
                 if saved.task["status"] == "failed":

@@ -24,7 +24,7 @@ from quorate.conversion.json_schemas import (
     or_null,
 )
 from quorate.conversion.values import plain
-from quorate.node.codegen.defaults import is_public_field, public_default, written_defaults
+from quorate.node.codegen.defaults import default_sources, is_public_field, public_default
 from quorate.node.codegen.unions import mark_tags
 from quorate.worker.handler import Handler
 from quorate.worker.loading.imports import referred_to_by, values_in, with_imported
@@ -62,16 +62,16 @@ def catalogue_of(handlers: Mapping[str, Handler[..., Any]]) -> Schema:
             *pair,
         )
     parts: dict[str, dict[str, dict[str, Schema]]] = {name: {} for name in handlers}
-    for ((name, kind, part), each), schema in zip(annotations.items(), schemas, strict=True):
+    for ((name, kind, part), annotation), schema in zip(annotations.items(), schemas, strict=True):
         _warn_of_undescribed(schema, f"{name}: {kind}.{part}".removesuffix("."))
-        places = Places(each.declared).described()
+        places = Places(annotation.declared).described()
         parts[name].setdefault(kind, {})[part] = schema | ({ENCRYPTED: places} if places else {})
     for name, schema in definitions.items():
         _warn_of_undescribed(schema, name)
     return {
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "type": "object",
-        "properties": {name: _task(each, parts[name]) for name, each in handlers.items()},
+        "properties": {name: _task(handler, parts[name]) for name, handler in handlers.items()},
         "$defs": definitions,
     }
 
@@ -79,15 +79,15 @@ def catalogue_of(handlers: Mapping[str, Handler[..., Any]]) -> Schema:
 def _warn_of_undescribed(schema: Any, place: str) -> None:
     """Turn the keyword `UNDESCRIBED` into warnings."""
     if isinstance(schema, list):
-        for each in schema:
-            _warn_of_undescribed(each, place)
+        for item in schema:
+            _warn_of_undescribed(item, place)
     elif isinstance(schema, dict):
         if (reason := schema.pop(UNDESCRIBED, None)) and allows_anything(schema):
             log.warning("%s cannot be described, so any value is allowed: %s", place, reason)
         for keyword, part in schema.items():
             if keyword == "properties" and isinstance(part, dict):
-                for name, each in part.items():
-                    _warn_of_undescribed(each, f"{place}.{name}")
+                for name, field in part.items():
+                    _warn_of_undescribed(field, f"{place}.{name}")
             else:
                 _warn_of_undescribed(part, place)
 
@@ -112,17 +112,17 @@ def _signals_of(module: str) -> dict[str, Signal[Any]]:
 
 
 def _task(handler: Handler[..., Any], parts: Mapping[str, dict[str, Schema]]) -> Schema:
-    written = written_defaults(handler.function)
+    sources = default_sources(handler.function)
     schemas = parts.get("arguments", {})
     arguments = {
-        param.name: _with_default(schemas[param.name], param.default, written.get(param.name))
+        param.name: _with_default(schemas[param.name], param.default, sources.get(param.name))
         for param in handler.parameters
     }
-    required = [each.name for each in handler.parameters if each.default is each.empty]
+    required = [param.name for param in handler.parameters if param.default is param.empty]
     properties = {
-        "arguments": _closed(arguments, required),
+        "arguments": _closed_object(arguments, required),
         **{kind: parts.get(kind, {}).get("", {}) for kind in ("result", "output", "progress")},
-        "signals": _closed(parts.get("signals", {}), []),
+        "signals": _closed_object(parts.get("signals", {}), []),
     }
     options = options_of({"": handler}).get("", {})
     options.pop("batch", None)  # It is for Python's workers.
@@ -131,17 +131,17 @@ def _task(handler: Handler[..., Any], parts: Mapping[str, dict[str, Schema]]) ->
     return {"description": summary, **described} if summary else described
 
 
-def _with_default(schema: Schema, value: object, written: ast.expr | None) -> Schema:
+def _with_default(schema: Schema, value: object, source: ast.expr | None) -> Schema:
     if value is inspect.Parameter.empty:
         return schema
     if value is None:
-        is_computed = written is not None and not isinstance(written, ast.Constant)
+        is_computed = source is not None and not isinstance(source, ast.Constant)
         return _or_null(schema) | ({HIDDEN_DEFAULT: True} if is_computed else {})
-    public = None if ENCRYPTED in schema else public_default(value, written, schema)
+    public = None if ENCRYPTED in schema else public_default(value, source, schema)
     return schema | ({HIDDEN_DEFAULT: True} if public is None else {"default": public})
 
 
-def _closed(properties: dict[str, Schema], required: list[str]) -> Schema:
+def _closed_object(properties: dict[str, Schema], required: list[str]) -> Schema:
     return {
         "type": "object",
         "properties": properties,
@@ -151,5 +151,5 @@ def _closed(properties: dict[str, Schema], required: list[str]) -> Schema:
 
 
 def _or_null(schema: Schema) -> Schema:
-    own = {key: value for key, value in schema.items() if key != ENCRYPTED}
-    return or_null(own) | {key: value for key, value in schema.items() if key == ENCRYPTED}
+    unmarked = {key: value for key, value in schema.items() if key != ENCRYPTED}
+    return or_null(unmarked) | {key: value for key, value in schema.items() if key == ENCRYPTED}

@@ -24,7 +24,7 @@ _VALUE_CLASSES = ("Decimal", "date", "datetime", "time", "timedelta", "UUID", "P
 _EXACT_MAX = 2**53  # JavaScript rounds integers from here on.
 
 
-def written_defaults(function: Callable[..., Any]) -> dict[str, ast.expr | None]:
+def default_sources(function: Callable[..., Any]) -> dict[str, ast.expr | None]:
     """The expressions of the defaults by name, or nothing if the source cannot be read."""
     for node in _nodes_of(function):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
@@ -35,48 +35,50 @@ def written_defaults(function: Callable[..., Any]) -> dict[str, ast.expr | None]
     return {}
 
 
-def public_default(value: object, written: ast.expr | None, schema: Schema) -> object:
+def public_default(value: object, source: ast.expr | None, schema: Schema) -> object:
     """The default as JSON, or None if it may be a secret or may differ between machines."""
-    match value, written:
+    match value, source:
         case Enum() as member, ast.Attribute(attr=name) if name == member.name:
             return member.value if isinstance(member.value, str) else _number(member.value)
         case Decimal(), ast.Call(args=[ast.Constant(value=text)]) if str(text) == str(value):
             return str(value)
         case str() as text, ast.Constant() if not text or _is_choice(text, schema):
             return text
-    if written and all(isinstance(each, _ARITHMETIC) for each in ast.walk(written)):
+    if source and all(isinstance(node, _ARITHMETIC) for node in ast.walk(source)):
         return _number(value)
     return None
 
 
 def is_public_field(owner: type, name: str, value: object) -> bool:
     """Whether the class spells this default out, and the field is not encrypted."""
-    declared = next((own[name] for own in map(_fields_of, owner.__mro__) if name in own), None)
+    declared = next(
+        (fields[name] for fields in map(_fields_of, owner.__mro__) if name in fields), None
+    )
     if declared is None:
         return value is None
     is_encrypted = "Encrypted" in ast.unparse(declared.annotation)
     with suppress(NameError, TypeError, AttributeError):  # An alias may stand for it.
         is_encrypted |= has_encrypted(get_type_hints(owner, include_extras=True).get(name))
-    written: ast.expr | None = declared.value
-    for call in [written] if written else ast.walk(declared.annotation):
-        if isinstance(call, ast.Call) and _called(call) in ("Field", "field"):
-            named = [each.value for each in call.keywords if each.arg == "default"]
-            written = next(iter(call.args + named), written)
-    return written is not None and not (is_encrypted and value) and _is_literal(written, value)
+    source: ast.expr | None = declared.value
+    for call in [source] if source else ast.walk(declared.annotation):
+        if isinstance(call, ast.Call) and _callee_name(call) in ("Field", "field"):
+            named = [keyword.value for keyword in call.keywords if keyword.arg == "default"]
+            source = next(iter(call.args + named), source)
+    return source is not None and not (is_encrypted and value) and _is_literal(source, value)
 
 
 def _is_literal(node: ast.AST, value: object) -> bool:
     if isinstance(node, ast.Attribute):
         items = value if isinstance(value, list | tuple) else [value]
-        return any(isinstance(each, Enum) and each.name == node.attr for each in items)
-    if isinstance(node, ast.Call) and _called(node) in _VALUE_CLASSES:
-        given: list[ast.AST] = [*node.args, *node.keywords]  # `time()` may be the clock.
-        return bool(given or not value) and all(_is_literal(each, value) for each in given)
+        return any(isinstance(item, Enum) and item.name == node.attr for item in items)
+    if isinstance(node, ast.Call) and _callee_name(node) in _VALUE_CLASSES:
+        args: list[ast.AST] = [*node.args, *node.keywords]  # `time()` may be the clock.
+        return bool(args or not value) and all(_is_literal(arg, value) for arg in args)
     parts = ast.iter_child_nodes(node)
-    return isinstance(node, _LITERALS) and all(_is_literal(each, value) for each in parts)
+    return isinstance(node, _LITERALS) and all(_is_literal(part, value) for part in parts)
 
 
-def _called(call: ast.Call) -> str:
+def _callee_name(call: ast.Call) -> str:
     return ast.unparse(call.func).rpartition(".")[2]
 
 
@@ -86,7 +88,7 @@ def _fields_of(owner: type) -> dict[str, ast.AnnAssign | None]:
     fields: dict[str, ast.AnnAssign | None] = {}
     with suppress(NameError):
         fields = dict.fromkeys(inspect.get_annotations(owner))
-    body = next((each.body for each in _nodes_of(owner) if isinstance(each, ast.ClassDef)), [])
+    body = next((node.body for node in _nodes_of(owner) if isinstance(node, ast.ClassDef)), [])
     assignments = (node for node in body if isinstance(node, ast.AnnAssign))
     return fields | {ast.unparse(node.target): node for node in assignments}
 
@@ -105,4 +107,4 @@ def _number(value: object) -> float | None:
 
 def _is_choice(text: str, schema: Schema) -> bool:
     choices = schema.get("enum", [schema.get("const")])
-    return text in choices or any(_is_choice(text, each) for each in schema.get("anyOf", ()))
+    return text in choices or any(_is_choice(text, option) for option in schema.get("anyOf", ()))

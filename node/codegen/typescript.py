@@ -48,17 +48,17 @@ _BOUNDS = {
 def typescript_of(catalogue: Schema) -> str:
     """Return the text of the module."""
     writer = _Writer(catalogue["$defs"])
-    definitions = {writer.names[key]: each for key, each in catalogue["$defs"].items()}
+    definitions = {writer.names[key]: schema for key, schema in catalogue["$defs"].items()}
     types = [
-        f"{_comment(each, '')}export type {name} = {writer.type_of(each, '')};\n"
-        for name, each in definitions.items()
+        f"{_comment(schema, '')}export type {name} = {writer.type_of(schema, '')};\n"
+        for name, schema in definitions.items()
     ]
     tasks = catalogue["properties"]
-    members = "".join(writer.task_type(name, each) for name, each in tasks.items())
-    schemas = _lines((name, writer.definition(each)) for name, each in definitions.items())
-    declarations = _lines((name, writer.declaration(each)) for name, each in tasks.items())
+    task_types = "".join(writer.task_type(name, task) for name, task in tasks.items())
+    schemas = _lines((name, writer.definition(schema)) for name, schema in definitions.items())
+    declarations = _lines((name, writer.declaration(task)) for name, task in tasks.items())
     value = f"{{\n  definitions: {{\n{schemas}  }},\n  tasks: {{\n{declarations}  }},\n}}"
-    interface = f"export interface Tasks {{\n{members}}}\n"
+    interface = f"export interface Tasks {{\n{task_types}}}\n"
     constant = f"export const tasks: quorate.Declarations<Tasks> = {value};\n"
     return "\n".join([_HEAD, *types, interface, constant])
 
@@ -80,18 +80,18 @@ class _Writer:
     def task_type(self, name: str, task: Schema) -> str:
         """The member of `Tasks` for one task type."""
         parts = task["properties"]
-        types = {kind: self.type_of(each, "    ") for kind, each in parts.items()}
+        types = {kind: self.type_of(part, "    ") for kind, part in parts.items()}
         signals = parts["signals"]["properties"]
         required = {**parts["signals"], "required": list(signals)}
         types["signals"] = self.type_of(required, "    ") if signals else "object"
-        lines = [f"    {kind}: {each};\n" for kind, each in types.items()]
+        lines = [f"    {kind}: {text};\n" for kind, text in types.items()]
         return f"{_comment(task, '  ')}  {_key(name)}: {{\n{''.join(lines)}  }};\n"
 
     def declaration(self, task: Schema) -> dict[str, Any]:
         """What the client needs to know about one task type."""
         parts = task["properties"]
         parameters = parts["arguments"]["properties"]
-        places = {name: each.get(ENCRYPTED, False) for name, each in parameters.items()}
+        places = {name: schema.get(ENCRYPTED, False) for name, schema in parameters.items()}
         marks = {ENCRYPTED: {"members": places}} if any(places.values()) else {}
         hidden = _with_hidden_default(parameters)
         return {
@@ -110,44 +110,46 @@ class _Writer:
 
     def reduced(self, schema: Schema) -> Schema:
         """*schema* with only the keywords that the client knows."""
-        own = _outline(schema)
-        if "$ref" in own:
+        outline = _outline(schema)
+        if "$ref" in outline:
             if tags := self._tags_of(schema):
-                own["required"] = tags
-            own["$ref"] = self.names[own["$ref"]]
-        for keyword in own.keys() & {"anyOf", "prefixItems"}:
-            own[keyword] = list(map(self.reduced, own[keyword]))
-        for keyword in own.keys() & {"items", "additionalProperties", "propertyNames"}:
-            if own[keyword]:
-                own[keyword] = self.reduced(own[keyword])
-        if "properties" in own:
-            own["properties"] = {k: self.reduced(v) for k, v in own["properties"].items()}
+                outline["required"] = tags
+            outline["$ref"] = self.names[outline["$ref"]]
+        for keyword in outline.keys() & {"anyOf", "prefixItems"}:
+            outline[keyword] = list(map(self.reduced, outline[keyword]))
+        for keyword in outline.keys() & {"items", "additionalProperties", "propertyNames"}:
+            if outline[keyword]:
+                outline[keyword] = self.reduced(outline[keyword])
+        if "properties" in outline:
+            outline["properties"] = {k: self.reduced(v) for k, v in outline["properties"].items()}
             if schema.get("additionalProperties") is True:  # Python keeps the unknown fields.
-                own["additionalProperties"] = True
-        return own
+                outline["additionalProperties"] = True
+        return outline
 
     def type_of(self, schema: Schema, indent: str) -> str:
         """The type of the values that the client gives for *schema*."""
-        own = _outline(schema)
-        if "$ref" in own:
-            name = self.names[own["$ref"]]
+        outline = _outline(schema)
+        if "$ref" in outline:
+            name = self.names[outline["$ref"]]
             tags = " | ".join(map(json.dumps, [*self._tags_of(schema), *schema.get(TAGS, ())]))
             return f"quorate.Tagged<{name}, {tags}>" if tags else name
-        if "anyOf" in own:
-            return " | ".join(dict.fromkeys(self.type_of(each, indent) for each in own["anyOf"]))
-        if "enum" in own:
-            return " | ".join(map(json.dumps, own["enum"])) or "never"
-        kind = own.get("type", "unknown")
-        if own.get("format") in _FORMATS and schema.get("x-has-offset") is not False:
-            return _FORMATS[own["format"]]
+        if "anyOf" in outline:
+            return " | ".join(
+                dict.fromkeys(self.type_of(part, indent) for part in outline["anyOf"])
+            )
+        if "enum" in outline:
+            return " | ".join(map(json.dumps, outline["enum"])) or "never"
+        kind = outline.get("type", "unknown")
+        if outline.get("format") in _FORMATS and schema.get("x-has-offset") is not False:
+            return _FORMATS[outline["format"]]
         if kind == "array":
-            return self._array(own, indent)
-        return self._object(own, indent) if kind == "object" else _SCALARS.get(kind, str(kind))
+            return self._array(outline, indent)
+        return self._object(outline, indent) if kind == "object" else _SCALARS.get(kind, str(kind))
 
     def _tags_of(self, reference: Schema) -> list[str]:
         """The fields that a union requires of its option, although their class does not."""
         required = self._definitions[_choice(reference)["$ref"]].get("required", ())
-        return [each for each in reference.get("required", ()) if each not in required]
+        return [name for name in reference.get("required", ()) if name not in required]
 
     def _declared(self, schema: Schema) -> dict[str, Any]:
         marks = {"encrypted": schema[ENCRYPTED]} if ENCRYPTED in schema else {}
@@ -157,9 +159,9 @@ class _Writer:
         if "prefixItems" not in schema:
             item = self.type_of(schema.get("items", {}), indent)
             return f"({item})[]" if " | " in item else f"{item}[]"
-        items = [self.type_of(each, indent) for each in schema["prefixItems"]]
+        items = [self.type_of(part, indent) for part in schema["prefixItems"]]
         least = schema.get("minItems", 0)
-        optional = [f"({each})?" if " | " in each else f"{each}?" for each in items[least:]]
+        optional = [f"({text})?" if " | " in text else f"{text}?" for text in items[least:]]
         return f"[{', '.join([*items[:least], *optional])}]"
 
     def _object(self, schema: Schema, indent: str) -> str:
@@ -186,19 +188,19 @@ def _outline(schema: Schema) -> Schema:
     """The keywords that the client knows, with one spelling for each. It does not recurse."""
     if "format" in schema and isinstance(kinds := schema.get("type"), list) and "null" not in kinds:
         schema = schema | {"type": kinds[0]}  # The client converts the others to it.
-    own = _choice(schema) or _structure(schema)
+    outline = _choice(schema) or _structure(schema)
     default = schema.get("default")
     if "default" in schema and (_is_exact(default) or isinstance(default, list | dict)):
-        own["default"] = default
-    if "type" in own and "prefixItems" not in own and (bounds := _bounds(schema)):
-        own["bounds"] = bounds
-    return own | ({"isAdjusted": True} if ADJUSTED in schema else {})
+        outline["default"] = default
+    if "type" in outline and "prefixItems" not in outline and (bounds := _bounds(schema)):
+        outline["bounds"] = bounds
+    return outline | ({"isAdjusted": True} if ADJUSTED in schema else {})
 
 
 def _bounds(schema: Schema) -> Schema:
     names = _BOUNDS.get(schema.get("format") or schema["type"], {})
-    found = {name: schema[keyword] for keyword, name in names.items() if keyword in schema}
-    return {name: each if _is_exact(each) else str(each) for name, each in found.items()}
+    bounds = {name: schema[keyword] for keyword, name in names.items() if keyword in schema}
+    return {name: bound if _is_exact(bound) else str(bound) for name, bound in bounds.items()}
 
 
 def _choice(schema: Schema) -> Schema:
@@ -207,7 +209,7 @@ def _choice(schema: Schema) -> Schema:
     if options := schema.get("anyOf") or schema.get("oneOf"):
         return {"anyOf": options}
     if isinstance(schema.get("type"), list):
-        return {"anyOf": [{**schema, "type": each} for each in schema["type"]]}
+        return {"anyOf": [{**schema, "type": kind} for kind in schema["type"]]}
     values = [schema["const"]] if "const" in schema else schema.get("enum")
     return {"enum": values} if values is not None and all(map(_is_exact, values)) else {}
 
@@ -220,12 +222,12 @@ def _structure(schema: Schema) -> Schema:
         return {"type": kind}
     keywords = ["type", "items", "prefixItems", "properties", "required", "additionalProperties"]
     keywords += ["minItems"] if "prefixItems" in schema else []
-    own = {key: schema[key] for key in keywords if schema.get(key, True) is not True}
-    for each in schema.get("patternProperties", {}).values():  # A dict whose keys have a pattern.
-        own["additionalProperties"] = each
+    outline = {key: schema[key] for key in keywords if schema.get(key, True) is not True}
+    for part in schema.get("patternProperties", {}).values():  # A dict whose keys have a pattern.
+        outline["additionalProperties"] = part
     if "propertyNames" in schema:
-        own["propertyNames"] = {"type": "string", **schema["propertyNames"]}
-    return own
+        outline["propertyNames"] = {"type": "string", **schema["propertyNames"]}
+    return outline
 
 
 def _is_exact(value: object) -> bool:
@@ -235,8 +237,8 @@ def _is_exact(value: object) -> bool:
     return value is None or isinstance(value, str)
 
 
-def _lines(members: Iterable[tuple[str, Mapping[str, Any]]]) -> str:
-    return "".join(f"    {_key(name)}: {json.dumps(each)},\n" for name, each in members)
+def _lines(entries: Iterable[tuple[str, Mapping[str, Any]]]) -> str:
+    return "".join(f"    {_key(name)}: {json.dumps(value)},\n" for name, value in entries)
 
 
 def _key(name: str) -> str:

@@ -25,7 +25,7 @@ def mark_tags(schema: Any, definitions: Mapping[str, Schema]) -> Iterator[tuple[
     classes = [(option, definition) for option, definition in options if "properties" in definition]
     for (first, one), (later, other) in combinations(classes, 2):
         ours, theirs = one["properties"], other["properties"]
-        needed = {key for each in (first, one, later, other) for key in each.get("required", ())}
+        needed = {key for part in (first, one, later, other) for key in part.get("required", ())}
         if not all(k in ours and k in theirs and _overlap(ours[k], theirs[k]) for k in needed):
             continue
         shared = [key for key in theirs if key in ours and _choices(theirs[key])]
@@ -46,7 +46,7 @@ def _choices(schema: Schema) -> list[Any]:
 
 def _overlap(one: Schema, other: Schema) -> bool:
     if _choices(one) and _choices(other):
-        return any(each in _choices(other) for each in _choices(one))
+        return any(choice in _choices(other) for choice in _choices(one))
     shared = one.keys() & other.keys() & {"type", "format", "$ref", "items"}
-    kinds = {str(each.get("type")) for each in (one, other)}
+    kinds = {str(schema.get("type")) for schema in (one, other)}
     return kinds == {"integer", "number"} or all(one[key] == other[key] for key in shared)

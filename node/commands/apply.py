@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from quorate.client.client import Client
-from quorate.node.applying import ApplyOptions, Change, applied, apply_types
+from quorate.node.applying import ApplyOptions, Change, apply_declarations, apply_types
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options, option
 from quorate.node.commands.output import print_table
@@ -62,7 +62,7 @@ async def apply_and_print(
     """Apply what the modules declare, and print the changes, also those before a failure."""
     rows = []
     try:
-        async for change in applied(client, modules, options):
+        async for change in apply_declarations(client, modules, options):
             rows.append(change._asdict())  # noqa: PERF401 - A failure must keep the rows so far.
         of_types = await apply_types(client, modules, options)
         rows += [change._asdict() for change in of_types]

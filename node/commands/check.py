@@ -20,7 +20,7 @@ from quorate.client.read_only import read_only
 from quorate.client.urls import parse_urls
 from quorate.node.checking.findings import LEVELS, Group, is_accepted
 from quorate.node.checking.leftovers import Leftover
-from quorate.node.checking.programs import opened
+from quorate.node.checking.programs import open_program
 from quorate.node.checking.survey import Survey
 from quorate.node.commands.apply import application_option
 from quorate.node.commands.calls import with_client
@@ -96,7 +96,7 @@ def check(
 
     async def work(client: Client) -> int:
         with _silence():
-            async with opened(modules, handlers, with_resources=with_resources) as program:
+            async with open_program(modules, handlers, with_resources=with_resources) as program:
                 survey = Survey(client, program, modules=load_objects(modules), **scope)
                 with _progress_bar(survey):
                     await survey.run()

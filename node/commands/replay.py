@@ -23,14 +23,14 @@ from quorate.node.checking.exports import read_export
 from quorate.node.checking.findings import LEVELS, Finding
 from quorate.node.checking.judging import (
     can_start,
+    format_names,
     judge_data,
     judge_run,
-    listed,
     waits_of,
     why_unchecked,
 )
 from quorate.node.checking.local_run import LocalRun, Program
-from quorate.node.checking.programs import opened
+from quorate.node.checking.programs import open_program
 from quorate.node.checking.saved_tasks import SavedTask, read_task
 from quorate.node.checking.step_use import may_use_steps
 from quorate.node.commands.calls import confirm, yes_option
@@ -113,7 +113,7 @@ class _Session:
         self, modules: tuple[str, ...], handlers: Mapping[str, Handler[..., Any]], saved: SavedTask
     ) -> None:
         if (type_ := saved.task["type"]) not in handlers:
-            known = listed(sorted(handlers))
+            known = format_names(sorted(handlers))
             raise ConfigurationError(f"no handler has the type {type_!r}, only {known}")
         self.error: BaseException | None = None  # That of the last run.
         self._modules = modules
@@ -139,7 +139,7 @@ class _Session:
                 return 1
             if not functions or isinstance(run.outcome, Failed):
                 return status | self._print_end(run)
-            effects = f"the step {listed(functions)} and the steps after it"
+            effects = f"the step {format_names(functions)} and the steps after it"
         if dry_run:
             echo(f"It would now run {effects}.")
             return status
@@ -149,7 +149,9 @@ class _Session:
         return status | self._print_end(run)
 
     async def _run(self, *, with_resources: bool, runs_functions: bool) -> LocalRun:
-        async with opened(self._modules, self._handlers, with_resources=with_resources) as program:
+        async with open_program(
+            self._modules, self._handlers, with_resources=with_resources
+        ) as program:
             run = LocalRun(program, self._saved, runs_functions=runs_functions)
             await run.run()
         self.error = run.error
@@ -162,7 +164,7 @@ class _Session:
         elif isinstance(outcome, Suspended) and outcome.call == "restart":
             echo("It would now restart.")
         elif isinstance(outcome, Suspended):
-            echo(f"It would now wait for {listed(waits_of(run)) or 'its next run'}.")
+            echo(f"It would now wait for {format_names(waits_of(run)) or 'its next run'}.")
         elif outcome == CANCELLED:
             echo("It ended as cancelled.")
         elif outcome is not None:

@@ -53,8 +53,8 @@ def _node(node: Node, aliases: dict[tuple[str, str], str]) -> Object:
     return {
         "id": node.id,
         "cluster": _without_texts(node.view, "") or None,
-        "metrics": [_sample(each, aliases) for each in node.samples],
-        "log": [_entry(each) for each in node.log],
+        "metrics": [_sample(sample, aliases) for sample in node.samples],
+        "log": [_entry(entry) for entry in node.log],
     }
 
 
@@ -64,7 +64,7 @@ def _without_texts(value: Any, path: str) -> Any:
             name: _without_texts(item, f"{path}.{name}".lstrip(".")) for name, item in value.items()
         }
     if isinstance(value, list):
-        return [_without_texts(each, path) for each in value]
+        return [_without_texts(item, path) for item in value]
     return LEFT_OUT if isinstance(value, str) and path not in _PLAIN_FIELDS else value
 
 
@@ -73,8 +73,8 @@ def _sample(sample: Sample, aliases: dict[tuple[str, str], str]) -> str:
     labels = []
     for label, value in sample.labels.items():
         is_plain = label in _PLAIN_LABELS or sample.name == "quorate_tasks_evicted_total"
-        shown = value if is_plain else aliases.setdefault((label, value), f"#{len(aliases) + 1}")
-        labels.append(f"{label}={shown}")
+        text = value if is_plain else aliases.setdefault((label, value), f"#{len(aliases) + 1}")
+        labels.append(f"{label}={text}")
     return f"{sample.name}{{{','.join(labels)}}} {sample.value!r}".replace("{}", "")
 
 

@@ -34,14 +34,14 @@ def examine(survey: Survey) -> list[Finding]:
     is_one_cluster = survey.answering and len(survey.clusters) <= 1
     return [
         finding._replace(check=name)
-        for name, check, if_sound in (_CHECKS if is_one_cluster else _CHECKS[:1])
-        for finding in merged(check(survey)) or [_nothing_found(survey, name, if_sound)]
+        for name, check, ok_message in (_CHECKS if is_one_cluster else _CHECKS[:1])
+        for finding in merged(check(survey)) or [_nothing_found(survey, name, ok_message)]
     ]
 
 
-def _nothing_found(survey: Survey, check: str, if_sound: str) -> Finding:
+def _nothing_found(survey: Survey, check: str, ok_message: str) -> Finding:
     unread = tuple(node.id for node in survey.answering if not node.samples)
     if unread and check in _NEED_METRICS:
         advice = "Add the node's own address to --url, and use a token for all queues."
         return Finding(Level.UNKNOWN, "its metrics could not be read", advice, unread)
-    return Finding(Level.OK, if_sound)
+    return Finding(Level.OK, ok_message)

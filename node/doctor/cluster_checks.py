@@ -41,7 +41,7 @@ def nodes(survey: Survey) -> Iterator[Finding]:
         if node.view:
             yield from _links(node, survey)
         else:
-            yield _silence(node, survey)
+            yield _unresponsive(node, survey)
     if old := {name for node in survey.answering for name in node.view.get("old_nodes", ())}:
         advice = f"Their disks may have tasks that this cluster lacks: follow {OLD_NODES}."
         yield Finding(Level.WARNING, describe_old(old), advice)
@@ -60,7 +60,7 @@ def _clusters(survey: Survey) -> Iterator[Finding]:
         yield Finding(Level.ERROR, message, advice, tuple(sorted(urls)), detail)
 
 
-def _silence(node: Node, survey: Survey) -> Finding:
+def _unresponsive(node: Node, survey: Survey) -> Finding:
     for view in survey.views:
         for member in view["members"]:
             if member["id"] == node.id and (theirs := member.get("other_cluster")):
@@ -82,15 +82,17 @@ def _silence(node: Node, survey: Survey) -> Finding:
 
 
 def _links(node: Node, survey: Survey) -> Iterator[Finding]:
-    answering = {each.id for each in survey.answering}
+    answering = {other.id for other in survey.answering}
     members = {member["id"]: member for member in node.view["members"]}
     if node.id not in members:
         advice = "Add it with `quorate cluster add`, or stop it."
         yield Finding(Level.WARNING, "is not a member", advice, (node.id,))
         return
-    if cut := [id_ for id_, each in members.items() if id_ in answering and not each["reachable"]]:
+    if lost := [
+        id_ for id_, member in members.items() if id_ in answering and not member["reachable"]
+    ]:
         advice = "Check the network, --cluster, and that all nodes have the same secret and CA."
-        yield Finding(Level.ERROR, f"is not connected to {', '.join(cut)}", advice, (node.id,))
+        yield Finding(Level.ERROR, f"is not connected to {', '.join(lost)}", advice, (node.id,))
     for other in members[node.id].get("waits_for", ()):
         message = f"has an older copy of its data, and does not vote until {other} is back"
         advice = f"Start {other}, or run `quorate cluster continue-without {other}` if it is lost."
@@ -128,11 +130,13 @@ def _new_disks(survey: Survey) -> list[str]:
 
 def quorum(survey: Survey) -> Iterator[Finding]:
     """There is a leader, and the cluster can lose a node."""
-    without = tuple(node.id for node in survey.answering if not node.view["quorum"])
-    if left := ", ".join(node.id for node in survey.answering if node.view.get("majority_lost")):
-        advice = f"Waiting does not help. Keep the data of {left}, and follow {LOST_MAJORITY}."
+    leaderless = tuple(node.id for node in survey.answering if not node.view["quorum"])
+    if survivors := ", ".join(
+        node.id for node in survey.answering if node.view.get("majority_lost")
+    ):
+        advice = f"Waiting does not help. Keep the data of {survivors}, and follow {LOST_MAJORITY}."
         yield Finding(Level.ERROR, majority_is_lost(_new_disks(survey)), advice)
-    elif len(without) == len(survey.answering):
+    elif len(leaderless) == len(survey.answering):
         advice = (
             "Bring a majority of the nodes back into service. Do not delete their data. If their"
             f" disks are lost, follow {LOST_MAJORITY}."
@@ -163,17 +167,17 @@ def _is_cut_off(node: Node, survey: Survey) -> bool:
 
 def versions(survey: Survey) -> Iterator[Finding]:
     """All nodes run the same version, and use its features."""
-    found = {
+    by_node = {
         node.id: (node.view["version"], _has_newer_rules(node, survey)) for node in survey.answering
     }
-    if len(set(found.values())) > 1:
-        each = ", ".join(
+    if len(set(by_node.values())) > 1:
+        listing = ", ".join(
             f"{id_} {version}{' (newer rules)' if is_pending else ''}"
-            for id_, (version, is_pending) in found.items()
+            for id_, (version, is_pending) in by_node.items()
         )
         advice = "Finish the upgrade: see docs/operating/operating.md."
-        yield Finding(Level.WARNING, f"the nodes run different versions: {each}", advice)
-    elif any(is_pending for _, is_pending in found.values()):
+        yield Finding(Level.WARNING, f"the nodes run different versions: {listing}", advice)
+    elif any(is_pending for _, is_pending in by_node.values()):
         advice = "Once all nodes run it and you will not roll back, run `quorate cluster upgrade`."
         yield Finding(Level.WARNING, "the features of the new version are not enabled", advice)
 
@@ -191,11 +195,11 @@ def _has_newer_rules(node: Node, survey: Survey) -> bool:
 def settings(survey: Survey) -> Iterator[Finding]:
     """All nodes have the same shared settings. An older release counts as having none."""
     for name in SharedSettings._fields:
-        found = {node.id: repr(node.view.get(name) or None) for node in survey.answering}
-        if len(set(found.values())) > 1:
+        by_node = {node.id: repr(node.view.get(name) or None) for node in survey.answering}
+        if len(set(by_node.values())) > 1:
             message = f"the nodes have different values of --{name.replace('_', '-')}"
             advice = "Give all nodes the same value, and restart them one by one."
-            detail = ", ".join(f"{id_} {value}" for id_, value in found.items())
+            detail = ", ".join(f"{id_} {value}" for id_, value in by_node.items())
             yield Finding(Level.WARNING, message, advice, detail=detail)
 
 
@@ -209,11 +213,11 @@ def hashes(survey: Survey) -> Iterator[Finding]:
         elif node.view.get("heals") or node.view.get("evidence_files"):
             message = "has halted or diverged earlier, and has kept the evidence"
             yield Finding(Level.WARNING, message, f"Report the bug: see {_BUGS}.", (node.id,))
-    differing = [index for index, each in survey.hashes.items() if len(set(each.values())) > 1]
+    differing = [index for index, seen in survey.hashes.items() if len(set(seen.values())) > 1]
     if differing:
-        found = sorted(survey.hashes[differing[0]].items())
-        each = ", ".join(f"{id_} {value[:8]}" for id_, value in found)
-        message = f"the states differ at log entry {differing[0]}: {each}"
+        by_node = sorted(survey.hashes[differing[0]].items())
+        listing = ", ".join(f"{id_} {value[:8]}" for id_, value in by_node)
+        message = f"the states differ at log entry {differing[0]}: {listing}"
         yield Finding(Level.ERROR, message, _TROUBLE_ADVICE["disputed"])
     # Newer nodes compare their states themselves.
     older = [node.id for node in survey.answering if "trouble" not in node.view]

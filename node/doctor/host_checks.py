@@ -21,7 +21,7 @@ BACKUP_INTERVALS = 2  # A backup that has not failed may take an interval to be 
 EXPIRY_SECONDS = 14 * 86_400
 
 
-def _untold(what: str, node: Node) -> Finding:
+def _unreported(what: str, node: Node) -> Finding:
     return Finding(Level.UNKNOWN, f"does not report {what}", None, (node.id,))
 
 
@@ -29,7 +29,7 @@ def space(survey: Survey) -> Iterator[Finding]:
     """The disks have space for the quota, and the quotas have space for new tasks."""
     for node in survey.answering:
         yield from _free_space(node)
-        yield from _own_quotas(node)
+        yield from _node_quotas(node)
     newest = survey.newest_view
     for name, what, option in (
         ("unfinished_bytes", "memory", "--memory-bytes-max"),
@@ -44,7 +44,7 @@ def space(survey: Survey) -> Iterator[Finding]:
 def _free_space(node: Node) -> Iterator[Finding]:
     free, quota = node.view.get("disk_free_bytes"), node.view.get("disk_bytes_max")
     if free is None:
-        yield _untold("its free disk space", node)
+        yield _unreported("its free disk space", node)
     elif quota and free < (allowed := quota - node.view["disk_bytes"]):
         yield Finding(
             Level.ERROR if free < LOW_SPACE_SHARE * quota else Level.WARNING,
@@ -55,7 +55,7 @@ def _free_space(node: Node) -> Iterator[Finding]:
         )
 
 
-def _own_quotas(node: Node) -> Iterator[Finding]:
+def _node_quotas(node: Node) -> Iterator[Finding]:
     for what, own_name, name in (
         ("disk", "disk_max_bytes", "cluster_disk_max_bytes"),
         ("memory", "memory_max_bytes", "state_max_bytes"),
@@ -94,7 +94,7 @@ def disks(survey: Survey) -> Iterator[Finding]:
 
 def backups(survey: Survey) -> Iterator[Finding]:
     """Some node makes regular backups, and each such node has a recent one."""
-    untold = []
+    unreported = []
     has_backups = False
     advice = "Look for `backup failed` in its log."
     for node in survey.answering:
@@ -102,7 +102,7 @@ def backups(survey: Survey) -> Iterator[Finding]:
         interval = node.view.get("backup_interval_seconds", node.metric("backup_interval_seconds"))
         if age is None or interval is None:
             if "backup_age_seconds" not in node.view and not node.samples:
-                untold.append(_untold("its backups", node))
+                unreported.append(_unreported("its backups", node))
             continue
         has_backups = True
         if age > BACKUP_INTERVALS * interval:
@@ -113,8 +113,8 @@ def backups(survey: Survey) -> Iterator[Finding]:
         elif node.metric("backup_failing"):
             message = "the backup that was last due has failed, or is incomplete"
             yield Finding(Level.ERROR, message, advice, (node.id,))
-    yield from untold
-    if not has_backups and not untold:
+    yield from unreported
+    if not has_backups and not unreported:
         advice = "Give a node --backup-dir, unless you run `quorate backup` regularly."
         yield Finding(Level.WARNING, "no node that answers makes regular backups", advice)
 
@@ -124,7 +124,7 @@ def certificates(survey: Survey) -> Iterator[Finding]:
     reported = set()
     for node in survey.answering:
         if "certificates" not in node.view:
-            yield _untold("its certificates", node)
+            yield _unreported("its certificates", node)
         for option, expires_at in node.view.get("certificates", {}).items():
             expiry_ms = timestamps.parse(expires_at) or 0
             reported.add(expiry_ms)
@@ -167,8 +167,8 @@ def tokens(survey: Survey) -> Iterator[Finding]:
     for node in survey.answering:
         for name, labels, left, *_ in node.samples:
             if name == "quorate_token_remaining_seconds" and left < EXPIRY_SECONDS:
-                said = f"a token expires in {duration(left)}" if left > 0 else "a token has expired"
-                yield Finding(Level.WARNING, said, advice, (node.id,), labels["token"])
+                text = f"a token expires in {duration(left)}" if left > 0 else "a token has expired"
+                yield Finding(Level.WARNING, text, advice, (node.id,), labels["token"])
             elif name == "quorate_access_faults" and left and labels["kind"] in _ACCESS_FAULTS:
                 yield Finding(Level.WARNING, *_ACCESS_FAULTS[labels["kind"]], (node.id,))
 
@@ -176,15 +176,15 @@ def tokens(survey: Survey) -> Iterator[Finding]:
 def protection(survey: Survey) -> Iterator[Finding]:
     """Requests need a token, the nodes prove who they are, and what leaves a host is encrypted."""
     for node in survey.answering:
-        known = node.view.get("protection")
-        if known is None:
-            yield _untold("how it protects the traffic between the nodes", node)
-            known = {"tokens": node.needs_token, "https": (node.url or "").startswith("https:")}
-        for finding in (*_of_http(node, known), *_of_raft(node, known)):
+        flags = node.view.get("protection")
+        if flags is None:
+            yield _unreported("how it protects the traffic between the nodes", node)
+            flags = {"tokens": node.needs_token, "https": (node.url or "").startswith("https:")}
+        for finding in (*_http_findings(node, flags), *_raft_findings(node, flags)):
             yield finding._replace(nodes=(node.id,))
 
 
-def _of_http(node: Node, known: dict[str, bool | None]) -> Iterator[Finding]:
+def _http_findings(node: Node, known: dict[str, bool | None]) -> Iterator[Finding]:
     # For a node that listens on all addresses, `node.url` has the host of its Raft address.
     bound = next((each["http"] for each in node.view["members"] if each["id"] == node.id), None)
     is_exposed = any(map(_is_exposed, filter(None, (bound, node.url))))
@@ -200,7 +200,7 @@ def _of_http(node: Node, known: dict[str, bool | None]) -> Iterator[Finding]:
         yield Finding(Level.WARNING, "serves plain HTTP, which shows tokens and data", advice)
 
 
-def _of_raft(node: Node, known: dict[str, bool | None]) -> Iterator[Finding]:
+def _raft_findings(node: Node, known: dict[str, bool | None]) -> Iterator[Finding]:
     members = node.view["members"]
     if known.get("second_secret"):
         advice = "Finish replacing the secret: see docs/operating/rotation.md."

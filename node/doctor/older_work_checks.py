@@ -96,11 +96,11 @@ def workers(survey: Survey) -> Iterator[Finding]:
 def _finding(symptom: Object) -> Finding:
     kind, count, groups = symptom["kind"], symptom["count"], symptom["groups"]
     one, many, advice = _TEXTS.get(kind, (kind, kind, None))  # A newer node may know more kinds.
-    named = [
+    details = [
         f"{group['schedule'] or group['type']} in the queue {group['queue']}: {group['count']:,}"
         for group in groups
     ]
-    if others := count - sum(each["count"] for each in groups):
-        named.append(f"others: {others:,}")
+    if others := count - sum(group["count"] for group in groups):
+        details.append(f"others: {others:,}")
     message = f"{count:,} {one if count == 1 else many}"
-    return Finding(Level(symptom["level"]), message, advice, detail="; ".join(named))
+    return Finding(Level(symptom["level"]), message, advice, detail="; ".join(details))

@@ -11,13 +11,13 @@ BEHIND_ENTRIES = 10_000
 
 def progress(view: Object, views: Iterable[Object]) -> str | None:
     """How far the node with this view has come; None if it is not catching up from a leader."""
-    leader = next((each for each in views if is_led_by(view, each)), None)
+    leader = next((other for other in views if is_led_by(view, other)), None)
     if leader is None:
         return None
     if (received := view.get("received_bytes")) is not None:
         total = max(received, leader["stored_bytes"])
         return f"has received {received / 1e6:,.1f} of about {total / 1e6:,.1f} MB"
-    member = next((each for each in leader["members"] if each["id"] == view["node_id"]), None)
+    member = next((entry for entry in leader["members"] if entry["id"] == view["node_id"]), None)
     applied, committed = view["applied_index"], leader["commit_index"]
     if committed - applied > BEHIND_ENTRIES or (member and member.get("new_disk")):
         return f"has the log up to entry {applied:,} of {committed:,}"

@@ -51,7 +51,7 @@ class Node:
 
     def metric(self, name: str) -> float | None:
         """The value of the metric `quorate_NAME`, if the node reports it."""
-        return next((each.value for each in self.samples if each.name == f"quorate_{name}"), None)
+        return next((item.value for item in self.samples if item.name == f"quorate_{name}"), None)
 
 
 @dataclass(slots=True)
@@ -92,12 +92,12 @@ class Survey:
     @property
     def uncompared(self) -> list[str]:
         """The answering nodes that were never seen at the same log index as another."""
-        compared = {id_ for each in self.hashes.values() if len(each) > 1 for id_ in each}
+        compared = {id_ for seen in self.hashes.values() if len(seen) > 1 for id_ in seen}
         ids = [node.id for node in self.answering if not node.view.get("trouble")]
         return [id_ for id_ in ids if id_ not in compared] if len(ids) > 1 else []
 
 
-class _Answer(NamedTuple):
+class _Response(NamedTuple):
     text: str
     clock_ahead_seconds: float
     cluster_id: str | None
@@ -129,26 +129,26 @@ class _Surveyor:
         self._credentials = credentials
         self._timeout_seconds = timeout_seconds
         self._with_log = with_log
-        self._found = Survey()
+        self._result = Survey()
         self._nodes: dict[str, Node] = {}
         self._routes: dict[str, str] = {}  # For each node, a URL at which it has answered.
 
     async def run(self, urls: Sequence[str]) -> Survey:
-        found = self._found
-        await asyncio.gather(*map(self._enter, urls))
+        result = self._result
+        await asyncio.gather(*map(self._discover, urls))
         # A token that was meant for HTTPS must not travel without it.
         prefix = "https:" if all(url.startswith("https:") for url in urls) else "http"
         await asyncio.gather(*(self._visit(node, prefix) for node in self._nodes.values()))
-        found.nodes = [self._nodes[id_] for id_ in sorted(self._nodes)]
+        result.nodes = [self._nodes[id_] for id_ in sorted(self._nodes)]
         for _ in range(HASH_ROUNDS):
-            if found.uncompared:
+            if result.uncompared:
                 await asyncio.gather(*map(self._ask_members, self._routes.values()))
         served = dict.fromkeys(url for url in self._routes.values() if url.startswith("https:"))
         await asyncio.gather(*map(self._read_certificate, served))
-        led = [url for id_, url in self._routes.items() if self._nodes[id_].view["quorum"]]
-        if led and await self._lack_problems(led):
-            await self._read_work(led)
-        return found
+        with_quorum = [url for id_, url in self._routes.items() if self._nodes[id_].view["quorum"]]
+        if with_quorum and await self._lack_problems(with_quorum):
+            await self._read_work(with_quorum)
+        return result
 
     async def _lack_problems(self, urls: list[str]) -> bool:
         """Read the list of problems. Returns True if all these nodes are too old to have one.
@@ -158,7 +158,7 @@ class _Surveyor:
         are_old = True
         for url in urls:
             try:
-                self._found.problems = json.loads((await self._get(url, PROBLEMS_PATH)).text)
+                self._result.problems = json.loads((await self._get(url, PROBLEMS_PATH)).text)
             except _FAILURES as error:
                 are_old &= isinstance(error, aiohttp.ClientResponseError) and error.status == 404
             else:
@@ -166,12 +166,12 @@ class _Surveyor:
         return are_old
 
     async def _read_work(self, urls: list[str]) -> None:
-        found = self._found
+        result = self._result
         for url in urls:
-            found.symptoms = found.symptoms or await self._optional(url, "/statistics/symptoms")
+            result.symptoms = result.symptoms or await self._optional(url, "/statistics/symptoms")
         with contextlib.suppress(*_FAILURES):
-            found.blocked_workers = await self._read_blocked_workers(urls[0])
-            found.waiting = await self._read_waiting(urls[0])
+            result.blocked_workers = await self._read_blocked_workers(urls[0])
+            result.waiting = await self._read_waiting(urls[0])
 
     async def _read_blocked_workers(self, url: str) -> list[Object]:
         page = await self._page(url, "/workers", limit=PAGE_LIMIT)
@@ -179,14 +179,14 @@ class _Surveyor:
         while cursor := page.get("next"):
             page = await self._page(url, "/workers", limit=PAGE_LIMIT, cursor=cursor)
             workers += page["workers"]
-        return [each for each in workers if each.get("blocked_slots") and each["status"] != "lost"]
+        return [item for item in workers if item.get("blocked_slots") and item["status"] != "lost"]
 
     async def _read_waiting(self, url: str) -> list[Object]:
         page = await self._page(url, "/queues", limit=PAGE_LIMIT)
         active = (queue for queue in page["queues"] if not queue["paused"])
         slow = [queue for queue in active if (queue["oldest_seconds"] or 0) > LONG_WAIT_SECONDS]
-        slow.sort(key=lambda each: (bool(each.get("workers")), -each["oldest_seconds"]))
-        self._found.has_more_waiting = bool(page.get("next") or slow[QUEUES_MAX:])
+        slow.sort(key=lambda queue: (bool(queue.get("workers")), -queue["oldest_seconds"]))
+        self._result.has_more_waiting = bool(page.get("next") or slow[QUEUES_MAX:])
         tasks = [task for queue in slow[:QUEUES_MAX] for task in await self._sample(url, queue)]
         due_before = _ago(LONG_WAIT_SECONDS)
         return [task for task in tasks if (task["run_at"] or "") < due_before]
@@ -197,7 +197,7 @@ class _Surveyor:
         page = await self._page(url, "/tasks", **query, created_before=_ago(LONG_WAIT_SECONDS))
         if not page["next"]:
             return list(page["tasks"])
-        self._found.has_more_waiting = True
+        self._result.has_more_waiting = True
         before = _ago(max(LONG_WAIT_SECONDS, queue["oldest_seconds"] - 1))
         oldest = await self._page(url, "/tasks", **query, created_before=before)
         return [*page["tasks"], *oldest["tasks"]]
@@ -205,31 +205,31 @@ class _Surveyor:
     async def _page(self, url: str, path: str, **query: object) -> Any:
         return json.loads((await self._get(url, f"{path}?{urlencode(query)}")).text)
 
-    async def _enter(self, url: str) -> None:
+    async def _discover(self, url: str) -> None:
         try:
             view = await self._view_at(url)
         except _FAILURES as error:
-            self._found.failures[url] = why_not(error, seconds=self._timeout_seconds)
+            self._result.failures[url] = why_not(error, seconds=self._timeout_seconds)
             return
         for member in view["members"]:
             node = self._node(member["id"])
             node.url = node.url or member["http"]
         self._routes[view["node_id"]] = url
-        self._saw(view)
+        self._record_view(view)
         await self._ask_members(url)
 
     async def _ask_members(self, url: str) -> None:
         """Get the views of the others through a node, which may reach more than this host."""
-        for each in (await self._optional(url, "/cluster/nodes")).get("nodes", ()):
-            node = self._node(each["id"])
-            node.url = each["url"] or node.url
-            node.error = each["error"] or node.error
-            if each["cluster"] is not None:
-                self._saw(each["cluster"])
+        for entry in (await self._optional(url, "/cluster/nodes")).get("nodes", ()):
+            node = self._node(entry["id"])
+            node.url = entry["url"] or node.url
+            node.error = entry["error"] or node.error
+            if entry["cluster"] is not None:
+                self._record_view(entry["cluster"])
 
     async def _visit(self, node: Node, prefix: str) -> None:
         url = self._routes.get(node.id) or node.url
-        if url is None or not url.startswith(prefix) or url in self._found.failures:
+        if url is None or not url.startswith(prefix) or url in self._result.failures:
             return
         try:
             view = await self._view_at(url)
@@ -239,7 +239,7 @@ class _Surveyor:
         if view["node_id"] != node.id:
             return
         self._routes[node.id] = url
-        self._saw(view)
+        self._record_view(view)
         node.needs_token = (await self._optional(url, "/access")).get("needs_token")
         with contextlib.suppress(*_FAILURES):  # A token for some queues cannot read the metrics.
             await self._read_metrics(node, url)
@@ -248,12 +248,12 @@ class _Surveyor:
             node.log = page.get("entries", [])
 
     async def _read_metrics(self, node: Node, url: str) -> None:
-        answer = await self._get(url, "/metrics")
-        families = text_string_to_metric_families(answer.text)
+        response = await self._get(url, "/metrics")
+        families = text_string_to_metric_families(response.text)
         samples = [sample for family in families for sample in family.samples]
         # A gateway may have passed the request to another node.
-        if any(each.labels.get("node_id") == node.id for each in samples):
-            node.samples, node.clock_ahead_seconds = samples, answer.clock_ahead_seconds
+        if any(sample.labels.get("node_id") == node.id for sample in samples):
+            node.samples, node.clock_ahead_seconds = samples, response.clock_ahead_seconds
 
     async def _read_certificate(self, url: str) -> None:
         parts = urlsplit(url)
@@ -264,26 +264,26 @@ class _Surveyor:
                 )
             expiry = ssl.cert_time_to_seconds(writer.get_extra_info("peercert")["notAfter"])
             writer.transport.abort()
-            self._found.served_expiries_ms[url] = expiry * 1000
+            self._result.served_expiries_ms[url] = expiry * 1000
 
     def _node(self, node_id: str) -> Node:
         return self._nodes.setdefault(node_id, Node(node_id))
 
-    def _saw(self, view: Object) -> None:
+    def _record_view(self, view: Object) -> None:
         node = self._node(view["node_id"])
         node.view = view
         if not view.get("trouble"):  # A halted node may have applied a part of an entry.
-            self._found.hashes.setdefault(view["applied_index"], {})[node.id] = view["state_hash"]
+            self._result.hashes.setdefault(view["applied_index"], {})[node.id] = view["state_hash"]
 
     async def _view_at(self, url: str) -> Object:
-        answer = await self._get(url, "/cluster")
+        response = await self._get(url, "/cluster")
         view = None
         with contextlib.suppress(ValueError):
-            view = json.loads(answer.text)
+            view = json.loads(response.text)
         if not isinstance(view, dict) or not {"node_id", "members", "state_hash"} <= view.keys():
             raise ValueError("it is not a node of Quorate")
-        if cluster_id := view.get("cluster_id") or answer.cluster_id:
-            self._found.clusters.setdefault(cluster_id, {})[view["node_id"]] = url
+        if cluster_id := view.get("cluster_id") or response.cluster_id:
+            self._result.clusters.setdefault(cluster_id, {})[view["node_id"]] = url
         return view
 
     async def _optional(self, url: str, path: str) -> Object:
@@ -293,7 +293,7 @@ class _Surveyor:
             value = json.loads((await self._get(url, path)).text)
         return value if isinstance(value, dict) else {}
 
-    async def _get(self, url: str, path: str) -> _Answer:
+    async def _get(self, url: str, path: str) -> _Response:
         sent_ms = wall_ms()
         async with self._http.get(
             url + path,
@@ -302,8 +302,8 @@ class _Surveyor:
             allow_redirects=False,
             raise_for_status=True,
         ) as response:
-            ahead = _clock_ahead_seconds(response.headers.get("Date", ""), sent_ms)
-            return _Answer(await response.text(), ahead, response.headers.get(CLUSTER_ID))
+            skew = _clock_ahead_seconds(response.headers.get("Date", ""), sent_ms)
+            return _Response(await response.text(), skew, response.headers.get(CLUSTER_ID))
 
 
 def _ago(seconds: float) -> str:

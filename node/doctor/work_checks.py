@@ -38,15 +38,17 @@ def tasks(survey: Survey) -> Iterator[Finding]:
         yield older_work_checks.NO_PROGRESS
 
 
-def _findings(listed: Object, *, of_workers: bool) -> Iterator[Finding]:
-    for each in listed["problems"]:
-        if (each["kind"] in _OF_WORKERS) == of_workers:
-            detail = ": ".join(filter(None, (each["subject"], each["error"], each.get("key"))))
-            yield _finding(each, each["summary"], each["advice"], detail)
-    for each in listed["omitted"]:
-        if (each["kind"] in _OF_WORKERS) == of_workers:
-            message = f"further problems of the kind {each['kind']}: {each['count']:,}"
-            yield _finding(each, message, "The dashboard's overview can list them.", None)
+def _findings(report: Object, *, of_workers: bool) -> Iterator[Finding]:
+    for problem in report["problems"]:
+        if (problem["kind"] in _OF_WORKERS) == of_workers:
+            detail = ": ".join(
+                filter(None, (problem["subject"], problem["error"], problem.get("key")))
+            )
+            yield _finding(problem, problem["summary"], problem["advice"], detail)
+    for problem in report["omitted"]:
+        if (problem["kind"] in _OF_WORKERS) == of_workers:
+            message = f"further problems of the kind {problem['kind']}: {problem['count']:,}"
+            yield _finding(problem, message, "The dashboard's overview can list them.", None)
 
 
 def _finding(problem: Object, message: str, advice: str, detail: str | None) -> Finding:

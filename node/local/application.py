@@ -33,7 +33,9 @@ class Application:
             return False
         self.example = report["example"]
         changes = report["changes"]
-        self._tell([row for row in changes if tells_unchanged or row["change"] != "unchanged"])
+        self._print_changes(
+            [row for row in changes if tells_unchanged or row["change"] != "unchanged"]
+        )
         if reason := report.get("unapplied"):
             self._narrator.say("schedules_failed", f"The declarations were not applied: {reason}")
         return True
@@ -64,9 +66,9 @@ class Application:
             await child.kill()
             file.unlink(missing_ok=True)
 
-    def _tell(self, changes: Sequence[Mapping[str, Any]]) -> None:
+    def _print_changes(self, changes: Sequence[Mapping[str, Any]]) -> None:
         for kind in ("limit", "queue", "schedule"):
-            rows = [each for each in changes if each["kind"] == kind]
+            rows = [row for row in changes if row["kind"] == kind]
             names = ", ".join(f"{row['name']} ({row['change']})" for row in rows)
             if rows:
                 self._narrator.say(f"{kind}s", f"{kind.title()}s: {names}.", **{f"{kind}s": rows})

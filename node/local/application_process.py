@@ -15,7 +15,7 @@ from typing import Any
 
 from quorate.client.client import Client
 from quorate.cluster.errors import ConfigurationError, QuorateError
-from quorate.node.applying import ApplyOptions, applied
+from quorate.node.applying import ApplyOptions, apply_declarations
 from quorate.node.cli import prepare_process
 from quorate.node.local.examples import example_task
 from quorate.node.tracebacks import traceback_text
@@ -35,14 +35,14 @@ def report_on(urls: str, modules: list[str]) -> dict[str, Any]:
     except Exception as error:  # noqa: BLE001 - A module may raise anything.
         return {"broken": traceback_text(error)}
     report: dict[str, Any] = {"changes": []}
-    scheduled = {each.value.task.type for each in declared if isinstance(each.value, Stated)}
+    scheduled = {item.value.task.type for item in declared if isinstance(item.value, Stated)}
 
     async def apply() -> None:
         options = ApplyOptions(prune=True, application=os.environ.get("QUORATE_APPLICATION"))
         async with Client(urls) as client:
-            async for change in applied(client, load_objects(modules), options):
+            async for change in apply_declarations(client, load_objects(modules), options):
                 report["changes"].append(change._asdict())
-            scheduled.update(each["task"]["type"] for each in await client.schedules())
+            scheduled.update(schedule["task"]["type"] for schedule in await client.schedules())
 
     try:
         asyncio.run(apply())

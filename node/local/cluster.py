@@ -51,8 +51,8 @@ async def wait_until(
     try:
         async with asyncio.timeout(timeout_seconds):
             while True:
-                if answer := await condition():
-                    return answer
+                if value := await condition():
+                    return value
                 await asyncio.sleep(POLL_SECONDS)
     except TimeoutError:
         raise TimeoutError(f"timed out after {timeout_seconds:g} s waiting for {what}") from None
@@ -186,8 +186,8 @@ class LocalCluster:
             await self.start_node(name)
 
         async def all_listen() -> bool:
-            self._refuse_the_dead(self.places)
-            return all(self._is_listening(name) for name in self._called_for(self.places))
+            self._raise_if_dead(self.places)
+            return all(self._is_listening(name) for name in self._expected(self.places))
 
         names = ", ".join(self.places)
         await wait_until(all_listen, what=f"{names} to listen", timeout_seconds=timeout_seconds)
@@ -206,8 +206,8 @@ class LocalCluster:
         """Start a node, or restart it with the data in its directory."""
         place = self.places[name]
         members = ",".join(
-            f"{node}={self.detours.get((name, node), there.raft)}"
-            for node, there in self.places.items()
+            f"{node}={self.detours.get((name, node), peer.raft)}"
+            for node, peer in self.places.items()
         )
         http = f"{HOST}:{place.http_port}"
         options = ["--id", name, "--cluster", members, "--http", http]
@@ -242,11 +242,11 @@ class LocalCluster:
             ProcessDied: a process ended unexpectedly.
             TimeoutError: the cluster was not ready in time.
         """
-        started = self._called_for(self.children)
+        started = self._expected(self.children)
 
         async def common_leader() -> str | None:
-            self._refuse_the_dead(started)
-            nodes = [name for name in self._called_for(started) if name in self.places]
+            self._raise_if_dead(started)
+            nodes = [name for name in self._expected(started) if name in self.places]
             workers = [name for name in started if name not in self.places]
             if not all(map(self._is_listening, nodes)):
                 return None
@@ -256,7 +256,7 @@ class LocalCluster:
                 return None
             if workers and not await self._are_joined(nodes[0], workers):
                 return None
-            self._refuse_the_dead(started)
+            self._raise_if_dead(started)
             return leaders.pop()
 
         what = f"{', '.join(started)} to be ready"
@@ -306,7 +306,7 @@ class LocalCluster:
         """Kill all processes with SIGKILL and wait for them to end."""
         await asyncio.gather(*(self.kill(name) for name in self.children))
 
-    def _called_for(self, names: Iterable[str]) -> list[str]:
+    def _expected(self, names: Iterable[str]) -> list[str]:
         left = self._ended_on_purpose.union(self.given_up)
         return [name for name in names if name not in left]
 
@@ -314,8 +314,8 @@ class LocalCluster:
         child = self.children[name]
         return child.is_running and child.announcements.get("listening") is not None
 
-    def _refuse_the_dead(self, names: Iterable[str]) -> None:
-        for name in self._called_for(names):
+    def _raise_if_dead(self, names: Iterable[str]) -> None:
+        for name in self._expected(names):
             child = self.children[name]
             if child.is_running or not child.is_heard_out:
                 continue

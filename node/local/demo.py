@@ -28,7 +28,7 @@ class Demo:
         self._cluster = cluster
         self._narrator = narrator
         self._expected_deaths = expected_deaths
-        self._told: dict[str, object] = {}  # Task id -> the result that the client received.
+        self._results: dict[str, object] = {}  # Task id -> the result that the client received.
 
     async def tell(self) -> None:
         """Submit to every node, kill the leader, submit again, and restart the old leader."""
@@ -51,7 +51,7 @@ class Demo:
         async with self._cluster.client(name, patience_seconds=FINISH_SECONDS) as client:
             submitted = await client.submit("process", text)
             task = await self._finished(client, submitted.id)
-        self._told[task["id"]] = task["result"]
+        self._results[task["id"]] = task["result"]
         seconds = time.monotonic() - started
         self._narrator.say(
             "completed",
@@ -90,23 +90,23 @@ class Demo:
         leader = await self._cluster.wait_ready()
         seconds = time.monotonic() - started
         async with self._cluster.client(name, patience_seconds=FINISH_SECONDS) as client:
-            kept = await shown(client, self._told)
+            kept = await count_kept_results(client, self._results)
         self._narrator.say(
             "restarted",
             f"{name} was back after {seconds:.1f} s and follows {leader}. {name} returns the"
-            f" same result as before for {kept} of the {len(self._told)} tasks so far.",
+            f" same result as before for {kept} of the {len(self._results)} tasks so far.",
             node=name,
             leader=leader,
             seconds=round(seconds, 3),
-            told=len(self._told),
+            told=len(self._results),
             kept=kept,
         )
 
 
-async def shown(client: Client, told: Mapping[str, object]) -> int:
-    """Count the tasks whose stored result equals the one in *told* (task id -> result)."""
+async def count_kept_results(client: Client, results: Mapping[str, object]) -> int:
+    """Count the tasks whose stored result equals the one in *results* (task id -> result)."""
     count = 0
-    for task_id, result in told.items():
+    for task_id, result in results.items():
         with contextlib.suppress(TaskUnknown):
             count += (await client.task(task_id))["result"] == result
     return count

@@ -66,17 +66,19 @@ def example_task(
 def _data_for(handler: Handler[..., Any]) -> Iterator[object]:
     """Yield data that the handler accepts, if any can be made up."""
     is_single = len(handler.parameters) == 1
-    needed = [each.name for each in handler.parameters if is_single or each.default is each.empty]
+    needed = [
+        param.name for param in handler.parameters if is_single or param.default is param.empty
+    ]
     try:
         if handler.takes_encrypted or handler.open_parameter:
             return
         hints = handler.annotations
-        members = {name: _sample(hints[name].hint, _DEPTH_MAX) for name in needed}
-        data = members[needed[0]] if is_single else (members or None)
+        fields = {name: _sample(hints[name].hint, _DEPTH_MAX) for name in needed}
+        data = fields[needed[0]] if is_single else (fields or None)
         handler.read(handler.bind(data))
     except Exception:  # noqa: BLE001 - Annotations and validators may raise anything.
         return
-    if not _has_id(members):
+    if not _has_id(fields):
         yield data
 
 
@@ -101,13 +103,13 @@ def _sample(hint: Any, depth: int) -> object:
         first = next(iter(arguments or hint))
         return first.value if isinstance(first, Enum) else first
     if origin is tuple:
-        return [_sample(each, depth - 1) for each in arguments if each is not ...]
-    if (members := _required_members(hint)) is not None:
-        return {name: _sample(each, depth - 1) for name, each in members.items()}
+        return [_sample(item, depth - 1) for item in arguments if item is not ...]
+    if (fields := _required_fields(hint)) is not None:
+        return {name: _sample(item, depth - 1) for name, item in fields.items()}
     return _SAMPLES[getattr(origin or hint, "__name__", "")]
 
 
-def _required_members(hint: Any) -> dict[str, Any] | None:
+def _required_fields(hint: Any) -> dict[str, Any] | None:
     """The types of the fields that a record needs, or None if *hint* is not a record's class."""
     if not isinstance(hint, type):
         return None
@@ -120,9 +122,9 @@ def _required_members(hint: Any) -> dict[str, Any] | None:
         return None
     hints, missing = get_type_hints(hint), dataclasses.MISSING
     return {
-        each.name: hints[each.name]
-        for each in dataclasses.fields(hint)
-        if each.init and each.default is missing and each.default_factory is missing
+        field.name: hints[field.name]
+        for field in dataclasses.fields(hint)
+        if field.init and field.default is missing and field.default_factory is missing
     }
 
 

@@ -17,7 +17,7 @@ from quorate import (
     task,
 )
 from quorate.cluster.errors import ConfigurationError
-from quorate.node.applying import ApplyOptions, applied
+from quorate.node.applying import ApplyOptions, apply_declarations
 from tests.encryption.bank import Customer, strict
 from tests.encryption.judge import MARKER, sealed, shows
 from tests.waiting import until
@@ -134,7 +134,7 @@ def test_no_way_of_submitting_lets_a_clear_value_pass(quorate_cluster, client):
 
 async def changes(cluster, *handlers, **options):
     async with Client(cluster.url) as client:
-        found = applied(client, {"shop": handlers}, ApplyOptions(**options))
+        found = apply_declarations(client, {"shop": handlers}, ApplyOptions(**options))
         return [each[:3] async for each in found]
 
 

@@ -12,7 +12,7 @@ import pytest
 from quorate import Client, Limit, Queue, Submission, schedule, task
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.new_task import TypeOptions
-from quorate.node.applying import ApplyOptions, applied, apply_types
+from quorate.node.applying import ApplyOptions, apply_declarations, apply_types
 from tests.fixtures import test_released
 from tests.intervals import DECADE
 
@@ -32,7 +32,7 @@ async def client(quorate_cluster):
 
 
 async def apply(client, modules, **options):
-    changes = applied(client, modules, ApplyOptions(**options))
+    changes = apply_declarations(client, modules, ApplyOptions(**options))
     return [f"{each.kind} {each.name} {each.change}" async for each in changes]
 
 
@@ -276,7 +276,7 @@ async def test_the_same_times_in_another_queue_are_no_rename(client):
     await apply(client, {"tasks": [scheduled("tasks.bill", "@daily", queue="shop")]})
     blog = {"tasks": [scheduled("tasks.digest", "@daily", queue="blog")]}
 
-    created, kept = [each async for each in applied(client, blog, ApplyOptions())]
+    created, kept = [each async for each in apply_declarations(client, blog, ApplyOptions())]
 
     assert (created.change, kept.change) == ("created", "kept")
     assert kept.note.startswith("both this and tasks.digest run")

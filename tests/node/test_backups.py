@@ -225,7 +225,7 @@ async def test_each_member_has_its_own_turn(cluster, tmp_path):
         (tmp_path / f"quorate-{id_}-20200101T000000.000Z.backup").touch()
         backups = RegularBackups(replica, BackupSettings(tmp_path, 3_600, keep=1))
         with backups._thread:
-            await backups._look()
+            await backups._scan_folder()
         due.append(backups._due_in_seconds() + backups.age_seconds)
 
     assert due == pytest.approx([3_600, 2_400, 2_400], abs=60)  # node2 then waits until 1:20.

@@ -20,7 +20,7 @@ from quorate.client.declarations import Limit
 from quorate.client.errors import RequestRefused, TaskFailed
 from quorate.client.submissions import Submission
 from quorate.gateway import Client
-from quorate.node.applying import ApplyOptions, applied
+from quorate.node.applying import ApplyOptions, apply_declarations
 from quorate.protocol.wire.ids import new_id
 from quorate.runtime.child_process import QUORATE, Child
 from quorate.tracing import active
@@ -263,7 +263,9 @@ async def test_a_released_node_gets_declared_limits_from_a_worker_and_from_apply
     limited = task("limited", limits=[Limit("crm", concurrency=1)])(lambda: 1)
     async with working(cluster.urls[0], limited), Client(cluster.urls) as client:
         await (await client.submit(limited)).result(timeout=20)
-        changes = applied(client, {"shop": [Limit("crm", concurrency=2)]}, ApplyOptions(prune=True))
+        changes = apply_declarations(
+            client, {"shop": [Limit("crm", concurrency=2)]}, ApplyOptions(prune=True)
+        )
 
         assert [each.change async for each in changes] == ["updated"]
         assert (await client.limit("crm"))["concurrency"] == 2

@@ -9,7 +9,7 @@ import pytest
 
 from quorate.cluster.compiled import NOTICE
 from quorate.gateway import Client
-from quorate.node.local.demo import shown
+from quorate.node.local.demo import count_kept_results
 from quorate.node.local.narration import JsonNarrator
 from quorate.node.local.up import Reporter
 from quorate.testing.cluster import MemoryCluster
@@ -54,5 +54,5 @@ async def test_a_task_that_is_gone_or_has_another_result_is_not_counted(
         await handle.result(timeout=10)
         gone = "00000000-0000-7000-8000-000000000000"
 
-        assert await shown(client, {handle.id: "kept"}) == 1
-        assert await shown(client, {handle.id: "changed", gone: None}) == 0
+        assert await count_kept_results(client, {handle.id: "kept"}) == 1
+        assert await count_kept_results(client, {handle.id: "changed", gone: None}) == 0

@@ -9,7 +9,7 @@ import pytest
 
 from quorate import Client, Encrypted, Limit, Queue, schedule, task
 from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
-from quorate.node.applying import ApplyOptions, applied
+from quorate.node.applying import ApplyOptions, apply_declarations
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker.loading.unapplied import Declarations
 from tests.worker.loading.programs import write_program
@@ -28,7 +28,9 @@ def handlers(number=2):
 
 async def apply(url, token=None):
     async with Client(url, token=token) as client:
-        return [each async for each in applied(client, {"shop": handlers()}, ApplyOptions())]
+        return [
+            each async for each in apply_declarations(client, {"shop": handlers()}, ApplyOptions())
+        ]
 
 
 @pytest.fixture
