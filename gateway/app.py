@@ -27,7 +27,7 @@ from quorate.gateway.pages.dashboard import add_dashboard
 from quorate.gateway.pages.reports import add_reports
 from quorate.gateway.resources.catalogue import ROUTES
 from quorate.gateway.resources.work_problems import observe_progress
-from quorate.gateway.routing.calls import exchange, header_of, weight
+from quorate.gateway.routing.calls import accept_header, exchange, weight
 from quorate.gateway.routing.resource import Route, StreamHandler
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
@@ -218,7 +218,7 @@ def _negotiating_handler(respond_once: HttpHandler, stream_events: HttpHandler) 
     """A handler that chooses between the two by the `Accept` header."""
 
     async def handle(request: web.Request) -> web.StreamResponse:
-        header = header_of(request)
+        header = accept_header(request)
         other_weight = max(weight(header, media) for media in Format)
         prefers_events = weight(header, EVENT_STREAM) > other_weight
         return await (stream_events if prefers_events else respond_once)(request)

@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.rule_versions import SUBMIT_EACH_FROM
 from quorate.gateway.access.permits import current_permit, set_permit
 from quorate.gateway.resources import step_groups
 from quorate.gateway.resources.catalogue import CALLS
-from quorate.gateway.routing.calls import CONTENT_BYTES_MAX, FrameCall, Handler, answer
+from quorate.gateway.routing.calls import CONTENT_BYTES_MAX, FrameCall, Handler, run_handler
 from quorate.gateway.schema import bulk, problems
 from quorate.gateway.schema.outcomes import INDEX
 from quorate.gateway.schema.problems import Problem
@@ -238,7 +238,7 @@ class CallsInFlight:
             call = FrameCall(service, route, called, buffer, is_large, self._protocol)
             if self._permit is not None:
                 set_permit(self._permit.acting_as(route.roles))
-            reply = await answer(handler or route.handler, call)
+            reply = await run_handler(handler or route.handler, call)
             if not buffer.is_writable:
                 await buffer.wait_writable()
             value = await serialize(reply.value, _MSGPACK)

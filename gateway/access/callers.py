@@ -78,7 +78,7 @@ class Caller(NamedTuple):
                 headers={
                     "WWW-Authenticate": f'Bearer error="insufficient_scope", scope="{roles[0]}"'
                 },
-                members={"roles": list(roles)},
+                extra_fields={"roles": list(roles)},
             )
 
     def check_queue(self, queue: str | None, *, advice: str = "") -> None:

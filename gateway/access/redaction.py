@@ -59,7 +59,7 @@ def check_parameters(shape: Shape, query: Iterable[str], shared: SharedSettings)
         detail = f"the role monitor cannot search by {name[:64]!r}: that needs the role read"
         if shared.monitor_meta:
             detail += f"; it can search by meta.{', meta.'.join(shared.monitor_meta)}"
-        raise Problem("forbidden", detail, members={"roles": ["read"]})
+        raise Problem("forbidden", detail, extra_fields={"roles": ["read"]})
 
 
 def searched_content(shape: Shape, query: Iterable[str], shared: SharedSettings) -> str | None:

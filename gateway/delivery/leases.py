@@ -10,8 +10,8 @@ from quorate.client.copies import SCHEDULED_FOR_META
 from quorate.cluster.state_machine.model import Lease
 from quorate.gateway.responses.steps import page_bytes_max, serialize_page
 from quorate.gateway.schema.response_sizes import (
-    AROUND_BYTES_MAX,
     HEADER_BYTES_MAX,
+    OVERHEAD_BYTES_MAX,
     fitting_count,
     text_bytes_max,
 )
@@ -105,7 +105,7 @@ def _serialize_first_attempt(
 
 
 def _lease_bytes_max(lease: Lease) -> int:
-    size = AROUND_BYTES_MAX + text_bytes_max(lease.type) + len(lease.payload)
+    size = OVERHEAD_BYTES_MAX + text_bytes_max(lease.type) + len(lease.payload)
     if lease.meta or lease.tenant or lease.key or lease.origin_tenant:
         size += len(pack((lease.meta, lease.tenant, lease.key, lease.origin_tenant)))
     if lease.progress:

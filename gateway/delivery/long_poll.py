@@ -42,7 +42,7 @@ from quorate.gateway.delivery.notifier import Notifier, Wakeup
 from quorate.gateway.delivery.registrations import NO_ABILITIES, Abilities
 from quorate.gateway.schema.outcomes import accepted, after_step
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX
+from quorate.gateway.schema.response_sizes import RESPONSE_BYTES_MAX
 from quorate.protocol.wire.ids import random_bits
 
 _log = logging.getLogger(__name__)
@@ -287,7 +287,7 @@ class Polls:
         if left:
             query = WorkerLeases(worker_id, min(left) - 1, skips=lambda token: token not in left)
             leases = await read_leases(self._replica, query)
-            leases = leases[: leases_fitting(leases, ANSWER_BYTES_MAX)]
+            leases = leases[: leases_fitting(leases, RESPONSE_BYTES_MAX)]
         for lease in leases:
             del left[lease.token]
         if left:

@@ -29,7 +29,7 @@ from quorate.gateway.access.redaction import hides_content, readable_queues, red
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.task_filters import QUEUE
 from quorate.gateway.responses.events import serialize_event
-from quorate.gateway.routing.calls import HttpCall, header_of, weight
+from quorate.gateway.routing.calls import HttpCall, accept_header, weight
 from quorate.gateway.routing.resource import OWN_QUEUES, stream
 from quorate.gateway.schema import positions, problems
 from quorate.gateway.schema.positions import ClusterPosition
@@ -89,7 +89,7 @@ def position_frame(position: Position, cluster_prefix: str) -> bytes:
 
     A block without data is not an event, but readers keep its id (HTML standard, §9.2.6).
     """
-    return f"id: {positions.written(position, cluster_prefix)}\n\n".encode()
+    return f"id: {positions.format_position(position, cluster_prefix)}\n\n".encode()
 
 
 def _read_kinds(value: object) -> frozenset[str]:
@@ -172,7 +172,7 @@ async def follow(request: web.Request, service: Service) -> web.StreamResponse:
         if "queue" in event_filter.values:
             caller.check_queue(event_filter.values["queue"])
         event_filter = event_filter._replace(caller=caller)
-    header = header_of(request)
+    header = accept_header(request)
     if header.strip() and not weight(header, EVENT_STREAM):
         raise Problem("not_acceptable", f"Accept: {header[:100]!r} does not match {EVENT_STREAM}")
     if len(service.readers) >= READERS_MAX:
@@ -279,9 +279,9 @@ def _lost(lost: EventsLost, cluster_prefix: str) -> Problem:
 
 
 def _gone(what: str, oldest: Position, cluster_prefix: str) -> Problem:
-    place = positions.written(oldest, cluster_prefix)
+    place = positions.format_position(oldest, cluster_prefix)
     return Problem(
-        "events_gone", f"{what}; events after {place} are available", members={"oldest": place}
+        "events_gone", f"{what}; events after {place} are available", extra_fields={"oldest": place}
     )
 
 

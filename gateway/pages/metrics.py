@@ -23,7 +23,7 @@ from quorate.gateway import time_slices
 from quorate.gateway.access.redaction import has_harmless_labels, hides_content
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.catalogue import RESOURCES
-from quorate.gateway.routing.calls import header_of
+from quorate.gateway.routing.calls import accept_header
 from quorate.gateway.routing.resource import ALL_QUEUES, stream
 from quorate.gateway.schema.metrics import counter, counters, gauge, gauges
 from quorate.gateway.server.installation import Installation
@@ -40,7 +40,7 @@ async def scrape(request: web.Request, service: Service) -> web.StreamResponse:
     """Get this node's metrics for Prometheus."""
     has_state = service.readiness.has_caught_up and not service.replica.is_out
     families = await read_families(service, has_state=has_state)
-    encode, content_type = exposition.choose_encoder(header_of(request))
+    encode, content_type = exposition.choose_encoder(accept_header(request))
     visible = filter(has_harmless_labels, families) if hides_content() else families
     body = await run_on_thread(lambda: encode(_registry(visible, service.shared.cluster_name)))
     return web.Response(body=body, headers={"Content-Type": content_type})

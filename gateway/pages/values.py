@@ -13,7 +13,7 @@ from quorate.cluster.errors import QuorateError
 from quorate.cluster.state_machine.uploads.queries import Chunk, GetChunk
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.resources.uploads import READERS, STEP, read_large, read_unless_large
-from quorate.gateway.routing.calls import HttpCall, header_of, weight
+from quorate.gateway.routing.calls import HttpCall, accept_header, weight
 from quorate.gateway.routing.resource import OWN_QUEUES, stream
 from quorate.gateway.schema import problems, queries
 from quorate.gateway.schema.outcomes import read_headers
@@ -88,7 +88,7 @@ def _media_for(request: web.Request, chunk: Chunk) -> str:
     """The response's media type. JSON cannot be streamed as msgpack, which needs lengths first."""
     if chunk.content_type != Format.MSGPACK:
         return chunk.content_type or Format.JSON.value
-    return max(Format, key=partial(weight, header_of(request))).value
+    return max(Format, key=partial(weight, accept_header(request))).value
 
 
 async def _send(

@@ -148,9 +148,9 @@ OF_BATCH = Field(
 )
 
 
-def _both(one: Field[bool], other: Field[bool]) -> field_types.Schema:
+def _both_false(first: Field[bool], second: Field[bool]) -> field_types.Schema:
     """The schema of a body in which both fields are false."""
-    names = [one.name, other.name]
+    names = [first.name, second.name]
     return {"required": names, "properties": {name: {"const": False} for name in names}}
 
 
@@ -158,24 +158,24 @@ FAILURE = Shape(
     "Failure",
     *(LEASE_TOKEN, ERROR, RETRY, STARTED, EXCEPTION, RETRY_AFTER, COUNTS, PAUSE, CANCELLED),
     *(STEP, STEP_CURSOR, CRASHED, OF_BATCH),
-    rule={"not": {"anyOf": [_both(COUNTS, RETRY), _both(COUNTS, STARTED)]}},
+    rule={"not": {"anyOf": [_both_false(COUNTS, RETRY), _both_false(COUNTS, STARTED)]}},
 )
-HAND_BACK = Shape("HandBack", LEASE_TOKEN)
+RELEASE = Shape("HandBack", LEASE_TOKEN)
 REPORT = Shape("Report", LEASE_TOKEN, PROGRESS)
 
 
-def _results(value: object) -> tuple[tuple[str, int, bytes], ...]:
+def _read_results(value: object) -> tuple[tuple[str, int, bytes], ...]:
     """Validate a batch of task completions, and encode each result as msgpack."""
     if type(value) is not list or not 1 <= len(value) <= SLOTS_MAX:
-        given = f"{len(value)} items" if type(value) is list else field_types.format_value(value)
-        raise field_types.refused(f"must be a list of 1 to {SLOTS_MAX} items, not {given}")
+        actual = f"{len(value)} items" if type(value) is list else field_types.format_value(value)
+        raise field_types.refused(f"must be a list of 1 to {SLOTS_MAX} items, not {actual}")
     read_id, read_token = field_types.uuid.read, check_token.read
     items: list[tuple[str, int, bytes]] = []
     for item in value:
         if type(item) is not list or len(item) != 3:
-            given = field_types.format_value(item)
-            said = f"must be a list of task id, lease token and result, not {given}"
-            raise field_types.Invalid((f"[{len(items)}]", said))
+            actual = field_types.format_value(item)
+            message = f"must be a list of task id, lease token and result, not {actual}"
+            raise field_types.Invalid((f"[{len(items)}]", message))
         try:
             items.append((read_id(item[0]), read_token(item[1]), pack(item[2])))
         except field_types.Invalid as error:
@@ -188,7 +188,7 @@ def _results(value: object) -> tuple[tuple[str, int, bytes], ...]:
 
 RESULTS = Field(
     "results",
-    field_types.Check(_results, {"type": "array"}),
+    field_types.Check(_read_results, {"type": "array"}),
     "One `[task id, lease token, result]` list for each task.",
     is_required=True,
 )
@@ -212,15 +212,15 @@ def _result_of(body: Body) -> _Completion:
     read = tuple(fields.values.get(SIGNALS_READ.name, {}).items()) or None
     if fields.has(UPLOAD):
         check_null(RESULT.name, fields.get(RESULT, None))
-        return (fields[LEASE_TOKEN], fields[UPLOAD], str(body.written_in)), True, read
-    written = bounded(encode(fields.get(RESULT, None), body.written_in), "result")
-    return (fields[LEASE_TOKEN], written, str(body.written_in)), False, read
+        return (fields[LEASE_TOKEN], fields[UPLOAD], str(body.format)), True, read
+    payload = bounded(encode(fields.get(RESULT, None), body.format), "result")
+    return (fields[LEASE_TOKEN], payload, str(body.format)), False, read
 
 
 def _progress_of(body: Body) -> _Value:
     fields = problems.parse(REPORT, body.value)
-    written = bounded(encode(fields[PROGRESS], body.written_in), "progress")
-    return fields[LEASE_TOKEN], written, str(body.written_in)
+    payload = bounded(encode(fields[PROGRESS], body.format), "progress")
+    return fields[LEASE_TOKEN], payload, str(body.format)
 
 
 def _failure_of(body: Body) -> _Failure:
@@ -250,7 +250,7 @@ def _failure_of(body: Body) -> _Failure:
 
 
 def _batch_of(body: Body) -> CompleteBatch:
-    return CompleteBatch(problems.parse(COMPLETIONS, body.value)[RESULTS], body.written_in.value)
+    return CompleteBatch(problems.parse(COMPLETIONS, body.value)[RESULTS], body.format.value)
 
 
 @resource.route(
@@ -263,16 +263,16 @@ def _batch_of(body: Body) -> CompleteBatch:
     body=BodyParser(COMPLETION, _result_of, stored=RESULT.name, takes_large=True, uses_rules=True),
     problems=[*LEASE_PROBLEMS, "upload_unknown", "upgrade_pending", "cluster_full"],
 )
-async def complete(call: Call, task_id: str, given: _Completion) -> Reply[types.Settled]:
+async def complete(call: Call, task_id: str, completion: _Completion) -> Reply[types.Settled]:
     """Complete a task with its result."""
-    result, is_uploaded, read = given
+    result, is_uploaded, read = completion
     if is_uploaded:
         await call.service.check_rules(LARGE_FROM, "uploads")
     if read:
         await call.service.check_rules(MESSAGES_FROM, "the field read")
     command = Complete(task_id, *result, uploaded_by=owner() if is_uploaded else None, read=read)
     committed = await call.service.propose(command, may_linger=_may_linger(call, [task_id]))
-    reply = settled(committed)
+    reply = settled_reply(committed)
     if committed.reply.is_duplicate:
         view = await call.service.task_after(committed.index, task_id)
         reply.value["result"] = view and stored(
@@ -319,7 +319,7 @@ async def fail(call: Call, task_id: str, failure: _Failure) -> Reply[types.Settl
         await call.service.check_rules(CHOSEN_RETRIES_FROM, "retry_after, counts and pause")
     if command.step is not None or command.has_crashed:
         await call.service.check_rules(REPLAY_FROM, "step and crashed")
-    return settled(await call.service.propose(command))
+    return settled_reply(await call.service.propose(command))
 
 
 @resource.route(
@@ -329,12 +329,12 @@ async def fail(call: Call, task_id: str, failure: _Failure) -> Reply[types.Settl
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=False,
-    body=fields_of(HAND_BACK),
+    body=fields_of(RELEASE),
     problems=LEASE_PROBLEMS,
 )
 async def release(call: Call, task_id: str, body: FieldValues) -> Reply[types.Settled]:
     """Return an unfinished task to its queue; the attempt does not count."""
-    return settled(await call.service.propose(Release(task_id, body[LEASE_TOKEN])))
+    return settled_reply(await call.service.propose(Release(task_id, body[LEASE_TOKEN])))
 
 
 @resource.route(
@@ -349,34 +349,34 @@ async def release(call: Call, task_id: str, body: FieldValues) -> Reply[types.Se
 )
 async def progress(call: Call, task_id: str, report: _Value) -> Reply[types.Settled]:
     """Report the progress of a running task."""
-    return settled(await call.service.propose(Report(task_id, *report)))
+    return settled_reply(await call.service.propose(Report(task_id, *report)))
 
 
 def _may_linger(call: Call, task_ids: Iterable[str]) -> bool:
     return not are_awaited(call.service.replica, call.service.notifier, task_ids)
 
 
-def settled(committed: Committed[Accepted]) -> Reply[types.Settled]:
+def settled_reply(committed: Committed[Accepted]) -> Reply[types.Settled]:
     """The response to a worker's report."""
     accepted = committed.reply
-    answer: types.Settled = {
+    response: types.Settled = {
         "success": True,
         "task_id": accepted.task_id,
         "status": accepted.status.value,
     }
     if accepted.is_duplicate:
-        answer["duplicate"] = True
-    return Reply(answer, 200, write_headers(committed))
+        response["duplicate"] = True
+    return Reply(response, 200, write_headers(committed))
 
 
 @resource.metrics
 def _metrics(service: Service) -> list[Metric]:
-    waited = HistogramMetricFamily(
+    wait_times = HistogramMetricFamily(
         "quorate_task_wait_duration_seconds",
         "Time from when a task was ready to run until a worker got it.",
         labels=["type"],
     )
-    ran = HistogramMetricFamily(
+    run_times = HistogramMetricFamily(
         "quorate_task_run_duration_seconds",
         "Duration of attempts that completed or failed, until their outcome is logged.",
         labels=["type"],
@@ -387,11 +387,11 @@ def _metrics(service: Service) -> list[Metric]:
     for row in service.replica.machine.answer(ListDurations()):
         total_wait_ms, wait_counts = row.waited
         total_run_ms, run_counts = row.ran
-        waited.add_metric([row.type], _task_buckets(wait_counts), total_wait_ms / 1000)
-        ran.add_metric([row.type], _task_buckets(run_counts), total_run_ms / 1000)
+        wait_times.add_metric([row.type], _task_buckets(wait_counts), total_wait_ms / 1000)
+        run_times.add_metric([row.type], _task_buckets(run_counts), total_run_ms / 1000)
         attempts.add_metric([row.type, "completed"], sum(run_counts) - row.failed_ever)
         attempts.add_metric([row.type, "failed"], row.failed_ever)
-    return [waited, ran, attempts]
+    return [wait_times, run_times, attempts]
 
 
 def _task_buckets(counts: Iterable[int]) -> list[tuple[str, float]]:

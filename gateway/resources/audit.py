@@ -73,7 +73,7 @@ async def get_audit(call: Call, query: FieldValues) -> Reply[types.AuditPage]:
     await call.service.check_rules(AUDIT_FROM, resource.since.name)
     page = PAGING.request_of(query)
     by, target = query.get(BY, None), query.get(TARGET, None)
-    wanted = ReadTrail(
+    read_trail = ReadTrail(
         page.limit,
         page.cursor,
         action=query.get(ACTION, None),
@@ -84,16 +84,16 @@ async def get_audit(call: Call, query: FieldValues) -> Reply[types.AuditPage]:
         from_ms=query.get(AFTER, None),
         before_ms=query.get(BEFORE, None),
     )
-    result = await call.service.read(wanted, page.reading)
-    found = result.value
-    shown: types.AuditPage = {
-        "records": [_shown(record) for record in found.records],
-        "count": len(found.records),
-        "next": PAGING.written(found.next),
-        "retention_days": found.retention_ms // DAY_MS,
-        "dropped": dict(found.dropped),
+    result = await call.service.read(read_trail, page.reading)
+    trail = result.value
+    response: types.AuditPage = {
+        "records": [_serialize_record(record) for record in trail.records],
+        "count": len(trail.records),
+        "next": PAGING.format_cursor(trail.next),
+        "retention_days": trail.retention_ms // DAY_MS,
+        "dropped": dict(trail.dropped),
     }
-    return Reply(shown, headers=read_headers(result, page.reading))
+    return Reply(response, headers=read_headers(result, page.reading))
 
 
 @resource.route(
@@ -120,7 +120,7 @@ def _metrics(service: Service) -> list[Metric]:
     ]
 
 
-def _shown(record: Record) -> types.AuditRecord:
+def _serialize_record(record: Record) -> types.AuditRecord:
     return {
         "number": record.number,
         "date": timestamps.format_ms(record.date_ms),

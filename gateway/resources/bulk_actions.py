@@ -23,11 +23,11 @@ from quorate.cluster.state_machine.rule_versions import (
 from quorate.cluster.state_machine.searches.queries import CountTasks
 from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.gateway.access.roles import OPERATE
-from quorate.gateway.resources.operations import OVER, started
+from quorate.gateway.resources.operations import OVER, start_operation
 from quorate.gateway.resources.previews import preview
-from quorate.gateway.resources.retries import ALONE, KEEP_KEYS, checked_bulk
+from quorate.gateway.resources.retries import ALONE, KEEP_KEYS, check_bulk
 from quorate.gateway.resources.search_steps import end_of_search, next_step
-from quorate.gateway.resources.task_filters import DAMAGED, MEMBERS, filter_of, status_field
+from quorate.gateway.resources.task_filters import BODY_FIELDS, DAMAGED, filter_of, status_field
 from quorate.gateway.routing.calls import BodyParser, Call
 from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, Route, RouteHandler
 from quorate.gateway.schema import problems
@@ -86,7 +86,7 @@ class _Action(NamedTuple):
 def action_shape(
     name: str,
     *statuses: TaskStatus,
-    more: tuple[Field[Any], ...] = (),
+    extra_filters: tuple[Field[Any], ...] = (),
     options: tuple[Field[Any], ...] = (),
     only_with: Mapping[str, str] | None = None,
     rule: Schema | None = None,
@@ -95,13 +95,19 @@ def action_shape(
 
     The body must contain either filters or `all`. *only_with* and *rule* are those of `Shape`.
     """
-    fields = (status_field(*statuses), *MEMBERS, *more)
-    some = {"anyOf": [{"required": [field.name]} for field in fields]}
-    others = {"anyOf": [{"required": [field.name]} for field in fields if field.name != "queue"]}
+    fields = (status_field(*statuses), *BODY_FIELDS, *extra_filters)
+    any_filter = {"anyOf": [{"required": [field.name]} for field in fields]}
+    any_but_queue = {
+        "anyOf": [{"required": [field.name]} for field in fields if field.name != "queue"]
+    }
     filters_or_all: Schema = {
         "oneOf": [
-            {**some, "properties": {ALL.name: {"const": False}}},
-            {"not": others, "required": [ALL.name], "properties": {ALL.name: {"const": True}}},
+            {**any_filter, "properties": {ALL.name: {"const": False}}},
+            {
+                "not": any_but_queue,
+                "required": [ALL.name],
+                "properties": {ALL.name: {"const": True}},
+            },
         ]
     }
     return Shape(
@@ -115,29 +121,29 @@ def action_shape(
 
 def selection_of(fields: FieldValues) -> TaskFilter:
     """Validate a body that has an `action_shape`, and return the filter that selects its tasks."""
-    wanted = filter_of(fields)
-    if fields[ALL] and wanted._replace(queue=None) != ANY_TASK:
+    selection = filter_of(fields)
+    if fields[ALL] and selection._replace(queue=None) != ANY_TASK:
         fields.refuse(ALL.name, "cannot be combined with filters other than queue")
-    elif not fields[ALL] and wanted == ANY_TASK and not fields.has_errors:
+    elif not fields[ALL] and selection == ANY_TASK and not fields.has_errors:
         fields.refuse("", 'give at least one filter, or "all": true for all tasks')
     problems.raise_errors(fields)
-    return wanted
+    return selection
 
 
 def _action_of(fields: FieldValues, kind: OperationKind) -> _Action:
     """A retry without a `status` applies to failed tasks only."""
-    wanted = selection_of(fields)
-    if kind is OperationKind.RETRY and wanted.status is None:
-        wanted = wanted._replace(status=TaskStatus.FAILED)
+    selection = selection_of(fields)
+    if kind is OperationKind.RETRY and selection.status is None:
+        selection = selection._replace(status=TaskStatus.FAILED)
     elif kind is OperationKind.WAKE:  # With this status, the search can use an index.
-        wanted = wanted._replace(status=TaskStatus.BLOCKED)
+        selection = selection._replace(status=TaskStatus.BLOCKED)
     elif kind is OperationKind.DELETE:
-        wanted = wanted._replace(skips_children=not fields[WITH_CHILDREN])
+        selection = selection._replace(skips_children=not fields[WITH_CHILDREN])
     operation_id = fields.get(OPERATION_ID, "") or new_id()
     keeps_keys = kind is OperationKind.RETRY and fields[KEEP_KEYS]
     over_ms = fields.get(OVER, 0) if kind in (OperationKind.RETRY, OperationKind.RUN_NOW) else 0
-    command = ActOnTasks(operation_id, kind, wanted, keeps_keys=keeps_keys, over_ms=over_ms)
-    if kind is OperationKind.RETRY and (fields[ONLY_CHILDREN] or wanted.parent is not None):
+    command = ActOnTasks(operation_id, kind, selection, keeps_keys=keeps_keys, over_ms=over_ms)
+    if kind is OperationKind.RETRY and (fields[ONLY_CHILDREN] or selection.parent is not None):
         command = replace(command, action=OperationKind.RETRY_CHILDREN, may_be_alone=fields[ALONE])
     return _Action(command, fields[DRY_RUN])
 
@@ -174,7 +180,7 @@ _CANCELLATION = action_shape("TaskCancellation", *(s for s in TaskStatus if not 
 _DELETION = action_shape(
     "TaskDeletion",
     *(s for s in TaskStatus if s != TaskStatus.PROCESSING),
-    more=(DAMAGED,),
+    extra_filters=(DAMAGED,),
     options=(WITH_CHILDREN,),
 )
 _WAKING = action_shape("TaskWaking", TaskStatus.BLOCKED)
@@ -188,7 +194,7 @@ async def retry_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStar
     """
     if action.command.action is OperationKind.RETRY_CHILDREN:
         await call.service.check_rules(CHILD_RETRIES_FROM, "retrying children")
-    command = await checked_bulk(call.service, action.command)
+    command = await check_bulk(call.service, action.command)
     return await _act(call, action._replace(command=command))
 
 
@@ -224,7 +230,7 @@ async def _act(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
     """Start the operation. A dry run only counts its tasks, which works under all rules."""
     command, is_dry_run = action
     if is_dry_run:
-        return await _count(call.service, command)
+        return await _dry_run(call.service, command)
     await call.service.check_rules(FILTERS_FROM, "this action")
     if command.filter.origin is not None:
         await call.service.check_rules(OPTIONS["origin"].since, "an action with the filter origin")
@@ -243,12 +249,12 @@ async def _act(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
         command = replace(command, descendants_in=await call.service.deletable_queues())
     if command.over_ms:
         await call.service.check_rules(RESUME_FROM, "an action with over")
-        total, _ = await _matches(call.service, command)
+        total, _ = await _count_matches(call.service, command)
         command = replace(command, total=total)
-    return await started(call, command)
+    return await start_operation(call, command)
 
 
-async def _matches(service: Service, command: ActOnTasks) -> tuple[int, Mapping[str, str]]:
+async def _count_matches(service: Service, command: ActOnTasks) -> tuple[int, Mapping[str, str]]:
     """How many tasks match, and the headers of that read."""
     query = CountTasks(command.action, command.filter, lost=service.replica.reads.lost)
     until = end_of_search()
@@ -261,11 +267,11 @@ async def _matches(service: Service, command: ActOnTasks) -> tuple[int, Mapping[
     return matching, read_headers(result)
 
 
-async def _count(service: Service, command: ActOnTasks) -> Reply[types.Matching]:
-    matching, headers = await _matches(service, command)
-    answer: types.Matching = {"matching": matching}
+async def _dry_run(service: Service, command: ActOnTasks) -> Reply[types.Matching]:
+    matching, headers = await _count_matches(service, command)
+    response: types.Matching = {"matching": matching}
     if matching and command.action not in (OperationKind.WAKE, OperationKind.RUN_NOW):
         reach = CountReach(command.action, command.filter, lost=service.replica.reads.lost)
         reach = replace(reach, may_be_alone=command.may_be_alone, visible=command.visible)
-        answer = await preview(service, reach, matching)
-    return Reply(answer, headers=headers)
+        response = await preview(service, reach, matching)
+    return Reply(response, headers=headers)

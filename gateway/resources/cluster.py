@@ -22,7 +22,7 @@ from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import ADMIN, ALL, MONITOR, OPEN, READ
 from quorate.gateway.access.shared_settings import SharedSettings
 from quorate.gateway.responses.events import serialize_in_entry
-from quorate.gateway.responses.trouble import as_allowed, serialize_trouble
+from quorate.gateway.responses.trouble import redact_trouble, serialize_trouble
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import (
     ALL_QUEUES,
@@ -87,7 +87,7 @@ async def get_health(call: Call) -> Reply[types.Health]:
 @resource.get("/cluster", roles=MONITOR, scope=OWN_QUEUES, query=IGNORED_QUERY)
 async def get_cluster(call: Call) -> Reply[types.Cluster]:
     """Get the cluster's members and log positions, as this node sees them."""
-    return Reply(_own_view(call.service))
+    return Reply(_local_view(call.service))
 
 
 @resource.get("/cluster/nodes", roles=MONITOR, scope=OWN_QUEUES)
@@ -98,19 +98,19 @@ async def list_nodes(call: Call) -> Reply[types.Nodes]:
 
 async def all_nodes(service: Service) -> list[types.Node]:
     """Ask each node for its view."""
-    replica, own_view = service.replica, _own_view(service)
-    shown: dict[str, types.Node] = {}
-    for id_, url, answer, error in await service.member_views.ask():
-        view = cast("types.Cluster | None", answer)
+    replica, local_view = service.replica, _local_view(service)
+    nodes: dict[str, types.Node] = {}
+    for id_, url, response, error in await service.member_views.ask():
+        view = cast("types.Cluster | None", response)
         if view is not None and (trouble := view.get("trouble")):
-            view = {**view, "trouble": as_allowed(trouble)}
-        shown[id_] = {"id": id_, "url": url, "cluster": view, "error": error}
+            view = {**view, "trouble": redact_trouble(trouble)}
+        nodes[id_] = {"id": id_, "url": url, "cluster": view, "error": error}
     members = replica.status().members
     for member in members:
         if member.id == replica.node_id:
             url = url_of(member, members)
-            shown[member.id] = {"id": member.id, "url": url, "cluster": own_view, "error": None}
-    return [shown[id_] for id_ in sorted(shown)]
+            nodes[member.id] = {"id": member.id, "url": url, "cluster": local_view, "error": None}
+    return [nodes[id_] for id_ in sorted(nodes)]
 
 
 @resource.get("/cluster/history", roles=MONITOR, scope=ALL_QUEUES)
@@ -119,13 +119,13 @@ async def get_cluster_history(call: Call) -> Reply[types.History]:
     return Reply(call.service.recorder.history.serialize())
 
 
-def _own_view(service: Service) -> types.Cluster:
+def _local_view(service: Service) -> types.Cluster:
     """This node's own view of the cluster, and the memory and disk space that it uses."""
     replica, installation, backups = service.replica, service.installation, service.backups
     status, usage = replica.status(), replica.usage()
-    held = replica.machine.state.of(Maintenance)
+    maintenance = replica.machine.state.of(Maintenance)
     return {
-        **_shared(service.shared),
+        **_shared_options(service.shared),
         "cluster_id": replica.cluster_id or None,
         "node_id": status.node_id,
         "role": status.role.value,
@@ -133,8 +133,10 @@ def _own_view(service: Service) -> types.Cluster:
         "leader": status.leader,
         "commit_index": status.commit_index,
         "applied_index": status.applied_index,
-        "members": [_member(node, usage.disk_quotas.get(node.id)) for node in status.members],
-        "joining": _joining(replica.joining()),
+        "members": [
+            _serialize_member(node, usage.disk_quotas.get(node.id)) for node in status.members
+        ],
+        "joining": _serialize_joining(replica.joining()),
         "received_bytes": replica.received_bytes,
         "quorum": status.has_quorum,
         "forming": status.is_forming,
@@ -145,14 +147,14 @@ def _own_view(service: Service) -> types.Cluster:
         "version": status.version,
         "rules": status.rules_version,
         "upgrade_pending": status.is_upgrade_pending,
-        "maintenance": held.mode is not None,
-        "refused_types": len(held.refused_types),
+        "maintenance": maintenance.mode is not None,
+        "refused_types": len(maintenance.refused_types),
         "clock_error": number(round(status.clock_error_seconds * 1000)),
-        **_space(usage),
+        **_used_space(usage),
         "disk_free_bytes": installation.free_bytes(),
         "backup_age_seconds": None if backups is None else backups.age_seconds,
         "backup_interval_seconds": None if backups is None else backups.interval_seconds,
-        "certificates": _dates(installation.expiries_ms()),
+        "certificates": _format_dates(installation.expiries_ms()),
         "protection": installation.protection,
         "damaged_files": usage.damaged_files,
         "lost_backups": usage.lost_backups,
@@ -166,7 +168,7 @@ def _own_view(service: Service) -> types.Cluster:
     }
 
 
-def _space(usage: Usage) -> types.UsedSpace:
+def _used_space(usage: Usage) -> types.UsedSpace:
     return {
         "state_bytes": usage.state_bytes,
         "state_bytes_max": usage.state_bytes_max,
@@ -181,7 +183,7 @@ def _space(usage: Usage) -> types.UsedSpace:
     }
 
 
-def _shared(shared: SharedSettings) -> types.SharedOptions:
+def _shared_options(shared: SharedSettings) -> types.SharedOptions:
     return {
         "cluster_name": shared.cluster_name,
         "monitor_meta": list(shared.monitor_meta),
@@ -190,26 +192,26 @@ def _shared(shared: SharedSettings) -> types.SharedOptions:
     }
 
 
-def _dates(times_ms: dict[str, int]) -> dict[str, str]:
+def _format_dates(times_ms: dict[str, int]) -> dict[str, str]:
     return {name: timestamps.format_ms(ms) for name, ms in times_ms.items()}
 
 
-def _joining(node: Joining | None) -> types.JoiningMember | None:
+def _serialize_joining(node: Joining | None) -> types.JoiningMember | None:
     if node is None:
         return None
     return {"id": node.id, "copied_bytes": node.copied_bytes, "match_index": node.match_index}
 
 
-def _member(member: MemberStatus, disk_bytes_max: int | None) -> types.Member:
+def _serialize_member(member: MemberStatus, disk_bytes_max: int | None) -> types.Member:
     return {
         "id": member.id,
         "raft": member.raft,
         "http": member.http,
         "role": member.role.value if member.role else None,
         "match_index": member.match_index,
-        "last_contact": _seconds(member.last_contact_seconds),
+        "last_contact": _round_seconds(member.last_contact_seconds),
         "reachable": member.is_reachable,
-        "round_trip": _seconds(member.round_trip_seconds),
+        "round_trip": _round_seconds(member.round_trip_seconds),
         "priority": member.priority,
         "waits_for": list(member.waits_for),
         "new_disk": member.has_new_disk,
@@ -218,7 +220,7 @@ def _member(member: MemberStatus, disk_bytes_max: int | None) -> types.Member:
     }
 
 
-def _seconds(measured: float | None) -> float | None:
+def _round_seconds(measured: float | None) -> float | None:
     return None if measured is None else round(measured, 3)
 
 
@@ -259,14 +261,16 @@ async def get_cluster_log(call: Call, query: FieldValues) -> Reply[types.LogPage
         limit=queries.limit_of(query),
         has_events=has_events,
     )
-    shown = await time_slices.convert_all(
-        lambda view: _shown_entry(view, replica.commit_seconds(view.index), has_events=has_events),
+    entries = await time_slices.convert_all(
+        lambda view: _serialize_entry(
+            view, replica.commit_seconds(view.index), has_events=has_events
+        ),
         await run_on_thread(raw.views),
     )
-    return Reply({"entries": shown, "first": raw.first, "last": raw.last})
+    return Reply({"entries": entries, "first": raw.first, "last": raw.last})
 
 
-def _shown_entry(
+def _serialize_entry(
     view: EntryView, commit_seconds: float | None, *, has_events: bool
 ) -> types.LogEntry:
     entry: types.LogEntry = {
@@ -299,8 +303,8 @@ def _read_address(value: object) -> str:
         port = int(value.rpartition(":")[2])
         if 1 <= port <= _PORT_MAX:
             return value
-    shown = field_types.format_value(value)
-    raise field_types.refused(f"must be host:port such as 127.0.0.1:7600, not {shown}")
+    actual = field_types.format_value(value)
+    raise field_types.refused(f"must be host:port such as 127.0.0.1:7600, not {actual}")
 
 
 NODE_ID = Field("id", field_types.name(), "The id of the new node.", is_required=True)
@@ -348,7 +352,7 @@ async def add_member(call: Call, body: FieldValues) -> Reply[types.Success]:
     await call.service.announce()
     await call.service.replica.add_member(body[NODE_ID], body[RAFT], timeout_seconds=wait_seconds)
     await call.service.note_change("member added", body[NODE_ID])
-    return _done(call)
+    return _success_reply(call)
 
 
 @resource.route(
@@ -365,7 +369,7 @@ async def remove_member(call: Call, node_id: str) -> Reply[types.Success]:
     await call.service.announce_repair()
     await call.service.replica.remove_member(node_id, timeout_seconds=PROPOSE_TIMEOUT_SECONDS)
     await call.service.note_change("member removed", node_id)
-    return _done(call)
+    return _success_reply(call)
 
 
 @resource.route(
@@ -383,7 +387,7 @@ async def change_leader(call: Call, body: FieldValues) -> Reply[types.Success]:
     await call.service.announce_repair()
     await call.service.replica.change_leader(body.get(TO, None))
     await call.service.note_change("leadership transferred", body.get(TO, None))
-    return _done(call)
+    return _success_reply(call)
 
 
 @resource.route(
@@ -400,7 +404,7 @@ async def upgrade_cluster(call: Call) -> Reply[types.Success]:
     """Enable the features of the newest version. After that, no node can run an older version."""
     await call.service.replica.upgrade()
     await call.service.note_change("rules upgraded")
-    return _done(call)
+    return _success_reply(call)
 
 
 @resource.route(
@@ -421,10 +425,10 @@ async def continue_without(call: Call, body: FieldValues) -> Reply[types.Success
     """
     await call.service.announce_repair()
     call.service.replica.continue_without(body[MISSING_ID])
-    return _done(call)
+    return _success_reply(call)
 
 
-def _done(call: Call) -> Reply[types.Success]:
+def _success_reply(call: Call) -> Reply[types.Success]:
     """The response to a successful change. This node may not have applied the change yet."""
     status = call.service.replica.status()
     return succeeded(Committed(None, status.applied_index, status.term))
@@ -437,7 +441,7 @@ def _done(call: Call) -> Reply[types.Success]:
 async def get_access(call: Call) -> Reply[types.Access]:
     """Get the name and permissions of the caller's token."""
     caller, authenticator = current_caller(), call.service.authenticator
-    shown: types.Access = {
+    access: types.Access = {
         "needs_token": not authenticator.is_open,
         "name": None if caller is None else caller.name,
         "roles": [role.value for role in ALL if caller is None or role in caller.roles],
@@ -447,13 +451,13 @@ async def get_access(call: Call) -> Reply[types.Access]:
         "monitor_meta": list(call.service.shared.monitor_meta),
     }
     if caller is not None and caller.grants:
-        shown["grants"] = [
+        access["grants"] = [
             {"roles": [role.value for role in roles], "queues": list(queues) if queues else None}
             for roles, queues in caller.grants
         ]
     if caller is not None and (signed := authenticator.signed.describe(caller)):
-        shown["signed"] = signed
-    return Reply(shown)
+        access["signed"] = signed
+    return Reply(access)
 
 
 @resource.get("/livez", roles=OPEN, scope=OWN_QUEUES, query=IGNORED_QUERY)
@@ -468,7 +472,7 @@ async def readyz(call: Call) -> Reply[types.Readiness]:
     reason = call.service.readiness.why_not()
     if reason is None:
         return Reply({"status": "ready"})
-    shown: types.Readiness = {"status": "not ready", "reason": reason}
+    readiness: types.Readiness = {"status": "not ready", "reason": reason}
     if (trouble := call.service.replica.status().trouble) and trouble.traceback:
-        shown["traceback"] = trouble.traceback
-    return Reply(shown, 503, RETRY_LATER)
+        readiness["traceback"] = trouble.traceback
+    return Reply(readiness, 503, RETRY_LATER)

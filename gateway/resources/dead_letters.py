@@ -13,8 +13,8 @@ from quorate.cluster.state_machine.tasks.commands import RemoveDead, Retry
 from quorate.gateway import time_slices
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import retries, searches, task_filters
-from quorate.gateway.resources.operations import OVER, started
-from quorate.gateway.resources.previews import deleted
+from quorate.gateway.resources.operations import OVER, start_operation
+from quorate.gateway.resources.previews import delete_tree
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.tasks import serialize_task
 from quorate.gateway.routing.calls import Call
@@ -54,13 +54,13 @@ async def list_dead_letters(
 ) -> Reply[types.DeadLetterPage]:
     """List dead letters, oldest first."""
     query, reading = listing
-    result = await searches.page(
+    result = await searches.read_page(
         call.service, lambda limit: replace(query, limit=limit), query.limit, reading
     )
     tasks = await time_slices.convert_all(serialize_task, result.value.tasks)
-    total, following = result.value.total, PAGING.written(result.value.next)
+    total, cursor = result.value.total, PAGING.format_cursor(result.value.next)
     return Reply(
-        {"total": total, "tasks": tasks, "count": len(tasks), "next": following},
+        {"total": total, "tasks": tasks, "count": len(tasks), "next": cursor},
         headers=read_headers(result, reading),
     )
 
@@ -87,7 +87,7 @@ async def retry_dead_letter(
         advice = advised(call.service.rules, task_id)
         raise Problem("not_retryable", f"task {task_id} is a child, not a dead letter: {advice}")
     command = Retry(task_id, keeps_keys=body[retries.KEEP_KEYS])
-    return await retries.committed(call, await retries.checked(call, command))
+    return await retries.commit_retry(call, await retries.check_retry(call, command))
 
 
 @resource.route(
@@ -101,7 +101,7 @@ async def retry_dead_letter(
 )
 async def delete_dead_letter(call: Call, task_id: str) -> Reply[types.Deleted]:
     """Delete a dead letter permanently, with its descendants."""
-    return await deleted(call, RemoveDead(task_id))
+    return await delete_tree(call, RemoveDead(task_id))
 
 
 @resource.route(
@@ -123,4 +123,4 @@ async def retry_dead_letters(call: Call, body: FieldValues) -> Reply[types.Start
     if over_ms := body.get(OVER, 0):
         await call.service.check_rules(RESUME_FROM, "an action with over")
         command = replace(command, over_ms=over_ms)
-    return await started(call, await retries.checked_bulk(call.service, command))
+    return await start_operation(call, await retries.check_bulk(call.service, command))

@@ -28,7 +28,7 @@ ATTRIBUTES_BYTES_MAX = 8 << 10  # In an exception that is too large as a whole.
 TYPE_CHARACTERS_MAX = 255
 NO_MESSAGE = "the worker has reported no error message"
 
-_FORM = {
+_EXCEPTION_SCHEMA = {
     "type": "object",
     "properties": {
         "type": {"type": "string", "description": "The class, such as `billing.CardDeclined`."},
@@ -60,8 +60,8 @@ def decode_leniently(content: bytes) -> object:
         )
         if isinstance(report, dict):
             for name in ("error", "exception"):
-                report[name] = _valid(report.get(name))
-        return decode(_json(report), Format.JSON)
+                report[name] = _make_decodable(report.get(name))
+        return decode(_encode_json(report), Format.JSON)
     except (ValueError, RecursionError):
         return decode(content, Format.JSON)  # Its error says where the mistake is.
 
@@ -70,31 +70,31 @@ def _fits_64_bits(digits: str) -> bool:
     return len(digits) <= len(str(INTEGER_MAX)) and INTEGER_MIN <= int(digits) <= INTEGER_MAX
 
 
-def _valid(value: object) -> object:
+def _make_decodable(value: object) -> object:
     """*value*, or its JSON as text if it is nested too deeply."""
     try:
-        return decode(_json(value), Format.JSON, around=-2)
+        return decode(_encode_json(value), Format.JSON, around=-2)
     except Undecodable:
-        return _json(value).decode()
+        return _encode_json(value).decode()
 
 
-def _json(value: object) -> bytes:
+def _encode_json(value: object) -> bytes:
     return json.dumps(value, ensure_ascii=False).encode(errors="replace")
 
 
-def _error(value: object) -> str:
+def _read_error(value: object) -> str:
     if value is None:
         raise field_types.refused("must be a string")  # So null counts as omitted.
-    return shortened(_text(value), PAYLOAD_BYTES_MAX)
+    return shortened(_to_text(value), PAYLOAD_BYTES_MAX)
 
 
-def _exception(value: object) -> bytes:
+def _read_exception(value: object) -> bytes:
     if value is None:
         raise field_types.refused("must be an object")  # So null counts as omitted.
-    exception = _normalized(value)
+    exception = _normalize(value)
     if len(pack(exception)) <= EXCEPTION_BYTES_MAX:
         return pack(exception)
-    exception["attributes"] = _fitting(exception.get("attributes", {}))
+    exception["attributes"] = _trim_attributes(exception.get("attributes", {}))
     if traceback := exception.pop("traceback", None):
         overhead = len(pack({"traceback": ""})) + 2  # A long text has two bytes for its length.
         bytes_left = EXCEPTION_BYTES_MAX - len(pack(exception)) - overhead
@@ -102,17 +102,17 @@ def _exception(value: object) -> bytes:
     return pack(exception)
 
 
-def _normalized(value: object) -> dict[str, Any]:
+def _normalize(value: object) -> dict[str, Any]:
     """The stored form. A text or a list is the traceback, and unknown fields are attributes."""
     if not isinstance(value, dict):
         value = {} if value == [] else {"traceback": value}
     others: dict[str, Any] = {name: inner for name, inner in value.items() if inner is not None}
     exception: dict[str, Any] = {}
-    if type_ := _text(others.pop("type", "")):
+    if type_ := _to_text(others.pop("type", "")):
         is_long = len(type_) > TYPE_CHARACTERS_MAX
         exception["type"] = shortened(type_, TYPE_CHARACTERS_MAX) if is_long else type_
     if "traceback" in others:
-        exception["traceback"] = _text(others.pop("traceback"))
+        exception["traceback"] = _to_text(others.pop("traceback"))
     if isinstance(others.get("attributes"), dict) or others.get("attributes") == []:
         exception["attributes"] = dict(others.pop("attributes"))
     if others:
@@ -120,7 +120,7 @@ def _normalized(value: object) -> dict[str, Any]:
     return exception
 
 
-def _fitting(attributes: dict[str, object]) -> dict[str, object]:
+def _trim_attributes(attributes: dict[str, object]) -> dict[str, object]:
     """The attributes that fit into their limit, plus one that says how many were omitted."""
     kept: dict[str, object] = {}
     bytes_left = ATTRIBUTES_BYTES_MAX
@@ -133,14 +133,14 @@ def _fitting(attributes: dict[str, object]) -> dict[str, object]:
     return kept
 
 
-def _text(value: object) -> str:
+def _to_text(value: object) -> str:
     """*value* as text. A list, such as the frames of a backtrace, has a line for each item."""
     if isinstance(value, list):
-        return "\n".join(map(_text, value))
+        return "\n".join(map(_to_text, value))
     if isinstance(value, bytes):
         return value.decode(errors="replace")
     return value if isinstance(value, str) else encode(value, Format.JSON).decode()
 
 
-check_error = Check(_error, field_types.string.schema)
-check_exception = Check(_exception, _FORM)
+check_error = Check(_read_error, field_types.string.schema)
+check_exception = Check(_read_exception, _EXCEPTION_SCHEMA)

@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.rule_versions import ERASING_FROM
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources.bulk_actions import OPERATION_ID
 from quorate.gateway.resources.cluster import all_nodes
-from quorate.gateway.resources.operations import started
+from quorate.gateway.resources.operations import start_operation
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import (
     ALL_QUEUES,
@@ -68,7 +68,9 @@ NOT_REACHED = (
 )
 async def erase_tenant(call: Call, body: FieldValues) -> Reply[types.Started]:
     """End and delete all tasks of a tenant and all that is derived from them, also on the disks."""
-    return await started(call, EraseTenant(body.get(OPERATION_ID, "") or new_id(), body[TENANT]))
+    return await start_operation(
+        call, EraseTenant(body.get(OPERATION_ID, "") or new_id(), body[TENANT])
+    )
 
 
 @resource.get("/{id}", roles=READ, scope=ALL_QUEUES, query=READING, problems=["operation_unknown"])
@@ -80,16 +82,16 @@ async def get_erasure(call: Call, operation_id: str, reading: Reading) -> Reply[
         raise of_refusal(unknown(operation_id), headers)
     nodes = []
     if view.erase_before is not None:
-        nodes = [_shown(each, view.erase_before) for each in await all_nodes(call.service)]
-    shown: types.Erasure = {
+        nodes = [_node_progress(node, view.erase_before) for node in await all_nodes(call.service)]
+    erasure: types.Erasure = {
         "id": operation_id,
-        "stage": "finished" if nodes and all(each["erased"] for each in nodes) else view.stage,
+        "stage": "finished" if nodes and all(node["erased"] for node in nodes) else view.stage,
         "deleted": view.deleted,
         "workers": list(view.workers),
         "nodes": nodes,
         "not_reached": list(NOT_REACHED),
     }
-    return Reply(shown, headers=headers)
+    return Reply(erasure, headers=headers)
 
 
 @resource.metrics
@@ -99,7 +101,7 @@ def _metrics(service: Service) -> list[Metric]:
     return [metrics.gauge("erasures", description, count)]
 
 
-def _shown(node: types.Node, before: int) -> types.ErasedNode:
+def _node_progress(node: types.Node, before: int) -> types.ErasedNode:
     view = node["cluster"]
     if view is None:
         return {"id": node["id"], "erased": False, "problem": node["error"], "kept": []}

@@ -27,7 +27,12 @@ from quorate.gateway.access.redaction import readable_queues
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.resources.searches import FAILED_CHILDREN
-from quorate.gateway.resources.task_filters import WITHOUT_STATUS, filter_of, format_variant, nested
+from quorate.gateway.resources.task_filters import (
+    WITHOUT_STATUS,
+    filter_of,
+    format_variant,
+    nest_parameters,
+)
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource
 from quorate.gateway.schema import problems, queries
@@ -44,7 +49,7 @@ from quorate.protocol.wire.ids import wall_ms
 resource = Resource("/tasks")
 
 CAUSES_MAX = 20_000  # The tasks with further causes count as `others`.
-STEPS = 60  # The number of intervals in a group's histogram, which responses call `steps`.
+INTERVALS = 60  # The number of intervals in a group's histogram, which responses call `histogram`.
 _STEP_MINUTES = (1, 2, 5, 10, 15, 30, 60, 180, 360, 720, 1_440, 10_080)
 # How many variants, types and tenants a group lists. A response's only group lists more.
 LISTED, LISTED_ALONE = 5, 50
@@ -59,7 +64,7 @@ SORT = Field(
 _QUERY = queries.query_shape(
     *WITHOUT_STATUS, FAILED_CHILDREN, SORT, queries.LIMIT, *queries.FRESHNESS
 )
-_LISTING = QueryParser(_QUERY, lambda query: problems.parse(_QUERY, nested(query)))
+_LISTING = QueryParser(_QUERY, lambda query: problems.parse(_QUERY, nest_parameters(query)))
 
 
 class _Variant:
@@ -152,15 +157,17 @@ class _Period(NamedTuple):
     @classmethod
     def of(cls, groups: list[_Group], calendar_offset_ms: int) -> _Period:
         now_ms = wall_ms()
-        first_ms = min([each.first_ms + calendar_offset_ms for each in groups], default=now_ms)
-        least = (now_ms - first_ms) / 60_000 / (STEPS - 1)
-        step_ms = 60_000 * next((n for n in _STEP_MINUTES if n >= least), _STEP_MINUTES[-1])
+        first_ms = min([group.first_ms + calendar_offset_ms for group in groups], default=now_ms)
+        minutes_min = (now_ms - first_ms) / 60_000 / (INTERVALS - 1)
+        step_ms = 60_000 * next(
+            (length for length in _STEP_MINUTES if length >= minutes_min), _STEP_MINUTES[-1]
+        )
         return cls((now_ms // step_ms + 1) * step_ms, step_ms, calendar_offset_ms)
 
-    def steps(self, times: list[int]) -> list[int]:
+    def histogram(self, times: list[int]) -> list[int]:
         """Count *times* by interval. The last has no end, because this node's clock may be slow."""
         end = self.until_ms - self.calendar_offset_ms
-        starts = range(end - STEPS * self.step_ms, end, self.step_ms)
+        starts = range(end - INTERVALS * self.step_ms, end, self.step_ms)
         places = [*map(partial(bisect_left, times), starts), len(times)]
         return [after - before for before, after in pairwise(places)]
 
@@ -171,14 +178,14 @@ async def list_error_groups(call: Call, fields: FieldValues) -> Reply[types.Erro
     service, reading, caller = call.service, queries.reading_of(fields), current_caller()
     query = ListCauses(filter_of(fields), of_children=fields.get(FAILED_CHILDREN, False))
     request = query, fields.get(SORT, "count"), queries.limit_of(fields)
-    compute = partial(_grouped, service, end_of_search(), *request)
-    begun = await service.read(GetEventSpan(), reading)
+    compute = partial(_group_errors, service, end_of_search(), *request)
+    start = await service.read(GetEventSpan(), reading)
     key = request, None if caller is None else caller.queues, readable_queues()
-    listed = await service.shared_reads.get(key, begun.index, compute)
-    return Reply(listed, headers=read_headers(begun, reading))
+    response = await service.shared_reads.get(key, start.index, compute)
+    return Reply(response, headers=read_headers(start, reading))
 
 
-async def _grouped(
+async def _group_errors(
     service: Service, until: float, query: ListCauses, sort: str, limit: int
 ) -> types.ErrorGroups:
     result = await next_step(service, query, 0, until)
@@ -191,11 +198,11 @@ async def _grouped(
         sums.add(result.value.shares)
     groups = nlargest(limit, await sums.groups(), key=attrgetter(sort, "last"))
     period = _Period.of(groups, result.value.calendar_offset_ms)
-    most = LISTED_ALONE if len(groups) == 1 else LISTED
+    listed_max = LISTED_ALONE if len(groups) == 1 else LISTED
     return {
         "groups": [
-            await _shown(group, period, sort, most if at < _DETAILED_MAX else 1)
-            for at, group in enumerate(groups)
+            await _serialize_group(group, period, sort, listed_max if rank < _DETAILED_MAX else 1)
+            for rank, group in enumerate(groups)
         ],
         "count": len(groups),
         "others": sums.total - sum(group.count for group in groups),
@@ -204,37 +211,47 @@ async def _grouped(
     }
 
 
-async def _shown(group: _Group, period: _Period, sort: str, most: int) -> types.ErrorGroup:
+async def _serialize_group(
+    group: _Group, period: _Period, sort: str, listed_max: int
+) -> types.ErrorGroup:
     variants = group.variants
-    whole = await _figures(list(variants.values()), period, most)
-    shown: list[types.ErrorVariant] = []
-    for name in nlargest(most, variants, key=lambda name: getattr(variants[name], sort)):
-        own = whole if len(variants) == 1 else await _figures([variants[name]], period, most)
-        shown.append({"error_variant": name, **own})
-    return {"error_group": group.name, **whole, "variant_count": len(variants), "variants": shown}
+    totals = await _figures(list(variants.values()), period, listed_max)
+    rows: list[types.ErrorVariant] = []
+    for name in nlargest(listed_max, variants, key=lambda name: getattr(variants[name], sort)):
+        figures = (
+            totals if len(variants) == 1 else await _figures([variants[name]], period, listed_max)
+        )
+        rows.append({"error_variant": name, **figures})
+    return {"error_group": group.name, **totals, "variant_count": len(variants), "variants": rows}
 
 
-async def _figures(variants: list[_Variant], period: _Period, most: int) -> types.ErrorFigures:
+async def _figures(
+    variants: list[_Variant], period: _Period, listed_max: int
+) -> types.ErrorFigures:
     await time_slices.next_step()
-    times = sorted(chain.from_iterable(each.times for each in variants))
-    by_type = await _counted(each.types for each in variants)
-    by_tenant = await _counted(each.tenants for each in variants)
-    last_ms, task_id, error = max(each.last for each in variants)
+    times = sorted(chain.from_iterable(variant.times for variant in variants))
+    by_type = await _count_names(variant.types for variant in variants)
+    by_tenant = await _count_names(variant.tenants for variant in variants)
+    last_ms, task_id, error = max(variant.last for variant in variants)
     return {
         "count": len(times),
         "first_at": timestamps.format_ms(times[0] + period.calendar_offset_ms),
         "last_at": timestamps.format_ms(last_ms + period.calendar_offset_ms),
         "last_task_id": task_id,
         "last_error": error,
-        "queues": sorted(set().union(*[each.queues for each in variants])),
+        "queues": sorted(set().union(*[variant.queues for variant in variants])),
         "type_count": len(by_type),
-        "types": [{"name": name, "count": count} for name, count in by_type.most_common(most)],
+        "types": [
+            {"name": name, "count": count} for name, count in by_type.most_common(listed_max)
+        ],
         "tenant_count": len(by_tenant),
-        "tenants": [{"name": name, "count": count} for name, count in by_tenant.most_common(most)],
-        "steps": period.steps(times),
+        "tenants": [
+            {"name": name, "count": count} for name, count in by_tenant.most_common(listed_max)
+        ],
+        "steps": period.histogram(times),
     }
 
 
-async def _counted(lists: Iterable[Iterable[str | None]]) -> Counter[str]:
+async def _count_names(lists: Iterable[Iterable[str | None]]) -> Counter[str]:
     await time_slices.next_step()
     return Counter(filter(None, chain.from_iterable(lists)))

@@ -28,9 +28,9 @@ from quorate.gateway.routing.resource import (
     fields_of,
 )
 from quorate.gateway.schema import metrics, problems, queries
-from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
+from quorate.gateway.schema.outcomes import or_404, read_headers, succeeded, write_headers
 from quorate.gateway.schema.queries import READING, PageRequest, Reading
-from quorate.gateway.schema.response_sizes import AROUND_BYTES_MAX, fitting_count, text_bytes_max
+from quorate.gateway.schema.response_sizes import OVERHEAD_BYTES_MAX, fitting_count, text_bytes_max
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
@@ -62,7 +62,7 @@ ONLY_IF_MISSING = Field(
     "If the limit exists, change nothing and return it as it is.",
     default=False,
 )
-_SET: Schema = {"not": {"type": "null"}}
+_NOT_NULL: Schema = {"not": {"type": "null"}}
 SETTINGS = Shape(
     "LimitSettings",
     CONCURRENCY,
@@ -72,7 +72,7 @@ SETTINGS = Shape(
     ONLY_IF_MISSING,
     rule={
         "anyOf": [
-            {"required": [field.name], "properties": {field.name: _SET}}
+            {"required": [field.name], "properties": {field.name: _NOT_NULL}}
             for field in (CONCURRENCY, RATE)
         ]
     },
@@ -101,7 +101,7 @@ async def list_limits(call: Call, page: PageRequest[str]) -> Reply[types.LimitPa
     if (count := fitting_count(sizes)) < len(result.value.limits):
         result = await call.service.read(ListLimits(count, page.cursor), page.reading)
     uses = (await call.service.read_after(ListUnknownLimits(), result.index)).value
-    limits = [_shown(view) for view in result.value.limits]
+    limits = [_serialize_limit(view) for view in result.value.limits]
     unknown: list[types.UnknownLimit] = [
         {"name": use.name, "queue": use.queue, "task_id": use.task_id, "type": use.type}
         for use in uses
@@ -110,7 +110,7 @@ async def list_limits(call: Call, page: PageRequest[str]) -> Reply[types.LimitPa
         {
             "limits": limits,
             "count": len(limits),
-            "next": PAGING.written(result.value.next),
+            "next": PAGING.format_cursor(result.value.next),
             "unknown": unknown,
         },
         headers=read_headers(result, page.reading),
@@ -122,7 +122,7 @@ async def get_limit(call: Call, name: str, reading: Reading) -> Reply[types.Limi
     """Get a limit, and how much of it is in use."""
     result = await call.service.read(GetLimit(name), reading)
     headers = read_headers(result, reading)
-    return Reply(_shown(known(result.value, "limit", name, headers)), headers=headers)
+    return Reply(_serialize_limit(or_404(result.value, "limit", name, headers)), headers=headers)
 
 
 @resource.route(
@@ -144,8 +144,8 @@ async def set_limit(call: Call, name: str, command: SetLimit) -> Reply[types.Lim
     committed = await call.service.propose(command)
     view = (await call.service.read_after(GetLimit(name), committed.index)).value
     # The limit was set, even if another request has already deleted it.
-    shown = _shown(view or LimitView(name, command.settings, in_use=0))
-    return Reply(shown, 201 if committed.reply.is_new else 200, write_headers(committed))
+    limit = _serialize_limit(view or LimitView(name, command.settings, in_use=0))
+    return Reply(limit, 201 if committed.reply.is_new else 200, write_headers(committed))
 
 
 @resource.route(
@@ -177,7 +177,7 @@ async def resume_limit(call: Call, name: str, body: FieldValues) -> Reply[types.
     committed = await call.service.propose(ResumeLimit(name, body.get(TENANT, None)))
     view = (await call.service.read_after(GetLimit(name), committed.index)).value
     headers = write_headers(committed)
-    return Reply(_shown(known(view, "limit", name, headers)), headers=headers)
+    return Reply(_serialize_limit(or_404(view, "limit", name, headers)), headers=headers)
 
 
 @resource.route(
@@ -231,10 +231,10 @@ def _metrics(service: Service) -> list[Metric]:
 
 def _bytes_max(view: LimitView) -> int:
     tenants = sum(text_bytes_max(name) + _TIME_BYTES_MAX for name, _ in view.paused_tenants)
-    return AROUND_BYTES_MAX + owners.bytes_max(view.owners) + tenants
+    return OVERHEAD_BYTES_MAX + owners.bytes_max(view.owners) + tenants
 
 
-def _shown(view: LimitView) -> types.Limit:
+def _serialize_limit(view: LimitView) -> types.Limit:
     settings, caller = view.settings, current_caller()
     # The tenants may be those of queues that the caller must not see.
     tenants = () if caller is not None and caller.is_limited else view.paused_tenants

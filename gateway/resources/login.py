@@ -36,8 +36,8 @@ _PROBLEMS = ["not_found", "unauthorized", "forbidden", "overloaded", "issuer_una
 @resource.get("", roles=OPEN, scope=OWN_QUEUES)
 async def list_issuers(call: Call) -> Reply[types.Issuers]:
     """List the issuers with which people can log in."""
-    issuers = (each.issuer for each in call.service.authenticator.signed.providers)
-    return Reply({"issuers": [each.name for each in issuers if each.login is not None]})
+    issuers = (provider.issuer for provider in call.service.authenticator.signed.providers)
+    return Reply({"issuers": [issuer.name for issuer in issuers if issuer.login is not None]})
 
 
 @resource.get(
@@ -62,7 +62,7 @@ async def get_issuer(call: Call, name: str) -> Reply[types.Issuer]:
 async def log_in(call: Call, name: str, body: FieldValues) -> Reply[types.LoggedIn]:
     """Exchange the code of a login for a token."""
     form = {field.name: body[field] for field in (CODE, VERIFIER, REDIRECT)}
-    return await _token(call, name, {"grant_type": "authorization_code", **form}, body[NONCE])
+    return await _fetch_token(call, name, {"grant_type": "authorization_code", **form}, body[NONCE])
 
 
 @resource.route(
@@ -78,10 +78,10 @@ async def log_in(call: Call, name: str, body: FieldValues) -> Reply[types.Logged
 async def renew_login(call: Call, name: str, body: FieldValues) -> Reply[types.LoggedIn]:
     """Exchange a refresh token for a new token."""
     form = {"grant_type": "refresh_token", REFRESH.name: body[REFRESH]}
-    return await _token(call, name, form, None)
+    return await _fetch_token(call, name, form, None)
 
 
-async def _token(
+async def _fetch_token(
     call: Call, name: str, form: Mapping[str, str], nonce: str | None
 ) -> Reply[types.LoggedIn]:
     logged_in = await call.service.authenticator.signed.log_in(name, form, nonce)

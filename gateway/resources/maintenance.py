@@ -42,7 +42,7 @@ TYPE = Field("type", check_type, "The task type.", is_required=True)
 async def get_maintenance(call: Call, reading: Reading) -> Reply[types.Maintenance]:
     """Get the maintenance mode and the refused task types."""
     result = await call.service.read(GetMaintenance(), reading)
-    return Reply(_shown(result.value), headers=read_headers(result, reading))
+    return Reply(_serialize_view(result.value), headers=read_headers(result, reading))
 
 
 @resource.route(
@@ -56,7 +56,7 @@ async def get_maintenance(call: Call, reading: Reading) -> Reply[types.Maintenan
 )
 async def begin_maintenance(call: Call, body: FieldValues) -> Reply[types.Maintenance]:
     """Turn the maintenance mode on: hold timers, leases, upkeep and submissions."""
-    return await _changed(call, BeginMaintenance(body.get(REASON, None)))
+    return await _commit_change(call, BeginMaintenance(body.get(REASON, None)))
 
 
 @resource.route(
@@ -70,7 +70,7 @@ async def begin_maintenance(call: Call, body: FieldValues) -> Reply[types.Mainte
 )
 async def end_maintenance(call: Call) -> Reply[types.Maintenance]:
     """Turn the maintenance mode off. Refused types stay refused."""
-    return await _changed(call, EndMaintenance())
+    return await _commit_change(call, EndMaintenance())
 
 
 @resource.route(
@@ -85,7 +85,7 @@ async def end_maintenance(call: Call) -> Reply[types.Maintenance]:
 )
 async def refuse_type(call: Call, body: FieldValues) -> Reply[types.Maintenance]:
     """Refuse new tasks of a type, with or without the maintenance mode."""
-    return await _changed(call, RefuseType(body[TYPE], body.get(REASON, None)))
+    return await _commit_change(call, RefuseType(body[TYPE], body.get(REASON, None)))
 
 
 @resource.route(
@@ -99,7 +99,7 @@ async def refuse_type(call: Call, body: FieldValues) -> Reply[types.Maintenance]
 )
 async def accept_type(call: Call, body: FieldValues) -> Reply[types.Maintenance]:
     """Accept new tasks of a refused type again."""
-    return await _changed(call, AcceptType(body[TYPE]))
+    return await _commit_change(call, AcceptType(body[TYPE]))
 
 
 @resource.metrics
@@ -112,19 +112,21 @@ def _metrics(service: Service) -> list[Metric]:
     ]
 
 
-async def _changed(call: Call, command: Command[Noted | Refused]) -> Reply[types.Maintenance]:
+async def _commit_change(call: Call, command: Command[Noted | Refused]) -> Reply[types.Maintenance]:
     committed = await call.service.propose(command)
     with after_step("the change was made"):
         result = await call.service.read_after(GetMaintenance(), committed.index)
-    return Reply(_shown(result.value), headers=write_headers(committed))
+    return Reply(_serialize_view(result.value), headers=write_headers(committed))
 
 
-def _shown(view: MaintenanceView) -> types.Maintenance:
+def _serialize_view(view: MaintenanceView) -> types.Maintenance:
     return {
-        "mode": None if view.mode is None else _stop(view.mode),
-        "refused_types": [{"type": type_, **_stop(stop)} for type_, stop in view.refused_types],
+        "mode": None if view.mode is None else _serialize_stop(view.mode),
+        "refused_types": [
+            {"type": type_, **_serialize_stop(stop)} for type_, stop in view.refused_types
+        ],
     }
 
 
-def _stop(stop: Restriction) -> types.Stop:
+def _serialize_stop(stop: Restriction) -> types.Stop:
     return {"since": timestamps.format_ms(stop.since_ms), "reason": stop.reason, "by": stop.by}

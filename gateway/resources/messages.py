@@ -31,7 +31,7 @@ resource = Resource(
 _UNIQUE = "unfinished"
 
 
-def _recipient(value: object) -> dict[str, Any]:
+def _read_recipient(value: object) -> dict[str, Any]:
     """Refuse the options that a message's task cannot have. `submissions.py` checks the others."""
     if not isinstance(value, dict):
         raise field_types.refused(f"must be an object, not {field_types.format_value(value)}")
@@ -40,14 +40,14 @@ def _recipient(value: object) -> dict[str, Any]:
         message = "cannot be given for the task of a message"
         raise Invalid(*((f".{name}", message) for name in names))
     if value.get("unique", _UNIQUE) != _UNIQUE:
-        given = field_types.format_value(value["unique"])
-        raise Invalid((".unique", f'must be "{_UNIQUE}" for the task of a message, not {given}'))
+        actual = field_types.format_value(value["unique"])
+        raise Invalid((".unique", f'must be "{_UNIQUE}" for the task of a message, not {actual}'))
     return {**value, "unique": _UNIQUE}
 
 
 TASK = Field(
     "task",
-    Check(_recipient, RECIPIENT.nested().schema),
+    Check(_read_recipient, RECIPIENT.nested().schema),
     "The task that gets the message. It is submitted unless an equal one is unfinished.",
     is_required=True,
 )
@@ -69,14 +69,14 @@ def _message_of(body: Body) -> _Message:
         [(0, fields[TASK])],
         body.call.headers,
         service.defaults,
-        body.written_in,
+        body.format,
         rules=max(service.rules, MESSAGES_FROM),  # Earlier versions refuse the whole request.
         path=TASK.name,
     )
     if fields.has(MESSAGE_ID):
         new = new._replace(idempotency=_key_of(new, fields[MESSAGE_ID]))
-    payload = submissions.bounded(encode(fields[DATA], body.written_in), DATA.name)
-    return new, payload, str(body.written_in)
+    payload = submissions.bounded(encode(fields[DATA], body.format), DATA.name)
+    return new, payload, str(body.format)
 
 
 def _key_of(new: NewTask, message_id: str) -> Idempotency:
@@ -111,8 +111,8 @@ async def send(call: Call, name: str, message: _Message) -> Reply[types.Sent]:
     new, payload, content_type = message
     committed = await call.service.propose(Send((new,), name, payload, content_type))
     sent = committed.reply
-    answer: types.Sent = {"task_id": sent.task_id, "started": sent.has_started}
+    response: types.Sent = {"task_id": sent.task_id, "started": sent.has_started}
     if sent.is_duplicate:
-        answer["duplicate"] = True
+        response["duplicate"] = True
     headers = {**write_headers(committed), "Location": f"/tasks/{sent.task_id}"}
-    return Reply(answer, 200 if sent.is_duplicate else 201, headers)
+    return Reply(response, 200 if sent.is_duplicate else 201, headers)

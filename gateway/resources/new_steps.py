@@ -58,13 +58,13 @@ from quorate.protocol.validation.task_options import (
 from quorate.protocol.validation.tickets import UPLOAD, replacing
 from quorate.protocol.wire.encoding import encode
 
-Adding = Callable[[str], AddSteps]  # Makes the command for a task's id.
+AddStepsFactory = Callable[[str], AddSteps]  # Makes the command for a task's id.
 
 _RESERVED_PREFIXES = (SIGNAL_PREFIX, DEPENDENCY_PREFIX)
 _RESERVED = f"^({CANCEL}$|{'|'.join(_RESERVED_PREFIXES)})"
 
 
-def _name(value: object) -> str:
+def _read_name(value: object) -> str:
     name = check_step_name.read(value)
     if name == CANCEL or name.startswith(_RESERVED_PREFIXES):
         raise field_types.refused(f"{field_types.format_value(name)} is reserved for the cluster")
@@ -76,7 +76,7 @@ class _Child(NamedTuple):
     forwards_output: bool = False
 
 
-def _child(value: object) -> _Child:
+def _read_child(value: object) -> _Child:
     """Refuse the options that a child cannot have. `submissions.py` checks the others."""
     if not isinstance(value, dict):
         raise field_types.refused(f"must be an object, not {field_types.format_value(value)}")
@@ -88,7 +88,7 @@ def _child(value: object) -> _Child:
     return _Child(submission, field_types.each(path, FORWARD_OUTPUT.check, forwards))
 
 
-def _true(value: object) -> bool:
+def _read_true(value: object) -> bool:
     if value is not True:
         raise field_types.refused(f"must be true, not {field_types.format_value(value)}")
     return True
@@ -96,7 +96,7 @@ def _true(value: object) -> bool:
 
 NAME = Field(
     "name",
-    Check(_name, {**check_step_name.schema, "not": {"pattern": _RESERVED}}),
+    Check(_read_name, {**check_step_name.schema, "not": {"pattern": _RESERVED}}),
     "The full name, such as `reserve#1`. A step that has ended is left as it is.",
     is_required=True,
 )
@@ -104,14 +104,16 @@ RESULT = Field("result", field_types.anything, "The result of a function; 1 MiB,
 ERROR = Field("error", check_error, "The error of a function; it is shortened to 1 MiB.")
 SLEEP = Field("sleep", check_seconds, "Seconds until the step completes.")
 UNTIL = Field("until", field_types.instant, "The time at which the step completes.")
-TASK = Field("task", Check(_child, CHILD_TASK.schema), "A child task, whose end ends the step.")
+TASK = Field(
+    "task", Check(_read_child, CHILD_TASK.schema), "A child task, whose end ends the step."
+)
 TASK_ID = Field(
     "task_id",
     field_types.uuid,
     "With `task`: the id that a new child gets. If that is taken, the child gets a random id.",
 )
 CANCELS = Field(
-    "cancel", Check(_true, {"const": True}), "Cancels the step if it is open, and its child."
+    "cancel", Check(_read_true, {"const": True}), "Cancels the step if it is open, and its child."
 )
 INPUTS = Field(
     "inputs",
@@ -120,7 +122,7 @@ INPUTS = Field(
 )
 COMPENSATES = Field(
     "compensates",
-    field_types.one_of({each: each for each in (AFTER_FAILURE, AFTER_EXCEPTION, CLEANUP)}),
+    field_types.one_of({kind: kind for kind in (AFTER_FAILURE, AFTER_EXCEPTION, CLEANUP)}),
     "Marks a compensation, which a request to cancel leaves alone. It reacts to a saved `failure`, "
     "or to another `exception`, which a replay may not see. A `cleanup` is left alone too, but "
     "undoes nothing; it needs `replay` 3.",
@@ -174,29 +176,29 @@ _STEP = Shape(
 )
 
 
-def _step(value: object) -> FieldValues:
+def _read_step(value: object) -> FieldValues:
     step = _STEP.read(value)
     step.end()
-    given = step.values
-    begins = ATTEMPT.name in given and ERROR.name not in given
-    if len(given.keys() & _OUTCOMES) + begins != 1:
+    values = step.values
+    begins = ATTEMPT.name in values and ERROR.name not in values
+    if len(values.keys() & _OUTCOMES) + begins != 1:
         names = ", ".join(_OUTCOMES)
         raise field_types.refused(f"must have exactly one of {names}, or only {ATTEMPT.name}")
     for name, needed in ((EXCEPTION.name, ERROR.name), (TASK_ID.name, TASK.name)):
-        if name in given and needed not in given:
+        if name in values and needed not in values:
             raise Invalid((f".{name}", f"can only be given together with {needed}"))
-    if UPLOAD.name in given and given.get(RESULT.name, True) is not None:
+    if UPLOAD.name in values and values.get(RESULT.name, True) is not None:
         raise Invalid((f".{RESULT.name}", f"must be null if {UPLOAD.name} is given"))
     return step
 
 
 STEPS = Field(
     "steps",
-    field_types.list_of(Check(_step, _STEP.schema), items_max=BATCH_STEPS_MAX),
+    field_types.list_of(Check(_read_step, _STEP.schema), items_max=BATCH_STEPS_MAX),
     "The steps; either all are added or none.",
     is_required=True,
 )
-KNOWN = Field(
+KNOWN_CURSOR = Field(
     "cursor",
     field_types.or_null(polls.check_cursor(CURSOR)),
     "The `next` value of the last page that the handler knew. The response continues there.",
@@ -236,7 +238,7 @@ MORE = Field(
     default=False,
 )
 _NEW_STEPS = Shape(
-    "NewSteps", LEASE_TOKEN, KNOWN, STEPS, CONTINUES, REPLAY, WARNINGS, UNTIMED, MORE
+    "NewSteps", LEASE_TOKEN, KNOWN_CURSOR, STEPS, CONTINUES, REPLAY, WARNINGS, UNTIMED, MORE
 )
 
 
@@ -260,11 +262,11 @@ def rules_for_replay(replay: int) -> int:
     return THIRD_REPLAY_FROM if replay >= THIRD_REPLAY else REPLAY_FROM
 
 
-def _adding_of(body: Body) -> Adding:
+def _adding_of(body: Body) -> AddStepsFactory:
     fields = problems.parse(_NEW_STEPS, body.value)
     steps: list[NewStep] = []
     children: list[tuple[int, _Child]] = []
-    proposed: list[str] = []
+    proposed_ids: list[str] = []
     for place, step in enumerate(fields[STEPS]):
         if step[COMPENSATES] == CLEANUP and fields[REPLAY] < THIRD_REPLAY:
             message = f"{CLEANUP!r} needs replay {THIRD_REPLAY}, not {fields[REPLAY]}"
@@ -272,26 +274,26 @@ def _adding_of(body: Body) -> Adding:
         if step[UNCERTAIN] and (fields[REPLAY] < THIRD_REPLAY or not step.has(ERROR)):
             message = f"needs {ERROR.name}, and replay {THIRD_REPLAY}"
             raise problems.invalid([problems.FieldError(f"steps[{place}].uncertain", message)])
-        new = partial(NewStep, step[NAME], inputs=step[INPUTS], compensates=step[COMPENSATES])
+        new_step = partial(NewStep, step[NAME], inputs=step[INPUTS], compensates=step[COMPENSATES])
         if step.has(TASK):
-            steps.append(new(task=len(children)))
+            steps.append(new_step(task=len(children)))
             children.append((place, step[TASK]))
-            proposed.append(step.get(TASK_ID, ""))
+            proposed_ids.append(step.get(TASK_ID, ""))
         else:
-            steps.append(new(**_outcome(step, place, body), is_uncertain=step[UNCERTAIN]))
+            steps.append(new_step(**_outcome(step, place, body), is_uncertain=step[UNCERTAIN]))
     return partial(
         AddSteps,
         lease_token=fields[LEASE_TOKEN],
         steps=tuple(steps),
-        tasks=_children(children, body) if children else (),
-        content_type=str(body.written_in),
-        cursor=cursor_of(fields[KNOWN]),
+        tasks=_child_tasks(children, body) if children else (),
+        content_type=str(body.format),
+        cursor=cursor_of(fields[KNOWN_CURSOR]),
         continues=fields[CONTINUES],
         replay=fields[REPLAY],
         warnings=tuple(fields[WARNINGS]),
         untimed_ms=fields.get(UNTIMED, 0),
         has_more=fields[MORE],
-        proposed_ids=tuple(proposed) if any(proposed) else (),
+        proposed_ids=tuple(proposed_ids) if any(proposed_ids) else (),
     )
 
 
@@ -300,7 +302,7 @@ def _outcome(step: FieldValues, place: int, body: Body) -> dict[str, Any]:
     if step.has(UPLOAD):
         return {"result": step[UPLOAD], "uploaded_by": owner()}
     if step.has(RESULT):
-        return {"result": bounded(encode(step[RESULT], body.written_in), f"steps[{place}].result")}
+        return {"result": bounded(encode(step[RESULT], body.format), f"steps[{place}].result")}
     attempt = _attempt(step[ATTEMPT], body) if step.has(ATTEMPT) else None
     if step.has(ERROR):
         if attempt is not None:  # Only the part that the step keeps may count against limits.
@@ -324,16 +326,16 @@ def _attempt(fields: FieldValues, body: Body) -> NewAttempt:
     )
 
 
-def _children(given: list[tuple[int, _Child]], body: Body) -> tuple[NewTask, ...]:
+def _child_tasks(children: list[tuple[int, _Child]], body: Body) -> tuple[NewTask, ...]:
     headers, service = body.call.headers, body.call.service
     rules = max(service.rules, STEPS_FROM)  # Earlier versions refuse the whole request.
-    items = [(place, child.submission) for place, child in given]
+    items = [(place, child.submission) for place, child in children]
     tasks = submissions.listed_tasks(
-        items, headers, service.defaults, body.written_in, rules=rules, path="steps[{}].task"
+        items, headers, service.defaults, body.format, rules=rules, path="steps[{}].task"
     )
     return tuple(
         forwarding_output(new) if child.forwards_output else new
-        for new, (_, child) in zip(tasks, given, strict=True)
+        for new, (_, child) in zip(tasks, children, strict=True)
     )
 
 

@@ -40,8 +40,8 @@ OVER = Field(
 async def list_operations(call: Call, reading: Reading) -> Reply[types.Operations]:
     """List the unfinished operations, the oldest first. There are 100 at most."""
     result = await call.service.read(ListOperations(), reading)
-    shown = [_shown(view) for view in result.value]
-    return Reply({"operations": shown}, headers=read_headers(result, reading))
+    operations = [_serialize_operation(view) for view in result.value]
+    return Reply({"operations": operations}, headers=read_headers(result, reading))
 
 
 @resource.get(
@@ -53,7 +53,7 @@ async def get_operation(call: Call, operation_id: str, reading: Reading) -> Repl
     headers = read_headers(result, reading)
     if result.value is None:
         raise of_refusal(unknown(operation_id), headers)
-    return Reply(_shown(result.value), headers=headers)
+    return Reply(_serialize_operation(result.value), headers=headers)
 
 
 @resource.route(
@@ -77,10 +77,10 @@ async def cancel_operation(call: Call, operation_id: str) -> Reply[types.Operati
         result = await call.service.read_after(GetOperation(operation_id), committed.index)
     if result.value is None:
         raise of_refusal(unknown(operation_id), write_headers(committed))
-    return Reply(_shown(result.value), headers=write_headers(committed))
+    return Reply(_serialize_operation(result.value), headers=write_headers(committed))
 
 
-async def started(call: Call, command: Command[Started | Refused]) -> Reply[types.Started]:
+async def start_operation(call: Call, command: Command[Started | Refused]) -> Reply[types.Started]:
     """Start an operation; the response has its id."""
     committed = await call.service.propose(command)
     operation_id = committed.reply.operation_id
@@ -88,8 +88,8 @@ async def started(call: Call, command: Command[Started | Refused]) -> Reply[type
     return Reply({"operation": operation_id}, 202, headers)
 
 
-def _shown(view: OperationView) -> types.Operation:
-    shown: types.Operation = {
+def _serialize_operation(view: OperationView) -> types.Operation:
+    operation: types.Operation = {
         "id": view.id,
         "kind": view.kind.value,
         "queue": view.queue,
@@ -99,23 +99,23 @@ def _shown(view: OperationView) -> types.Operation:
         "finished": view.is_finished,
     }
     if view.is_cut_short:
-        shown["cut_short"] = True
+        operation["cut_short"] = True
     if view.is_cancelled:
-        shown["cancelled"] = True
+        operation["cancelled"] = True
     if view.skipped:
-        shown["skipped"] = view.skipped
+        operation["skipped"] = view.skipped
     if view.compensated:
-        shown["compensated"] = view.compensated
+        operation["compensated"] = view.compensated
     if view.over_ms:
-        shown["over"] = field_types.number(view.over_ms)
+        operation["over"] = field_types.number(view.over_ms)
     if view.children:
-        shown["children"] = view.children
+        operation["children"] = view.children
     if view.unfinished:
-        shown["unfinished"] = view.unfinished
+        operation["unfinished"] = view.unfinished
     if view.hidden:
-        shown["hidden"] = view.hidden
+        operation["hidden"] = view.hidden
     if view.is_held:
-        shown["held"] = True
+        operation["held"] = True
     if view.by is not None:
-        shown["by"] = view.by
-    return shown
+        operation["by"] = view.by
+    return operation

@@ -35,13 +35,20 @@ from quorate.cluster.state_machine.rule_versions import OUTPUT_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.gateway.access.roles import READ, SUBMIT, WORK
 from quorate.gateway.resources.attempts import LEASE_TOKEN
-from quorate.gateway.resources.polls import WAIT, Poll, cursor_field, poll_of, polling, read_news
+from quorate.gateway.resources.polls import (
+    WAIT,
+    Poll,
+    cursor_field,
+    poll_of,
+    poll_query,
+    read_change,
+)
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.tasks import serialize_task
 from quorate.gateway.routing.calls import Body, BodyParser, Call, HttpCall
 from quorate.gateway.routing.resource import OWN_QUEUES, Feature, Resource
 from quorate.gateway.schema import metrics, problems, queries
-from quorate.gateway.schema.outcomes import known, read_headers, write_headers
+from quorate.gateway.schema.outcomes import or_404, read_headers, write_headers
 from quorate.gateway.schema.problems import FieldError, Problem, invalid
 from quorate.gateway.schema.queries import FRESH, READING, Reading
 from quorate.gateway.schema.responses import Reply
@@ -102,7 +109,7 @@ LINES = Field(
     "The lines, oldest first; together 1 MiB at most. The task keeps the newest 64 KiB.",
     is_required=True,
 )
-LOGGED = Shape("Logged", LEASE_TOKEN, OFFSET, LINES)
+LOG_BATCH = Shape("Logged", LEASE_TOKEN, OFFSET, LINES)
 
 _Batch = tuple[int, int, tuple[bytes, ...]]  # A lease token, an offset, and the packed values.
 
@@ -122,8 +129,8 @@ def _emission_of(body: Body) -> _Emission:
     return _Emission(batch, tuple([step or None for step in steps]))
 
 
-def _logged_of(body: Body) -> _Batch:
-    fields = problems.parse(LOGGED, body.value)
+def _log_batch_of(body: Body) -> _Batch:
+    fields = problems.parse(LOG_BATCH, body.value)
     lines = [pack([line[field] for field in _LINE_FIELDS]) for line in fields[LINES]]
     return _batch_of(fields, tuple(lines), LINES.name)
 
@@ -151,7 +158,7 @@ async def emit(call: Call, task_id: str, emission: _Emission) -> Reply[types.App
     committed = await call.service.propose(Emit(task_id, *emission.batch, steps=emission.steps))
     call.service.measures.output_values += committed.reply.added
     call.service.measures.output_values_dropped += committed.reply.dropped
-    return _appended(committed)
+    return _appended_reply(committed)
 
 
 @resource.route(
@@ -161,15 +168,15 @@ async def emit(call: Call, task_id: str, emission: _Emission) -> Reply[types.App
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=False,
-    body=BodyParser(LOGGED, _logged_of),
+    body=BodyParser(LOG_BATCH, _log_batch_of),
     problems=["task_unknown", "lease_lost"],
 )
 async def keep_logs(call: Call, task_id: str, batch: _Batch) -> Reply[types.Appended]:
     """Append lines to the logs of a running task."""
-    return _appended(await call.service.propose(KeepLogs(task_id, *batch)))
+    return _appended_reply(await call.service.propose(KeepLogs(task_id, *batch)))
 
 
-def _appended(committed: Committed[Appended]) -> Reply[types.Appended]:
+def _appended_reply(committed: Committed[Appended]) -> Reply[types.Appended]:
     return Reply({"success": True, "added": committed.reply.added}, 200, write_headers(committed))
 
 
@@ -181,12 +188,12 @@ async def get_task_logs(call: Call, task_id: str, reading: Reading) -> Reply[typ
     """Get the newest 64 KiB of what a task's runs have logged, if their workers keep logs."""
     result = await call.service.read(GetLogs(task_id), reading)
     headers = read_headers(result, reading)
-    logs = known(result.value, "task", task_id, headers)
-    lines = list(map(_shown_line, logs.lines))
+    logs = or_404(result.value, "task", task_id, headers)
+    lines = list(map(_serialize_line, logs.lines))
     return Reply({"lines": lines, "dropped": logs.dropped}, headers=headers)
 
 
-def _shown_line(packed: bytes) -> types.LogLine:
+def _serialize_line(packed: bytes) -> types.LogLine:
     values: Any = decode_stored(packed, Format.MSGPACK)
     time_ms, attempt, level, logger, message, run = values
     return {
@@ -210,16 +217,16 @@ CHANGE_CURSOR = cursor_field(
     "/{id}/watch",
     roles=READ + SUBMIT,
     scope=OWN_QUEUES,
-    query=polling(CHANGE_CURSOR),
+    query=poll_query(CHANGE_CURSOR),
     problems=["task_unknown"],
 )
 async def watch_task(call: Call, task_id: str, poll: Poll) -> Reply[types.TaskChange]:
     """Get a task, or wait until its status, its progress or its steps change."""
-    result = await read_news(
+    result = await read_change(
         call.service, task_id, GetTask(task_id), poll, lambda now: _version_of(now) != poll.cursor
     )
     headers = read_headers(result, poll.reading)
-    view = known(result.value, "task", task_id, headers)
+    view = or_404(result.value, "task", task_id, headers)
     return Reply({"task": serialize_task(view), "next": _version_of(view)}, headers=headers)
 
 
@@ -264,13 +271,13 @@ STREAM_WAIT_SECONDS = 5.0
 async def _follow_output(request: web.Request, service: Service) -> web.StreamResponse:
     """Stream the output until the task ends. After any error, the reader reconnects."""
     poll, rewinds = _OUTPUT_QUERY.parse(HttpCall(service, request).query)
-    if seen := request.headers.get(streams.LAST_SEEN):
+    if last_id := request.headers.get(streams.LAST_SEEN):
         try:
-            poll = poll._replace(cursor=OUTPUT_CURSOR.check(seen))
+            poll = poll._replace(cursor=OUTPUT_CURSOR.check(last_id))
         except Invalid as error:
             raise invalid([FieldError(streams.LAST_SEEN, error.errors[0][1])]) from None
     task_id = TASK_ID.read(request.match_info["id"])
-    page, _ = await _page(service, task_id, _Reader(poll._replace(wait_seconds=0), rewinds))
+    page, _ = await _read_page(service, task_id, _Reader(poll._replace(wait_seconds=0), rewinds))
     response = web.StreamResponse(headers=streams.EVENT_HEADERS)
     await response.prepare(request)
     if request.method != "HEAD":
@@ -280,8 +287,8 @@ async def _follow_output(request: web.Request, service: Service) -> web.StreamRe
                 await streams.send(request, response, await _frames(page))
                 if page.status.is_final or service.is_stopping:
                     break
-                poll = Poll(_written(page.next), STREAM_WAIT_SECONDS, FRESH)
-                page, _ = await _page(service, task_id, _Reader(poll, rewinds))
+                poll = Poll(_format_cursor(page.next), STREAM_WAIT_SECONDS, FRESH)
+                page, _ = await _read_page(service, task_id, _Reader(poll, rewinds))
     async with streams.unless_stalled(request, streams.STALLED_SECONDS):
         await response.write_eof()
     return response
@@ -300,10 +307,10 @@ async def get_task_output(call: Call, task_id: str, reader: _Reader) -> Reply[ty
 
     With `Accept: text/event-stream`, the values are streamed until the task ends.
     """
-    page, headers = await _page(call.service, task_id, reader)
+    page, headers = await _read_page(call.service, task_id, reader)
     output: types.Output = {
         "items": _items(page),
-        "next": _written(page.next),
+        "next": _format_cursor(page.next),
         "status": page.status.value,
         "restarted": page.is_restarted,
         "rewound": page.rewound,
@@ -311,7 +318,7 @@ async def get_task_output(call: Call, task_id: str, reader: _Reader) -> Reply[ty
     return Reply(output, headers=headers)
 
 
-async def _page(
+async def _read_page(
     service: Service, task_id: str, reader: _Reader
 ) -> tuple[OutputPage, dict[str, str]]:
     """The page after the poll's cursor, and the headers of its response.
@@ -324,19 +331,19 @@ async def _page(
     query = GetOutput(task_id, _cursor_of(poll.cursor), rewinds=reader.rewinds)
     service.measures.output_readers += 1
     try:
-        result = await read_news(service, task_id, query, poll, _has_news)
+        result = await read_change(service, task_id, query, poll, _has_changes)
     finally:
         service.measures.output_readers -= 1
     headers = read_headers(result, poll.reading)
-    page = known(result.value, "task", task_id, headers)
+    page = or_404(result.value, "task", task_id, headers)
     if page.missed:
-        oldest = _written(page.next)
+        oldest = _format_cursor(page.next)
         raise Problem(
             "output_gone",
             f"{page.missed:,} values of the output of task {task_id} are no longer kept: a task "
             f"keeps {OUTPUT_BYTES_MAX:,} bytes, or fewer if the cluster's memory is full",
             headers=headers,
-            members={
+            extra_fields={
                 "oldest": oldest,
                 "missed": page.missed,
                 "restarted": page.is_restarted,
@@ -346,7 +353,7 @@ async def _page(
     return page, headers
 
 
-def _has_news(page: OutputPage) -> bool:
+def _has_changes(page: OutputPage) -> bool:
     return bool(
         page.values or page.missed or page.is_restarted or page.rewound or page.status.is_final
     )
@@ -378,10 +385,10 @@ async def _frames(page: OutputPage) -> bytes:
 
 
 def _frame(cursor: OutputCursor, kind: str, content: bytes) -> bytes:
-    return f"id: {_written(cursor)}\n{kind}data: ".encode() + content + b"\n\n"
+    return f"id: {_format_cursor(cursor)}\n{kind}data: ".encode() + content + b"\n\n"
 
 
-def _written(cursor: OutputCursor) -> str:
+def _format_cursor(cursor: OutputCursor) -> str:
     return f"o{cursor.lease_token:x}-{cursor.count:x}"
 
 

@@ -39,8 +39,10 @@ async def check_rules(call: Call, owners: Owners) -> None:
 async def disown(call: Call, kind: Kind, name: str, body: FieldValues) -> Reply[types.Disowned]:
     """Remove the owners that *body* names from an item."""
     committed = await call.service.propose(Disown(kind, name, body[LEAVING]))
-    left, is_deleted = committed.reply
-    return Reply({"owners": list(left), "deleted": is_deleted}, headers=write_headers(committed))
+    remaining, is_deleted = committed.reply
+    return Reply(
+        {"owners": list(remaining), "deleted": is_deleted}, headers=write_headers(committed)
+    )
 
 
 def bytes_max(owners: Owners) -> int:

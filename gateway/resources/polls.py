@@ -39,8 +39,8 @@ def check_cursor(pattern: str) -> Check[str]:
     def read(value: object) -> str:
         if isinstance(value, str) and matches(value):
             return value
-        given = field_types.format_value(value)
-        raise field_types.refused(f"must be the `next` value of an earlier response, not {given}")
+        actual = field_types.format_value(value)
+        raise field_types.refused(f"must be the `next` value of an earlier response, not {actual}")
 
     return Check(read, {"type": "string", "pattern": f"^{pattern}$"})
 
@@ -49,7 +49,7 @@ def cursor_field(pattern: str, description: str) -> Field[str]:
     return Field("cursor", check_cursor(pattern), description)
 
 
-def polling(cursor: Field[str]) -> queries.QueryParser[Poll]:
+def poll_query(cursor: Field[str]) -> queries.QueryParser[Poll]:
     """The query of a long poll: its *cursor*, `wait`, and how fresh the read must be."""
     return queries.query_of(
         lambda fields: poll_of(fields, cursor), cursor, WAIT, *queries.FRESHNESS
@@ -61,18 +61,18 @@ def poll_of(fields: FieldValues, cursor: Field[str]) -> Poll:
     return Poll(fields.get(cursor, None), seconds, queries.reading_of(fields))
 
 
-async def read_news(
+async def read_change(
     service: Service,
     task_id: str,
     query: Query[A | None],
     poll: Poll,
-    is_news: Callable[[A], bool],
+    is_changed: Callable[[A], bool],
 ) -> QueryResult[A | None]:
-    """Repeat *query* after each event of the task, until *is_news* holds or the wait is over."""
+    """Repeat *query* after each event of the task, until *is_changed* holds or the wait is over."""
     until = service.now() + poll.wait_seconds
     with service.notifier.task_changing(task_id) as wakeup:
         result = await service.read(query, poll.reading)
-        while result.value is not None and not is_news(result.value):
+        while result.value is not None and not is_changed(result.value):
             if service.is_stopping or service.now() >= until:
                 break
             async with service.while_visible(

@@ -53,7 +53,7 @@ _UUID = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}"
 
 ACTION = Field(
     "action",
-    field_types.one_of({each.value: each for each in _KINDS}),
+    field_types.one_of({kind.value: kind for kind in _KINDS}),
     "The action.",
     is_required=True,
 )
@@ -81,17 +81,17 @@ async def get_preview(call: Call, query: FieldValues) -> Reply[types.Matching]:
         return Reply(await preview(call.service, replace(count, visible=visible)))
 
 
-async def deleted(call: Call, command: DeleteTask | RemoveDead) -> Reply[types.Deleted]:
+async def delete_tree(call: Call, command: DeleteTask | RemoveDead) -> Reply[types.Deleted]:
     """Delete a task with its descendants, and say how many those are."""
     queues = await call.service.deletable_queues()
-    answer: types.Deleted = {"success": True}
+    response: types.Deleted = {"success": True}
     if queues is not None:
         with suppress(Problem, QuorateError):  # A damaged or busy archive must not prevent it.
             query = CountReach(OperationKind.DELETE, ids=(command.task_id,))
             if reach := (await preview(call.service, query)).get("reach"):
-                answer["reach"] = reach
+                response["reach"] = reach
     committed = await call.service.propose(replace(command, descendants_in=queues))
-    return Reply(answer, headers=write_headers(committed))
+    return Reply(response, headers=write_headers(committed))
 
 
 async def preview(service: Service, query: CountReach, matching: int = 0) -> types.Matching:
@@ -108,13 +108,13 @@ async def preview(service: Service, query: CountReach, matching: int = 0) -> typ
         spared |= dict.fromkeys(result.value.spared)
     # The two counts may have seen different states.
     tasks = max(matching + figures["named"] - figures["not_own"], figures["workflows"])
-    is_whole = result.value.next is None
+    is_complete = result.value.next is None
     deleted_children = figures["children"] if query.action is OperationKind.DELETE else 0
-    answer: types.Matching = {"matching": tasks + deleted_children}
+    response: types.Matching = {"matching": tasks + deleted_children}
     others = figures["skipped"] + figures["of_hidden"] + figures["failed"] + figures["half_undone"]
-    if figures["workflows"] or others or spared or not is_whole:
-        answer["reach"] = {
-            "summary": _summary(tasks, figures, query.action, is_whole=is_whole),
+    if figures["workflows"] or others or spared or not is_complete:
+        response["reach"] = {
+            "summary": _summary(tasks, figures, query.action, is_complete=is_complete),
             "tasks": tasks,
             "workflows": figures["workflows"],
             "children": figures["children"],
@@ -122,23 +122,25 @@ async def preview(service: Service, query: CountReach, matching: int = 0) -> typ
             "unfinished": figures["unfinished"],
             "hidden": figures["hidden"],
             "skipped": figures["skipped"],
-            "complete": is_whole,
+            "complete": is_complete,
         }
     if spared:
-        answer["reach"]["spared"] = list(spared)[:SPARED_MAX]
-        answer["reach"]["summary"] += f"; {_going_on(list(spared))}, unless you cancel by force"
-    return answer
+        response["reach"]["spared"] = list(spared)[:SPARED_MAX]
+        response["reach"]["summary"] += (
+            f"; {_format_spared(list(spared))}, unless you cancel by force"
+        )
+    return response
 
 
 async def spared_by_cancel(service: Service, task_id: str) -> list[str]:
     """The compensations of a task and of its descendants that keep running after a cancel."""
     with suppress(Problem, QuorateError):  # The cancel has succeeded all the same.
-        found = await preview(service, CountReach(OperationKind.CANCEL, ids=(task_id,)))
-        return found["reach"].get("spared", []) if "reach" in found else []
+        response = await preview(service, CountReach(OperationKind.CANCEL, ids=(task_id,)))
+        return response["reach"].get("spared", []) if "reach" in response else []
     return []
 
 
-def _going_on(names: list[str]) -> str:
+def _format_spared(names: list[str]) -> str:
     listed = ", ".join(map(repr, names[:SPARED_MAX]))
     if len(names) > SPARED_MAX:
         listed += " and others"
@@ -147,14 +149,18 @@ def _going_on(names: list[str]) -> str:
     return f"the compensation {listed} goes on"
 
 
-def _summary(tasks: int, figures: Counter[Figure], action: OperationKind, *, is_whole: bool) -> str:
+def _summary(
+    tasks: int, figures: Counter[Figure], action: OperationKind, *, is_complete: bool
+) -> str:
     workflows, children = figures["workflows"], figures["children"]
-    first = counted(tasks, "task", "tasks")
+    subject = format_count(tasks, "task", "tasks")
     if children:
-        own = f"{'its' if workflows == 1 else 'their'} {counted(children, 'child', 'children')}"
-        others = counted(tasks - workflows, "other task", "other tasks")
-        first = counted(workflows, "workflow", "workflows")
-        first += f", {own} and {others}" if tasks > workflows else f" and {own}"
+        of_children = (
+            f"{'its' if workflows == 1 else 'their'} {format_count(children, 'child', 'children')}"
+        )
+        others = format_count(tasks - workflows, "other task", "other tasks")
+        subject = format_count(workflows, "workflow", "workflows")
+        subject += f", {of_children} and {others}" if tasks > workflows else f" and {of_children}"
     is_deletion = action is OperationKind.DELETE
     one, many = _OF_HIDDEN.get(action, _NOT_RETRIED)
     effect = "whose retry may repeat deleted work" if is_deletion else "which may fail"
@@ -169,10 +175,10 @@ def _summary(tasks: int, figures: Counter[Figure], action: OperationKind, *, is_
         (figures["of_hidden"], f"is the child of {other}", f"are children of {other}"),
         (figures["skipped"], "matching child is skipped", "matching children are skipped"),
     )
-    told = [first, *[counted(count, *words) for count, *words in parts if count]]
-    return "; ".join(told if is_whole else [*told, "not all children were counted"])
+    clauses = [subject, *[format_count(count, *words) for count, *words in parts if count]]
+    return "; ".join(clauses if is_complete else [*clauses, "not all children were counted"])
 
 
-def counted(count: int, one: str, many: str) -> str:
+def format_count(count: int, one: str, many: str) -> str:
     """*count*, with the singular or the plural."""
     return f"{count:,} {one if count == 1 else many}"

@@ -35,7 +35,7 @@ from quorate.gateway import time_slices
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import owners
 from quorate.gateway.resources.flow_control import check_maximum, check_rate, serialize_rate
-from quorate.gateway.resources.operations import started
+from quorate.gateway.resources.operations import start_operation
 from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import (
     EMPTY_BODY,
@@ -49,8 +49,8 @@ from quorate.gateway.schema import metrics, problems, queries
 from quorate.gateway.schema.outcomes import read_headers, succeeded, write_headers
 from quorate.gateway.schema.queries import READING, PageRequest, Reading
 from quorate.gateway.schema.response_sizes import (
-    AROUND_BYTES_MAX,
     HEADER_BYTES_MAX,
+    OVERHEAD_BYTES_MAX,
     fitting_count,
     text_bytes_max,
 )
@@ -140,9 +140,9 @@ async def list_queues(call: Call, page: PageRequest[str]) -> Reply[types.QueuePa
     count = fitting_count(map(_bytes_max, result.value.queues))
     if count < len(result.value.queues):
         result = await call.service.read(ListQueues(count, page.cursor), page.reading)
-    queues = await _all_shown(call.service, result.value.queues)
+    queues = await _serialize_queues(call.service, result.value.queues)
     return Reply(
-        {"queues": queues, "count": len(queues), "next": PAGING.written(result.value.next)},
+        {"queues": queues, "count": len(queues), "next": PAGING.format_cursor(result.value.next)},
         headers=read_headers(result, page.reading),
     )
 
@@ -151,7 +151,7 @@ async def list_queues(call: Call, page: PageRequest[str]) -> Reply[types.QueuePa
 async def get_queue(call: Call, name: str, reading: Reading) -> Reply[types.Queue]:
     """Get a queue. An unused queue name returns an empty queue, not an error."""
     result = await call.service.read(GetQueue(name), reading)
-    [queue] = await _all_shown(call.service, [result.value or _empty(name)])
+    [queue] = await _serialize_queues(call.service, [result.value or _empty_queue(name)])
     return Reply(queue, headers=read_headers(result, reading))
 
 
@@ -171,7 +171,7 @@ async def set_queue(call: Call, name: str, command: SetQueue) -> Reply[types.Que
     await owners.check_rules(call, command.owners)
     committed = await call.service.propose(command)
     view = (await call.service.read_after(GetQueue(name), committed.index)).value
-    [queue] = await _all_shown(call.service, [view or _empty(name)])
+    [queue] = await _serialize_queues(call.service, [view or _empty_queue(name)])
     return Reply(queue, headers=write_headers(committed))
 
 
@@ -217,7 +217,7 @@ async def resume_queue(call: Call, name: str) -> Reply[types.Success]:
 )
 async def purge_queue(call: Call, name: str) -> Reply[types.Started]:
     """Remove all waiting tasks from a queue."""
-    return await started(call, PurgeQueue(new_id(), name))
+    return await start_operation(call, PurgeQueue(new_id(), name))
 
 
 @resource.route(
@@ -309,12 +309,12 @@ def _task_counts(queues: Iterable[QueueView], totals: Mapping[TaskStatus, int]) 
     tasks = GaugeMetricFamily(
         "quorate_queue_tasks", "Tasks by queue and status.", labels=["queue", "status"]
     )
-    left = dict(totals)
+    remaining = dict(totals)
     for queue in queues:
         for status, count in queue.by_status:
             tasks.add_metric([queue.name, status.value], count)
-            left[status] -= count
-    for status, count in left.items():
+            remaining[status] -= count
+    for status, count in remaining.items():
         tasks.add_metric([OTHER, status.value], count)
     return tasks
 
@@ -324,15 +324,15 @@ def _wanted_slots(service: Service, views: Iterable[QueueView]) -> dict[str, int
     return replica.machine.answer(CountWantedSlots(names, replica.cluster_now_ms()))
 
 
-async def _all_shown(service: Service, views: Sequence[QueueView]) -> list[types.Queue]:
+async def _serialize_queues(service: Service, views: Sequence[QueueView]) -> list[types.Queue]:
     await time_slices.next_step()
     wanted = _wanted_slots(service, views)
     return await time_slices.convert_all(
-        lambda view: _shown(service, view, wanted[view.name]), views
+        lambda view: _serialize_queue(service, view, wanted[view.name]), views
     )
 
 
-def _shown(service: Service, view: QueueView, wanted_slots: int) -> types.Queue:
+def _serialize_queue(service: Service, view: QueueView, wanted_slots: int) -> types.Queue:
     since_ms, now_ms = view.pending_since_ms, service.replica.cluster_now_ms()
     settings, rate = view.settings, view.settings.rate
     return {
@@ -349,12 +349,12 @@ def _shown(service: Service, view: QueueView, wanted_slots: int) -> types.Queue:
         "rate_per_second": rate and round(rate.count * 1000 / rate.period_ms, 6),
         "max_length": settings.max_length,
         "weight": settings.weight,
-        "settings": _shown_settings(settings),
+        "settings": _serialize_settings(settings),
         "owners": list(view.owners),
     }
 
 
-def _shown_settings(settings: QueueSettings) -> types.QueueSettings:
+def _serialize_settings(settings: QueueSettings) -> types.QueueSettings:
     """The settings of a queue, as `PUT /queues/{name}` takes them."""
     return {
         "max_concurrency": settings.max_concurrency,
@@ -367,7 +367,7 @@ def _shown_settings(settings: QueueSettings) -> types.QueueSettings:
     }
 
 
-def _empty(name: str) -> QueueView:
+def _empty_queue(name: str) -> QueueView:
     return QueueView(name, False, tuple((status, 0) for status in TaskStatus), None)
 
 
@@ -375,5 +375,5 @@ def _bytes_max(queue: QueueView) -> int:
     # The tenants are measured as one text, because a page may have hundreds of thousands.
     weights = dict(queue.settings.tenant_weights)
     headers = 2 * HEADER_BYTES_MAX * len(weights)
-    size = AROUND_BYTES_MAX + headers + text_bytes_max("".join(weights))
+    size = OVERHEAD_BYTES_MAX + headers + text_bytes_max("".join(weights))
     return size + owners.bytes_max(queue.owners)

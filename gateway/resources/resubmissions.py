@@ -89,12 +89,12 @@ _TYPES = msgspec.msgpack.Decoder(
 )
 
 
-def _part(value: object) -> Resubmit:
+def _read_part(value: object) -> Resubmit:
     try:
         (command,) = codec.unpack_commands([value])
         if not isinstance(command, Resubmit):
             raise field_types.refused(f"must be a part of a workflow, not {command.op}")
-        _check(command)
+        _check_part(command)
     except _MALFORMED as error:
         raise field_types.refused(f"is no part of a workflow: {error}") from None
     return command
@@ -105,7 +105,7 @@ def _require(is_valid: object, what: str) -> None:
         raise ValueError(f"invalid {what}")
 
 
-def _check(part: Resubmit) -> None:
+def _check_part(part: Resubmit) -> None:
     lists = part.tasks, part.runs, part.steps, part.discarded, part.whole
     _require(sum(map(len, lists)) <= RECORDS_MAX, "number of records")
     _TYPES.decode(msgspec.msgpack.encode((part.task_id, part.source, part.error, *lists)))
@@ -178,7 +178,7 @@ def _check_value(content: bytes | None, content_type: str | None, *, is_large: b
 
 
 ID = Field("id", field_types.uuid, "The workflow's id.", is_required=True)
-PART = Field("part", field_types.Check(_part, {}), "Some of its records.", is_required=True)
+PART = Field("part", field_types.Check(_read_part, {}), "Some of its records.", is_required=True)
 _BODY = Shape("WorkflowPart", ID, PART)
 
 
@@ -203,7 +203,7 @@ async def resubmit(call: Call, command: Resubmit) -> Reply[types.Success]:
     return succeeded(await call.service.propose(replace(command, uploaded_by=owner())))
 
 
-def _keys(value: Any) -> tuple[SavedKey, ...]:
+def _read_keys(value: Any) -> tuple[SavedKey, ...]:
     try:
         keys = msgspec.msgpack.decode(value, type=tuple[SavedKey, ...])
         _require(len(keys) <= RECORDS_MAX, "number of keys")
@@ -226,7 +226,7 @@ def _check_key(key: SavedKey) -> None:
         OPTIONS["unique"].check(key.period_ms / 1000)
 
 
-KEYS = Field("keys", field_types.Check(_keys, {}), "Their packed digests.", is_required=True)
+KEYS = Field("keys", field_types.Check(_read_keys, {}), "Their packed digests.", is_required=True)
 DRY_RUN = Field("dry_run", field_types.boolean, "Whether to store nothing.", is_required=True)
 _KEYS_BODY = Shape("SavedKeys", KEYS, DRY_RUN)
 

@@ -40,23 +40,23 @@ IDS = Field(
 )
 async def read_results(call: Call, body: FieldValues) -> Reply[types.TaskResults]:
     """Get the results of those tasks that have completed. It does not wait."""
-    found: types.TaskResults = {"results": [], "left_out": []}
+    response: types.TaskResults = {"results": [], "left_out": []}
     reading = FRESH
-    room_bytes = PAYLOAD_BYTES_MAX
+    bytes_left = PAYLOAD_BYTES_MAX
     for task_id in dict.fromkeys(body[IDS]):
-        if room_bytes <= 0:
-            found["left_out"].append(task_id)
+        if bytes_left <= 0:
+            response["left_out"].append(task_id)
             continue
-        answered = await call.service.read(GetTask(task_id), reading)
+        result = await call.service.read(GetTask(task_id), reading)
         if reading is FRESH:  # Only the first read has to ask the leader.
-            reading = Reading(Consistency.STALE, answered.index)
-        view = answered.value
+            reading = Reading(Consistency.STALE, result.index)
+        view = result.value
         if view is None or view.status is not TaskStatus.COMPLETED:
             continue
         if view.result_bytes:
-            found["left_out"].append(task_id)
+            response["left_out"].append(task_id)
         else:
-            room_bytes -= len(view.result or b"")
-            result = stored(view.result, view.result_content_type)
-            found["results"].append({"id": task_id, "result": result})
-    return Reply(found)
+            bytes_left -= len(view.result or b"")
+            value = stored(view.result, view.result_content_type)
+            response["results"].append({"id": task_id, "result": value})
+    return Reply(response)

@@ -22,10 +22,10 @@ from quorate.cluster.state_machine.searches.resume_preview import (
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.resources import retry_previews
-from quorate.gateway.resources.previews import counted
+from quorate.gateway.resources.previews import format_count
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.schema import queries
-from quorate.gateway.schema.outcomes import known
+from quorate.gateway.schema.outcomes import or_404
 from quorate.gateway.schema.problems import Problem, of_refusal
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
@@ -34,7 +34,7 @@ GROUPS_MAX = 20
 _IDS_MAX = 100
 EXCLUDED_MAX = 10_000  # The command and its operation list these workflows.
 
-_WARNING = (
+_NEW_KEYS = (
     "The steps that run again get new step keys, so an effect that was not undone happens twice."
     " A step that stays does not run again, even if it was undone. Quorate cannot know what each"
     " compensation has undone."
@@ -84,7 +84,7 @@ class _Group:
         if task.steps.signals and len(self._signalled) < _IDS_MAX:
             self._signalled.append(task.id)
 
-    def shown(self, *, discards_signals: bool) -> types.ResumeGroup:
+    def serialize(self, *, discards_signals: bool) -> types.ResumeGroup:
         first, steps = self.first, self.first.steps
         return {
             "type": first.type,
@@ -92,14 +92,14 @@ class _Group:
             "example": first.id,
             "resumed": first.left_out is None,
             "group": first.group,
-            "causes": _cut(first.causes),
+            "causes": _truncate(first.causes),
             "forward_from": first.forward_from,
-            "again": _cut(steps.again),
-            "stay": _cut(steps.stay),
-            "compensations": _cut(steps.compensations),
-            "unfinished_compensations": _cut(steps.unfinished),
-            "discarded_signals": _cut(steps.signals) if discards_signals else [],
-            "reused_signals": [] if discards_signals else _cut(steps.signals),
+            "again": _truncate(steps.again),
+            "stay": _truncate(steps.stay),
+            "compensations": _truncate(steps.compensations),
+            "unfinished_compensations": _truncate(steps.unfinished),
+            "discarded_signals": _truncate(steps.signals) if discards_signals else [],
+            "reused_signals": [] if discards_signals else _truncate(steps.signals),
             "signalled": self._signalled if discards_signals else [],
         }
 
@@ -115,7 +115,7 @@ class Survey:
         self._counts = Counter[str | None]()  # By `Candidate.left_out`; None means resumed.
         self._groups: dict[tuple[object, ...], _Group] = {}
         self._reason: str | None = None  # Why the first skipped task was skipped.
-        self._warning = _WARNING if retry.from_step and not retry.goes_forward else None
+        self._warning = _NEW_KEYS if retry.from_step and not retry.goes_forward else None
         self._overrides_cancel = False
         self._oldest_runs: dict[str, str] = {}  # Schedule -> the id of its oldest run.
         self._waiting_runs: dict[str, dict[str, None]] = {}  # Schedule -> runs that would overlap.
@@ -149,7 +149,7 @@ class Survey:
 
     def has_ancestor_of(self, task: Candidate) -> bool:
         """Whether an ancestor of *task* is resumed or excluded."""
-        return any(each in self.parents or each in self.excluded for each in task.ancestors)
+        return any(id_ in self.parents or id_ in self.excluded for id_ in task.ancestors)
 
     async def find_dependants(self, service: Service) -> None:
         """Find the tasks that were cancelled because a resumed one had failed, at any distance."""
@@ -162,15 +162,15 @@ class Survey:
                     self._dependants.append(task_id)
             cursor, index = result.value.next, result.index
 
-    def shown(self, remarks: Iterable[str] = ()) -> types.ResumePreview:
+    def serialize(self, remarks: Iterable[str] = ()) -> types.ResumePreview:
         """The response. Its summary ends with *remarks*."""
         counts = self._counts
         groups = sorted(self._groups.values(), key=lambda group: -group.count)
-        shown = [group.shown(discards_signals=self._retry.discards_signals) for group in groups]
-        resumed = [each for each in shown if each["resumed"] and (each["again"] or each["stay"])]
+        rows = [group.serialize(discards_signals=self._retry.discards_signals) for group in groups]
+        resumed = [row for row in rows if row["resumed"] and (row["again"] or row["stay"])]
         if self._retry.from_step is None:  # The others only finish their compensations.
-            resumed = [each for each in resumed if each["group"] is None]
-        discards = any(each["discarded_signals"] or each["signalled"] for each in resumed)
+            resumed = [row for row in resumed if row["group"] is None]
+        discards = any(row["discarded_signals"] or row["signalled"] for row in resumed)
         advice = _DISCARDED_SIGNALS + _REFUSED_SIGNALS if discards else _REFUSED_SIGNALS
         cancel_warning = _OVERRIDES if self._overrides_cancel else None
         warning = " ".join(filter(None, (cancel_warning, self._warning)))
@@ -182,7 +182,7 @@ class Survey:
             "reason": self._reason,
             "warning": warning if warning and counts[None] else None,
             "signals_advice": advice if resumed and self._warning != _OVERDUE else None,
-            "groups": shown[:GROUPS_MAX],
+            "groups": rows[:GROUPS_MAX],
             "other_groups": len(groups[GROUPS_MAX:]),
             "waiting_runs": [
                 {"schedule": schedule, "count": len(ids), "tasks": list(ids)[:_IDS_MAX]}
@@ -229,29 +229,29 @@ class Survey:
             ),
         )
         start = "" if step is None else f" from {step!r}"
-        resumed = f"{counted(counts[None], 'task', 'tasks')} would be resumed{start}"
-        remarks = [f"{counted(count, *words)} left out" for count, *words in left_out if count]
+        resumed = f"{format_count(counts[None], 'task', 'tasks')} would be resumed{start}"
+        remarks = [f"{format_count(count, *words)} left out" for count, *words in left_out if count]
         return [resumed, *remarks]
 
 
-async def of_task(service: Service, retry: Retry) -> types.ResumePreview:
+async def preview_task(service: Service, retry: Retry) -> types.ResumePreview:
     """Preview a resume by id. A refusal is raised, unless the workflow has compensated."""
     result = await service.read(PreviewResume(retry), queries.FRESH)
-    task = known(result.value, "task", retry.task_id, {})
+    task = or_404(result.value, "task", retry.task_id, {})
     if task.left_out == "skipped" and task.refused is not None:
         raise of_refusal(task.refused, {})
     survey, remarks = Survey(retry), []
     survey.add(task._replace(run=None))  # A resume by id ignores a schedule's ban on overlaps.
-    if task.left_out is None and (found := await retry_previews.read(service, retry)):
-        retry_previews.check(retry, found)
-        remarks = retry_previews.fates(list(found.children))
-        if found.is_from_backup:
+    if task.left_out is None and (preview := await retry_previews.read(service, retry)):
+        retry_previews.check(retry, preview)
+        remarks = retry_previews.describe_children(list(preview.children))
+        if preview.is_from_backup:
             remarks.append(retry_previews.OF_BACKUP)
     await survey.find_dependants(service)
-    return survey.shown(remarks)
+    return survey.serialize(remarks)
 
 
-async def of_filter(service: Service, command: ActOnTasks) -> Survey:
+async def survey_matches(service: Service, command: ActOnTasks) -> Survey:
     """Examine all tasks that match.
 
     Raises:
@@ -278,10 +278,10 @@ async def _add_or_exclude(
     is_parent = task.left_out is None and task.has_children and not survey.has_ancestor_of(task)
     if is_parent and (caller := renewed_caller()) is not None and caller.is_limited:
         retry = resumes.retry_of(command, task.id)
-        found = await retry_previews.read(service, retry, queries.STALE)
+        preview = await retry_previews.read(service, retry, queries.STALE)
         try:
-            if found is not None:
-                retry_previews.check(retry, found)
+            if preview is not None:
+                retry_previews.check(retry, preview)
         except Problem as problem:
             if service.rules < OWN_QUEUES_FROM:
                 raise
@@ -293,5 +293,5 @@ async def _add_or_exclude(
     survey.add(task)
 
 
-def _cut(names: tuple[str, ...]) -> list[str]:
+def _truncate(names: tuple[str, ...]) -> list[str]:
     return [*names[:NAMES_MAX], "…"] if len(names) > NAMES_MAX else list(names)

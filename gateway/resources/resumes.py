@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.tasks.compensations import GROUP_CHARACTERS
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import bulk_actions, resume_previews, retries
 from quorate.gateway.resources.bulk_actions import DRY_RUN, OPERATION_ID
-from quorate.gateway.resources.operations import OVER, started
+from quorate.gateway.resources.operations import OVER, start_operation
 from quorate.gateway.resources.tasks import FORCE, TASK_ID
 from quorate.gateway.responses.steps import check_step_name
 from quorate.gateway.routing.calls import BodyParser, Call
@@ -65,7 +65,7 @@ GROUP = Field(
     field_types.text(characters_min=GROUP_CHARACTERS, characters_max=GROUP_CHARACTERS),
     "With `from`: only the workflows of this `group` of a dry run.",
 )
-_MANY = bulk_actions.action_shape(
+_BULK_RESUME = bulk_actions.action_shape(
     "TaskResume",
     FAILED,
     options=(*_OPTIONS, GROUP, OVER),
@@ -92,7 +92,7 @@ async def resume(call: Call, task_id: str, body: FieldValues) -> Reply[types.Ret
     cancelled, unless it is the one that you name.
     """
     command = await _retry_of(call, task_id, body)
-    return await retries.committed(call, await retries.checked(call, command))
+    return await retries.commit_retry(call, await retries.check_retry(call, command))
 
 
 @resource.get(
@@ -109,7 +109,7 @@ async def get_resume_preview(
     with await retries.as_operator(call, task_id):
         retry = await _retry_of(call, task_id, query)
         retry = replace(retry, visible=await call.service.retryable_queues())
-        return Reply(await resume_previews.of_task(call.service, retry))
+        return Reply(await resume_previews.preview_task(call.service, retry))
 
 
 def _choices_of(fields: FieldValues) -> dict[str, bool]:
@@ -129,12 +129,12 @@ async def _retry_of(call: Call, task_id: str, fields: FieldValues) -> Retry:
 
 
 def _request_of(fields: FieldValues) -> tuple[ActOnTasks, bool]:
-    wanted = bulk_actions.selection_of(fields)._replace(status=FAILED)
+    selection = bulk_actions.selection_of(fields)._replace(status=FAILED)
     choices = _choices_of(fields)
     command = ActOnTasks(
         fields.get(OPERATION_ID, "") or new_id(),
         OperationKind.RESUME,
-        wanted,
+        selection,
         over_ms=fields.get(OVER, 0),
         from_step=fields.get(FROM_STEP, None),
         group=fields.get(GROUP, None),
@@ -151,7 +151,9 @@ def _request_of(fields: FieldValues) -> tuple[ActOnTasks, bool]:
     scope=OWN_QUEUES,
     retry=RetrySafety.IF_NAMED,
     is_audited=True,
-    body=BodyParser(_MANY, lambda body: _request_of(_MANY.read(body.value)), reads_empty=True),
+    body=BodyParser(
+        _BULK_RESUME, lambda body: _request_of(_BULK_RESUME.read(body.value)), reads_empty=True
+    ),
     statuses=[202, 200],
     problems=["compensations_differ", "operation_conflict", "operations_full"],
     response_headers=LOCATION,
@@ -168,33 +170,35 @@ async def resume_tasks(call: Call, request: tuple[ActOnTasks, bool]) -> Reply[ty
         what = "a resume with keep_keys, signals or the variant of a step"
         await call.service.check_rules(FORWARD_RESUME_FROM, what)
     command = replace(command, visible=await call.service.retryable_queues())
-    survey = await resume_previews.of_filter(call.service, command)
+    survey = await resume_previews.survey_matches(call.service, command)
     if is_dry_run:
         await survey.find_dependants(call.service)
-        return Reply(survey.shown())
-    found = survey.shown()
+        return Reply(survey.serialize())
+    preview = survey.serialize()
     if command.from_step is not None:
-        command = replace(command, group=_only_group(found))
+        command = replace(command, group=_only_group(preview))
     excluded = tuple(survey.excluded.values())
-    command = replace(command, total=found["matching"], ended_by=survey.arrival, excluded=excluded)
-    return cast("Reply[types.ResumeStarted]", await started(call, command))
+    command = replace(
+        command, total=preview["matching"], ended_by=survey.arrival, excluded=excluded
+    )
+    return cast("Reply[types.ResumeStarted]", await start_operation(call, command))
 
 
-def _only_group(found: types.ResumePreview) -> str:
+def _only_group(preview: types.ResumePreview) -> str:
     """Return the preview's single group. If it has none, return "", which matches no workflow."""
-    groups = found["groups"]
+    groups = preview["groups"]
     if len(groups) > 1:
-        count = len(groups) + found["other_groups"]
-        told = "; ".join(map(_told, groups))
+        count = len(groups) + preview["other_groups"]
+        listing = "; ".join(map(_format_group, groups))
         raise Problem(
             "compensations_differ",
             f"the workflows are in {count} groups with different causes or compensations, which "
-            f"may need different steps. Resume one `group` at a time: {told}",
+            f"may need different steps. Resume one `group` at a time: {listing}",
         )
-    return next((each["group"] or "" for each in groups), "")
+    return next((group["group"] or "" for group in groups), "")
 
 
-def _told(group: types.ResumeGroup) -> str:
+def _format_group(group: types.ResumeGroup) -> str:
     begun = [f"{name} (unfinished)" for name in group["unfinished_compensations"]]
     names = ", ".join([*group["compensations"], *begun])
     causes = f" ({', '.join(group['causes'])})" if group["causes"] else ""

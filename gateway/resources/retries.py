@@ -27,12 +27,12 @@ from quorate.gateway.access.permits import acting_as, renewed_caller
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import previews, retry_previews
 from quorate.gateway.resources.retry_previews import Bulk
-from quorate.gateway.resources.tasks import TASK_ID, moved
+from quorate.gateway.resources.tasks import TASK_ID, move_task
 from quorate.gateway.responses.steps import check_step_name
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource, fields_of
 from quorate.gateway.schema import queries
-from quorate.gateway.schema.outcomes import known, read_headers
+from quorate.gateway.schema.outcomes import or_404, read_headers
 from quorate.gateway.schema.problems import FieldError, Problem, invalid, of_refusal
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
@@ -101,12 +101,14 @@ async def retry(call: Call, task_id: str, body: FieldValues) -> Reply[types.Retr
     if body[ALONE]:
         await call.service.check_rules(CHILD_RETRIES_FROM, "a retry with alone")
     command = Retry(task_id, from_step=start, discards_signals=discards, anew=anew)
-    command = await checked(call, replace(command, keeps_keys=keeps_keys, may_be_alone=body[ALONE]))
-    return await committed(call, command)
+    command = await check_retry(
+        call, replace(command, keeps_keys=keeps_keys, may_be_alone=body[ALONE])
+    )
+    return await commit_retry(call, command)
 
 
-async def committed(call: Call, command: Retry) -> Reply[types.RetriedTask]:
-    """Commit a retry that has passed `checked`. The reply names the keys or signals concerned."""
+async def commit_retry(call: Call, command: Retry) -> Reply[types.RetriedTask]:
+    """Commit a retry that has passed `check_retry`. The reply names the keys or signals concerned."""
     task_id, start, discards = command.task_id, command.from_step, command.discards_signals
     if start is None:
         return await _plain_retry(call, command)
@@ -116,12 +118,12 @@ async def committed(call: Call, command: Retry) -> Reply[types.RetriedTask]:
     # An ended task takes no signals, so the retry finds the same ones.
     later = (await call.service.read(GetLaterSignals(task_id, start), queries.FRESH)).value
     names = [] if later is None else list(later.names)
-    reply = cast("Reply[types.RetriedTask]", await moved(call, command))
+    reply = cast("Reply[types.RetriedTask]", await move_task(call, command))
     reply.value["discarded_signals" if discards else "reused_signals"] = names
     return reply
 
 
-async def checked(call: Call, command: Retry) -> Retry:
+async def check_retry(call: Call, command: Retry) -> Retry:
     """Refuse a retry that names or reaches the wrong children, and add the token's queues.
 
     The state machine finds those children only during the replay, and then stops the retry.
@@ -130,26 +132,26 @@ async def checked(call: Call, command: Retry) -> Retry:
         await call.service.check_rules(THIRD_REPLAY_FROM, "a retry with anew or keep_keys")
     caller = renewed_caller()
     may_be_wrong = command.anew or (caller is not None and caller.queues is not None)
-    if may_be_wrong and (found := await retry_previews.read(call.service, command)):
-        retry_previews.check(command, found)
+    if may_be_wrong and (preview := await retry_previews.read(call.service, command)):
+        retry_previews.check(command, preview)
     if command.anew:
         await _check_descendants(call, command.task_id, command.anew)
     return replace(command, visible=await call.service.retryable_queues())
 
 
-async def checked_bulk(service: Service, command: Bulk) -> Bulk:
-    """Like `checked`, for a retry of many tasks."""
+async def check_bulk(service: Service, command: Bulk) -> Bulk:
+    """Like `check_retry`, for a retry of many tasks."""
     if command.keeps_keys and service.rules < BULK_KEYS_FROM:
         await service.learn_rules()
         if service.rules < BULK_KEYS_FROM:
             raise Problem("upgrade_pending", KEYS_ONLY_BY_ID)
-    return await retry_previews.confined(service, command)
+    return await retry_previews.restrict(service, command)
 
 
 async def _plain_retry(call: Call, command: Retry) -> Reply[types.RetriedTask]:
     """Commit a retry without `from`, and name the functions that get new keys."""
     names = [] if command.keeps_keys else await _new_keys(call, command.task_id)
-    reply = cast("Reply[types.RetriedTask]", await moved(call, command))
+    reply = cast("Reply[types.RetriedTask]", await move_task(call, command))
     if names:
         reply.value["new_keys"] = names
     return reply
@@ -158,14 +160,14 @@ async def _plain_retry(call: Call, command: Retry) -> Reply[types.RetriedTask]:
 async def _new_keys(call: Call, task_id: str) -> list[str]:
     caller = renewed_caller()
     query = GetNewKeys(task_id, None if caller is None else caller.queues)
-    found = (await call.service.read(query, queries.FRESH)).value
-    return [] if found is None else list(found.names)
+    new_keys = (await call.service.read(query, queries.FRESH)).value
+    return [] if new_keys is None else list(new_keys.names)
 
 
 async def _check_descendants(call: Call, task_id: str, ids: tuple[str, ...]) -> None:
-    found = (await call.service.read(GetInvalidAnewIds(task_id, ids), queries.FRESH)).value
-    if found is not None and found.names:
-        message = f"{found.names[0]} is no uncompleted child or descendant of task {task_id}"
+    invalid_ids = (await call.service.read(GetInvalidAnewIds(task_id, ids), queries.FRESH)).value
+    if invalid_ids is not None and invalid_ids.names:
+        message = f"{invalid_ids.names[0]} is no uncompleted child or descendant of task {task_id}"
         raise invalid([FieldError(ANEW.name, message)])
 
 
@@ -196,14 +198,14 @@ async def as_operator(call: Call, task_id: str) -> AbstractContextManager[object
 async def _preview(call: Call, task_id: str, query: FieldValues) -> Reply[types.RetryPreview]:
     anew = tuple(query.get(PREVIEWED_ANEW, ()))
     command = Retry(task_id, from_step=query.get(FROM_STEP, None), anew=anew)
-    found = known(await retry_previews.read(call.service, command), "task", task_id, {})
-    if found.refused is not None:
-        raise of_refusal(found.refused, {})
-    retry_previews.check(command, found)
+    preview = or_404(await retry_previews.read(call.service, command), "task", task_id, {})
+    if preview.refused is not None:
+        raise of_refusal(preview.refused, {})
+    retry_previews.check(command, preview)
     if anew:
         await _check_descendants(call, task_id, anew)
     new_keys = [] if command.from_step else await _new_keys(call, task_id)
-    return Reply(retry_previews.shown(command, found, new_keys))
+    return Reply(retry_previews.serialize(command, preview, new_keys))
 
 
 @resource.get(
@@ -220,7 +222,7 @@ async def get_later_signals(
     reading = queries.reading_of(query)
     result = await call.service.read(GetLaterSignals(task_id, query[AFTER_STEP]), reading)
     headers = read_headers(result, reading)
-    later = known(result.value, "task", task_id, headers)
+    later = or_404(result.value, "task", task_id, headers)
     if later.refused is not None:
         raise of_refusal(later.refused, headers)
     return Reply({"signals": list(later.names)}, headers=headers)
@@ -242,4 +244,4 @@ async def run_now(call: Call, task_id: str) -> Reply[types.MovedTask]:
     Any other unfinished task stays as it is.
     """
     await call.service.check_rules(INCIDENTS_FROM, "running tasks now")
-    return await moved(call, RunNow(task_id))
+    return await move_task(call, RunNow(task_id))

@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.searches.retry_preview import Child, PreviewR
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.tasks.step_retries import format_names
 from quorate.gateway.access.permits import renewed_caller
-from quorate.gateway.resources.previews import COUNT_SECONDS, counted
+from quorate.gateway.resources.previews import COUNT_SECONDS, format_count
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.problems import FieldError, Problem, invalid
@@ -71,10 +71,10 @@ async def read(
     return first._replace(children=tuple(children), discarded=discarded, next=place)
 
 
-def check(retry: Retry, found: RetryPreview) -> None:
+def check(retry: Retry, preview: RetryPreview) -> None:
     """Refuse a retry that reaches a child in a hidden queue, or would recreate an erased child."""
     anew = frozenset(retry.anew)
-    for child in found.children:
+    for child in preview.children:
         if child.status == "hidden" and (child.action != "stay" or child.id in anew):
             what = f"the retry of {retry.task_id} would reach the child of the step {child.step!r}"
             raise Problem("forbidden", f"{what}, which is in a queue that the token may not use")
@@ -83,7 +83,7 @@ def check(retry: Retry, found: RetryPreview) -> None:
             raise invalid([FieldError("anew", f"{child.id} {what}, so it cannot start anew")])
 
 
-async def confined(service: Service, command: Bulk) -> Bulk:
+async def restrict(service: Service, command: Bulk) -> Bulk:
     """Restrict a bulk retry to the queues of the caller's token.
 
     Raises:
@@ -100,10 +100,10 @@ async def confined(service: Service, command: Bulk) -> Bulk:
     first = result = await service.read(query, queries.FRESH)
     checked = set[str]()
     while True:
-        for retry in [Retry(each) for each in result.value.unguarded if each not in checked]:
+        for retry in [Retry(id_) for id_ in result.value.unguarded if id_ not in checked]:
             checked.add(retry.task_id)
-            if found := await read(service, retry, queries.STALE):
-                check(retry, found)
+            if preview := await read(service, retry, queries.STALE):
+                check(retry, preview)
         if result.value.next is None:
             break
         query = replace(query, place=result.value.next)
@@ -113,24 +113,26 @@ async def confined(service: Service, command: Bulk) -> Bulk:
     return replace(command, visible=visible, ended_by=first.value.arrival)
 
 
-def shown(retry: Retry, found: RetryPreview, new_keys: list[str]) -> types.RetryPreview:
+def serialize(retry: Retry, preview: RetryPreview, new_keys: list[str]) -> types.RetryPreview:
     """Build the response. Unusual children come before the failed ones that are simply resumed."""
-    children = [e for e in found.children if not e.is_completed or e.status == "erased"]
-    children.sort(key=lambda each: (each.status, each.action) == ("failed", "resume"))
+    children = [
+        child for child in preview.children if not child.is_completed or child.status == "erased"
+    ]
+    children.sort(key=lambda child: (child.status, child.action) == ("failed", "resume"))
     return {
-        "summary": _summary(retry, found, children),
-        "children": [_shown_child(each) for each in children[:LISTED_MAX]],
+        "summary": _summary(retry, preview, children),
+        "children": [_serialize_child(child) for child in children[:LISTED_MAX]],
         "others": len(children[LISTED_MAX:]),
-        "discarded_steps": found.discarded,
+        "discarded_steps": preview.discarded,
         "new_keys": new_keys,
-        "undone": found.undone,
-        "ancestors": list(found.ancestors),
-        "needs_alone": found.alone,
-        "complete": found.next is None,
+        "undone": preview.undone,
+        "ancestors": list(preview.ancestors),
+        "needs_alone": preview.alone,
+        "complete": preview.next is None,
     }
 
 
-def _shown_child(child: Child) -> types.PreviewedChild:
+def _serialize_child(child: Child) -> types.PreviewedChild:
     return {
         "id": child.id,
         "step": child.step,
@@ -143,57 +145,61 @@ def _shown_child(child: Child) -> types.PreviewedChild:
     }
 
 
-def fates(children: list[Child]) -> list[str]:
+def describe_children(children: list[Child]) -> list[str]:
     """Describe what the retry does with these uncompleted children."""
     parts = []
     counts = Counter((child.status, child.action) for child in children)
     for (status, action), count in counts.items():
         word = "missing" if status == "gone" else status
         one, many = _ACTIONS[action]
-        parts.append(counted(count, f"{word} child {one}", f"{word} children {many}"))
-    resumed = [each for each in children if each.action == "resume" and not each.is_revived]
-    if count := sum(each.has_compensated for each in resumed):
+        parts.append(format_count(count, f"{word} child {one}", f"{word} children {many}"))
+    resumed = [child for child in children if child.action == "resume" and not child.is_revived]
+    if count := sum(child.has_compensated for child in resumed):
         parts.append(
-            f"{counted(count, 'child has', 'children have')} compensated, and may stop the retry:"
+            f"{format_count(count, 'child has', 'children have')} compensated, and may stop the retry:"
             " if a child's work is still wanted, resume it from the first step that was undone"
         )
-    if any((each.status, each.action) == ("completed", "stay") for each in children):
+    if any((child.status, child.action) == ("completed", "stay") for child in children):
         parts.append("if a child has completed alone, its parent still gets its failure")
     return parts
 
 
-def _summary(retry: Retry, found: RetryPreview, children: list[Child]) -> str:
-    parts = fates(children)
-    if count := len(found.ancestors):
-        parts.append(counted(count, "failed ancestor goes on too", "failed ancestors go on too"))
-    if found.undone is not None:
-        or_cancel = ", or from 'cancel' if that is earlier" if found.was_cancelled else ""
+def _summary(retry: Retry, preview: RetryPreview, children: list[Child]) -> str:
+    parts = describe_children(children)
+    if count := len(preview.ancestors):
         parts.append(
-            f"it has compensated with {found.undone!r}, and does not go back: to start over, resume"
+            format_count(count, "failed ancestor goes on too", "failed ancestors go on too")
+        )
+    if preview.undone is not None:
+        or_cancel = ", or from 'cancel' if that is earlier" if preview.was_cancelled else ""
+        parts.append(
+            f"it has compensated with {preview.undone!r}, and does not go back: to start over, resume"
             f" from the first step that was undone{or_cancel}"
         )
-    if found.kept_before_compensation is not None:
-        kept, undoing = found.kept_before_compensation
+    if preview.kept_before_compensation is not None:
+        kept, undoing = preview.kept_before_compensation
         parts.append(
             f"the steps up to {kept!r} do not run again: if one of them was undone by"
             f" {format_names(undoing)}, start from that step instead"
         )
-    if found.alone is not None:
+    if preview.alone is not None:
         parts.append("its parent does not learn the outcome")
-    if found.discarded:
+    if preview.discarded:
         parts.append(
-            counted(found.discarded, "completed step runs again", "completed steps run again")
+            format_count(
+                preview.discarded, "completed step runs again", "completed steps run again"
+            )
         )
-    if found.is_from_backup:
+    if preview.is_from_backup:
         parts.append(OF_BACKUP)
-    elif any(each.is_withdrawn and each.action != "stay" for each in children):
+    elif any(child.is_withdrawn and child.action != "stay" for child in children):
         parts.append("to leave the cancelled ones as they are, resume instead")
-    if any(each.type is None and each.action == "anew" for each in found.children):
+    if any(child.type is None and child.action == "anew" for child in preview.children):
         parts.append("what the children that are gone have done is repeated")
-    elif not (found.discarded or found.is_from_backup) and found.next is None:
+    elif not (preview.discarded or preview.is_from_backup) and preview.next is None:
         parts.append("no completed step runs again")
     if retry.from_step is not None or any(c.action == "anew" and c.stake for c in children):
         parts.append(
             "what starts over gets new step keys, even a function that has failed after its effect"
         )
-    return "; ".join(parts if found.next is None else [*parts, "not all children were examined"])
+    return "; ".join(parts if preview.next is None else [*parts, "not all children were examined"])

@@ -48,7 +48,7 @@ from quorate.gateway.routing.resource import (
     fields_of,
 )
 from quorate.gateway.schema import metrics, problems, queries
-from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
+from quorate.gateway.schema.outcomes import or_404, read_headers, succeeded, write_headers
 from quorate.gateway.schema.queries import FRESH, READING, STALE, PageRequest, Reading
 from quorate.gateway.schema.response_sizes import fitting_count
 from quorate.gateway.schema.responses import Reply
@@ -75,7 +75,7 @@ PAGING = queries.paging_by_name("s")
 # Requests.
 
 EXPRESSIONS_MAX = 16
-NEXT_SHOWN = 5  # How many of the next due times a response shows.
+DUE_TIMES_MAX = 5  # How many of the next due times a response shows.
 _EVERY_SECONDS_MIN = 1
 _CRON_CHARACTERS_MAX = 255
 
@@ -136,7 +136,7 @@ TIMEZONE = Field(
 TASK = Field("task", SCHEDULED_TASK.nested(), "The task to submit.", is_required=True)
 OVERLAP = Field(
     "overlap",
-    field_types.one_of({each.value: each for each in Overlap}),
+    field_types.one_of({policy.value: policy for policy in Overlap}),
     "What to do if a task is due before the previous one has ended. `skip` omits the new task. "
     "`allow` runs both. `queue` holds one new task until the previous one ends. `replace` cancels "
     "the previous task and submits the new one.",
@@ -144,7 +144,7 @@ OVERLAP = Field(
 )
 CATCH_UP = Field(
     "catch_up",
-    field_types.one_of({each.value: each for each in CatchUp}),
+    field_types.one_of({policy.value: policy for policy in CatchUp}),
     "Which missed tasks to submit after an outage or a pause: the "
     "`latest`, `all` (the newest 100), or `none`.",
     default=CatchUp.LATEST.value,
@@ -210,7 +210,7 @@ def _put_of(body: Body) -> _Put:
     problems.raise_errors(fields)
     service = body.call.service
     task = submissions.scheduled_task(
-        fields[TASK], service.defaults, body.written_in, _rules(service), where=f"{TASK.name}."
+        fields[TASK], service.defaults, body.format, _rules(service), where=f"{TASK.name}."
     )
     timing = Timing(
         cron=fields.get(CRON, ()),
@@ -259,9 +259,13 @@ async def list_schedules(call: Call, page: PageRequest[str]) -> Reply[types.Sche
     )
     if count < len(result.value.schedules):
         result = await call.service.read(ListSchedules(count, page.cursor), page.reading)
-    shown = await _all_shown(result.value.schedules)
+    schedules = await _serialize_all(result.value.schedules)
     return Reply(
-        {"schedules": shown, "count": len(shown), "next": PAGING.written(result.value.next)},
+        {
+            "schedules": schedules,
+            "count": len(schedules),
+            "next": PAGING.format_cursor(result.value.next),
+        },
         headers=read_headers(result, page.reading),
     )
 
@@ -273,7 +277,7 @@ async def get_schedule(call: Call, name: str, reading: Reading) -> Reply[types.S
     """Get a schedule."""
     result = await call.service.read(GetSchedule(name), reading)
     headers = read_headers(result, reading)
-    return Reply(await _shown(known(result.value, "schedule", name, headers)), headers=headers)
+    return Reply(await _serialize(or_404(result.value, "schedule", name, headers)), headers=headers)
 
 
 @resource.route(
@@ -305,7 +309,7 @@ async def put_schedule(call: Call, name: str, put: _Put) -> Reply[types.ChangedS
     command = cast("PutSchedule", await service.allowed(command))
     old = (await service.read(GetSchedule(name), FRESH if put.is_dry_run else STALE)).value
     if old is not None:
-        command = _in_known_encoding(command, old)
+        command = _in_stored_encoding(command, old)
     if put.is_dry_run:
         is_unchanged = old is not None and old.definition == command.definition
         return Reply(_change(is_new=old is None, is_unchanged=is_unchanged))
@@ -316,8 +320,11 @@ async def put_schedule(call: Call, name: str, put: _Put) -> Reply[types.ChangedS
     change = _change(is_new=is_new, is_unchanged=committed.reply.is_duplicate)
     view = (await service.read_after(GetSchedule(name), committed.index)).value
     # The schedule was stored, even if another request has already deleted it.
-    shown: types.ScheduleWithChange = {**await _shown(view or _ended(command)), **change}
-    return Reply(shown, 201 if is_new else 200, write_headers(committed))
+    response: types.ScheduleWithChange = {
+        **await _serialize(view or _empty_view(command)),
+        **change,
+    }
+    return Reply(response, 201 if is_new else 200, write_headers(committed))
 
 
 @resource.route(
@@ -346,7 +353,7 @@ async def delete_schedule(call: Call, name: str) -> Reply[types.Success]:
 )
 async def pause_schedule(call: Call, name: str, body: FieldValues) -> Reply[types.Schedule]:
     """Pause a schedule: it submits no tasks."""
-    return await _changed(call, PauseSchedule(name, body.get(NOTE, None)))
+    return await _commit_change(call, PauseSchedule(name, body.get(NOTE, None)))
 
 
 @resource.route(
@@ -361,7 +368,7 @@ async def pause_schedule(call: Call, name: str, body: FieldValues) -> Reply[type
 )
 async def resume_schedule(call: Call, name: str) -> Reply[types.Schedule]:
     """Resume a paused schedule."""
-    return await _changed(call, ResumeSchedule(name))
+    return await _commit_change(call, ResumeSchedule(name))
 
 
 @resource.route(
@@ -428,13 +435,13 @@ def _metrics(service: Service) -> list[Metric]:
     ]
 
 
-async def _changed(
+async def _commit_change(
     call: Call, command: Command[ScheduleChanged | Refused]
 ) -> Reply[types.Schedule]:
     committed = await call.service.propose(command)
     name, headers = committed.reply.name, write_headers(committed)
     view = (await call.service.read_after(GetSchedule(name), committed.index)).value
-    return Reply(await _shown(known(view, "schedule", name, headers)), headers=headers)
+    return Reply(await _serialize(or_404(view, "schedule", name, headers)), headers=headers)
 
 
 def _change(*, is_new: bool, is_unchanged: bool) -> types.ScheduleChange:
@@ -443,7 +450,7 @@ def _change(*, is_new: bool, is_unchanged: bool) -> types.ScheduleChange:
     return {"change": "none" if is_unchanged else "updated"}
 
 
-def _ended(command: PutSchedule) -> ScheduleView:
+def _empty_view(command: PutSchedule) -> ScheduleView:
     """The schedule of *command*, without any past or future tasks."""
     return ScheduleView(
         name=command.name,
@@ -463,7 +470,7 @@ def _ended(command: PutSchedule) -> ScheduleView:
     )
 
 
-def _in_known_encoding(command: PutSchedule, existing: ScheduleView) -> PutSchedule:
+def _in_stored_encoding(command: PutSchedule, existing: ScheduleView) -> PutSchedule:
     """Return *command*, with the stored schedule's payload if both decode to the same data.
 
     The state machine compares payloads as bytes. Without this step, the same data would look like a
@@ -479,22 +486,26 @@ def _in_known_encoding(command: PutSchedule, existing: ScheduleView) -> PutSched
     return replace(command, definition=new._replace(payload=old.payload, spec=spec))
 
 
-async def _shown(view: ScheduleView) -> types.Schedule:
-    shown = await run_on_thread(_schedule, view) if _is_unplanned(view) else _schedule(view)
+async def _serialize(view: ScheduleView) -> types.Schedule:
+    schedule = (
+        await run_on_thread(_schedule_fields, view)
+        if _is_unplanned(view)
+        else _schedule_fields(view)
+    )
     if has_several_grants():
-        shown["queue"] = view.queue
-    return shown
+        schedule["queue"] = view.queue
+    return schedule
 
 
-async def _all_shown(views: Sequence[ScheduleView]) -> list[types.Schedule]:
-    shown = []
+async def _serialize_all(views: Sequence[ScheduleView]) -> list[types.Schedule]:
+    schedules = []
     for view in views:
         await time_slices.next_step()
-        shown.append(await _shown(view))
-    return shown
+        schedules.append(await _serialize(view))
+    return schedules
 
 
-def _schedule(view: ScheduleView) -> types.Schedule:
+def _schedule_fields(view: ScheduleView) -> types.Schedule:
     definition, last = view.definition, view.last
     timing = definition.timing
     return {
@@ -502,7 +513,7 @@ def _schedule(view: ScheduleView) -> types.Schedule:
         "cron": timing.cron[0] if len(timing.cron) == 1 else (list(timing.cron) or None),
         "every": number(timing.every_ms),
         "timezone": timing.timezone,
-        "task": _task(definition),
+        "task": _serialize_task(definition),
         "overlap": definition.overlap.value,
         "catch_up": definition.catch_up.value,
         "jitter": number(definition.jitter_ms),
@@ -510,7 +521,7 @@ def _schedule(view: ScheduleView) -> types.Schedule:
         "ends_at": timestamps.format_ms(timing.ends_at_ms),
         "paused": view.is_paused,
         "note": view.note,
-        "next": [timestamps.format_ms(moment_ms) for moment_ms in _next(view)],
+        "next": [timestamps.format_ms(moment_ms) for moment_ms in _due_times(view)],
         "queued": timestamps.format_ms(view.queued_ms),
         "backlog": view.backlog,
         "last": last
@@ -526,7 +537,7 @@ def _schedule(view: ScheduleView) -> types.Schedule:
     }
 
 
-def _task(definition: Definition) -> dict[str, object]:
+def _serialize_task(definition: Definition) -> dict[str, object]:
     """The task, without the options that were omitted."""
     spec = definition.spec
     data = Stored(definition.payload, spec.content_type)
@@ -534,15 +545,15 @@ def _task(definition: Definition) -> dict[str, object]:
 
 
 def _is_unplanned(view: ScheduleView) -> bool:
-    """Whether `_schedule` must compute the next due times, which can take 20 ms."""
+    """Whether `_schedule_fields` must compute the next due times, which can take 20 ms."""
     return not (view.is_paused or view.occurrences or view.is_last_known)
 
 
-def _next(view: ScheduleView) -> Sequence[int]:
+def _due_times(view: ScheduleView) -> Sequence[int]:
     """The next due times. If the leader has not computed them yet, this node computes them."""
     if not _is_unplanned(view):
-        return () if view.is_paused else view.occurrences[:NEXT_SHOWN]
+        return () if view.is_paused else view.occurrences[:DUE_TIMES_MAX]
     try:
-        return tuple(islice(moments(view.definition.timing, after_ms=view.after_ms), NEXT_SHOWN))
+        return tuple(islice(moments(view.definition.timing, after_ms=view.after_ms), DUE_TIMES_MAX))
     except ValueError:  # This host does not know the time zone.
         return ()

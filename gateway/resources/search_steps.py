@@ -27,16 +27,16 @@ async def next_step(service: Service, query: Query[A], index: int, until: float)
     Raises:
         Problem: the search has taken too long, or the node is stopping.
     """
-    clock = asyncio.get_running_loop()
+    loop = asyncio.get_running_loop()
     async with service.searching:
         if service.is_stopping:
             raise Problem("stopping", "the node is stopping: use another node")
-        began = clock.time()
+        began = loop.time()
         if began > until:
             detail = f"the search did not finish within {SEARCH_SECONDS:g} s: use more filters"
             raise Problem("overloaded", detail)
         result = await service.read(query, Reading(Consistency.STALE, index))
-        await asyncio.sleep(clock.time() - began if result.index > index else 0)
+        await asyncio.sleep(loop.time() - began if result.index > index else 0)
     return result
 
 
@@ -45,12 +45,12 @@ def end_of_search() -> float:
     return asyncio.get_running_loop().time() + SEARCH_SECONDS
 
 
-async def counted(
+async def run_count(
     service: Service, query: CountTroubles | CountWaiting | CountRemaining, until: float
 ) -> Any:
     """Take all steps of a count, and return its `Census`."""
-    ahead_ms = max(0, service.replica.cluster_now_ms() - service.replica.machine.cluster_time_ms)
-    step: Any = replace(query, elapsed_ms=ahead_ms)
+    elapsed_ms = max(0, service.replica.cluster_now_ms() - service.replica.machine.cluster_time_ms)
+    step: Any = replace(query, elapsed_ms=elapsed_ms)
     result = await next_step(service, step, 0, until)
     while not result.value.is_done:
         step = replace(step, cursor=result.value)

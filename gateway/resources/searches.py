@@ -33,7 +33,12 @@ from quorate.gateway import time_slices
 from quorate.gateway.access.redaction import has_several_grants, readable_queues
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.search_steps import end_of_search, next_step
-from quorate.gateway.resources.task_filters import PARAMETERS, WITHOUT_STATUS, filter_of, nested
+from quorate.gateway.resources.task_filters import (
+    PARAMETERS,
+    WITHOUT_STATUS,
+    filter_of,
+    nest_parameters,
+)
 from quorate.gateway.resources.tasks import FORCE
 from quorate.gateway.responses.tasks import serialize_task, tasks_fitting
 from quorate.gateway.routing.calls import Call
@@ -41,7 +46,7 @@ from quorate.gateway.routing.resource import OWN_QUEUES, Resource
 from quorate.gateway.schema import problems, queries
 from quorate.gateway.schema.outcomes import read_headers
 from quorate.gateway.schema.queries import STALE, QueryParser, Reading
-from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX
+from quorate.gateway.schema.response_sizes import RESPONSE_BYTES_MAX
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.protocol import types
@@ -68,7 +73,7 @@ FAILED_CHILDREN = Field(
 )
 ORDER: Field[Order] = Field(
     "sort",
-    field_types.one_of({each: each for each in get_args(Order)}),
+    field_types.one_of({order: order for order in get_args(Order)}),
     "`newest` (the default) or `oldest`, by the time of submission. `last_failed` lists only dead"
     " letters, the latest failure first.",
 )
@@ -79,7 +84,7 @@ _FAILURES_QUERY = queries.query_shape(
 
 
 def _listing_of(query: Mapping[str, object]) -> tuple[ListTasks, Reading]:
-    fields = problems.parse(_TASKS_QUERY, nested(query))
+    fields = problems.parse(_TASKS_QUERY, nest_parameters(query))
     limit, cursor, reading = PAGING.request_of(fields)
     skips = fields.get(CHILDREN, None) is False
     order = fields.get(ORDER, ListTasks().order)
@@ -88,7 +93,7 @@ def _listing_of(query: Mapping[str, object]) -> tuple[ListTasks, Reading]:
 
 LISTING = QueryParser(_TASKS_QUERY, _listing_of)
 FAILURE_LISTING = QueryParser(
-    _FAILURES_QUERY, lambda query: problems.parse(_FAILURES_QUERY, nested(query))
+    _FAILURES_QUERY, lambda query: problems.parse(_FAILURES_QUERY, nest_parameters(query))
 )
 
 
@@ -96,13 +101,17 @@ FAILURE_LISTING = QueryParser(
 async def list_tasks(call: Call, listing: tuple[ListTasks, Reading]) -> Reply[types.TaskPage]:
     """List tasks, by default newest first."""
     query, reading = listing
-    result = await _found(call.service, query, reading)
+    result = await _search(call.service, query, reading)
     tasks = await time_slices.convert_all(serialize_task, result.value.tasks)
     cursor = result.value.next
-    listed: types.TaskPage = {"tasks": tasks, "count": len(tasks), "next": PAGING.written(cursor)}
+    response: types.TaskPage = {
+        "tasks": tasks,
+        "count": len(tasks),
+        "next": PAGING.format_cursor(cursor),
+    }
     if cursor is not None and len(tasks) < query.limit and query.order == "newest":
-        listed["searched_percent"] = (await call.service.read(GetSearched(cursor), STALE)).value
-    return Reply(listed, headers=read_headers(result, reading))
+        response["searched_percent"] = (await call.service.read(GetSearched(cursor), STALE)).value
+    return Reply(response, headers=read_headers(result, reading))
 
 
 @resource.get("/failures", roles=MONITOR, scope=OWN_QUEUES, query=FAILURE_LISTING)
@@ -130,19 +139,19 @@ async def list_failures(call: Call, fields: FieldValues) -> Reply[types.Failures
         query = replace(query, cursor=result.value.next)
         result = await next_step(call.service, query, result.index, until)
     newest_first = sorted(groups.values(), key=lambda group: -group.last_ms)
-    failures = [_shown_group(group) for group in newest_first]
-    listed: types.Failures = {
+    failures = [_serialize_group(group) for group in newest_first]
+    response: types.Failures = {
         "failures": failures,
         "count": len(failures),
         "others": others,
         "until": timestamps.format_ms(until_ms),
         "step_seconds": FAILURE_STEP_MS // 1000,
     }
-    return Reply(listed, headers=read_headers(result, reading))
+    return Reply(response, headers=read_headers(result, reading))
 
 
-def _shown_group(view: FailureGroup) -> types.FailureGroup:
-    shown: types.FailureGroup = {
+def _serialize_group(view: FailureGroup) -> types.FailureGroup:
+    group: types.FailureGroup = {
         "type": view.type,
         "error": view.error,
         "count": view.failures,
@@ -152,47 +161,51 @@ def _shown_group(view: FailureGroup) -> types.FailureGroup:
         "steps": list(view.steps),
     }
     if has_several_grants():
-        shown["queues"] = list(view.queues)
-    return shown
+        group["queues"] = list(view.queues)
+    return group
 
 
-async def page(
-    service: Service, ask: Callable[[int], Query[P]], limit: int, reading: Reading
+async def read_page(
+    service: Service, query_for: Callable[[int], Query[P]], limit: int, reading: Reading
 ) -> QueryResult[P]:
     """Run the query `ask(limit)`. Return fewer tasks if the response would be too large."""
     if limit <= LIMIT_SMALL:
-        return await _page(service, ask, limit, reading)
+        return await _read_fitting(service, query_for, limit, reading)
     # Wait until this node's state is fresh enough before taking the lock.
     readable = await service.read(GetEventSpan(), reading)
     async with service.large_pages:
-        return await _page(service, ask, limit, Reading(Consistency.STALE, readable.index))
+        return await _read_fitting(
+            service, query_for, limit, Reading(Consistency.STALE, readable.index)
+        )
 
 
-async def _page(
-    service: Service, ask: Callable[[int], Query[P]], limit: int, reading: Reading
+async def _read_fitting(
+    service: Service, query_for: Callable[[int], Query[P]], limit: int, reading: Reading
 ) -> QueryResult[P]:
-    result = await service.read(ask(limit), reading)
+    result = await service.read(query_for(limit), reading)
     tasks = result.value.tasks
-    count = tasks_fitting(tasks, ANSWER_BYTES_MAX)
-    return result if count == len(tasks) else await service.read(ask(count), reading)
+    count = tasks_fitting(tasks, RESPONSE_BYTES_MAX)
+    return result if count == len(tasks) else await service.read(query_for(count), reading)
 
 
-async def _found(service: Service, query: ListTasks, reading: Reading) -> QueryResult[TaskPage]:
+async def _search(service: Service, query: ListTasks, reading: Reading) -> QueryResult[TaskPage]:
     """Search until the page is full, no tasks are left, or `PAGE_SECONDS` have passed."""
     loop = asyncio.get_running_loop()
     until = loop.time() + PAGE_SECONDS
-    result = await page(service, lambda limit: replace(query, limit=limit), query.limit, reading)
-    tasks, following = result.value
-    while following is not None and len(tasks) < query.limit and loop.time() < until:
-        more = replace(query, limit=query.limit - len(tasks), cursor=following)
+    result = await read_page(
+        service, lambda limit: replace(query, limit=limit), query.limit, reading
+    )
+    tasks, cursor = result.value
+    while cursor is not None and len(tasks) < query.limit and loop.time() < until:
+        more = replace(query, limit=query.limit - len(tasks), cursor=cursor)
         result = await next_step(service, more, result.index, end_of_search())
         found = result.value.tasks
-        fitting = tasks_fitting((*tasks, *found), ANSWER_BYTES_MAX) if found else len(tasks)
+        fitting = tasks_fitting((*tasks, *found), RESPONSE_BYTES_MAX) if found else len(tasks)
         if fitting < len(tasks) + len(found):
             if fitting > len(tasks):  # Read only those that fit, to get the cursor after them.
                 more = replace(more, limit=fitting - len(tasks))
                 result = await service.read(more, Reading(Consistency.STALE, result.index))
-                tasks, following = (*tasks, *result.value.tasks), result.value.next
+                tasks, cursor = (*tasks, *result.value.tasks), result.value.next
             break
-        tasks, following = (*tasks, *found), result.value.next
-    return replace(result, value=TaskPage(tasks, following))
+        tasks, cursor = (*tasks, *found), result.value.next
+    return replace(result, value=TaskPage(tasks, cursor))

@@ -45,44 +45,46 @@ RANGE = Field(
 )
 
 
-class _Wanted(NamedTuple):
+class _Request(NamedTuple):
     query: GetStatistics
     limit: int
     reading: Reading
 
 
-def _query_of(table: str, name: Field[str] | None = None, limit: int = 100) -> QueryParser[_Wanted]:
-    def convert(fields: FieldValues) -> _Wanted:
+def _query_of(
+    table: str, name: Field[str] | None = None, limit: int = 100
+) -> QueryParser[_Request]:
+    def convert(fields: FieldValues) -> _Request:
         named = None if name is None else fields.get(name, None)
         query = GetStatistics(table, fields[RANGE], fields.get(QUEUE, None), named)
-        return _Wanted(query, queries.limit_of(fields, limit), queries.reading_of(fields))
+        return _Request(query, queries.limit_of(fields, limit), queries.reading_of(fields))
 
     filters = (QUEUE,) if name is None else (QUEUE, name)
     return queries.query_of(convert, RANGE, *filters, queries.LIMIT, *queries.FRESHNESS)
 
 
 @_get("", query=_query_of("queues", limit=10))
-async def get_statistics(call: Call, wanted: _Wanted) -> Reply[types.Statistics]:
+async def get_statistics(call: Call, request: _Request) -> Reply[types.Statistics]:
     """Get how many tasks came, waited, ran and ended over time, and the busiest queues."""
-    return await _answer(call, wanted, throughput.summarize)
+    return await _respond(call, request, throughput.summarize)
 
 
 @_get("/types", query=_query_of("types", TYPE))
-async def get_type_statistics(call: Call, wanted: _Wanted) -> Reply[types.TypeStatistics]:
+async def get_type_statistics(call: Call, request: _Request) -> Reply[types.TypeStatistics]:
     """Get the failures and durations of the busiest task types, by code version."""
-    return await _answer(call, wanted, breakdowns.by_type)
+    return await _respond(call, request, breakdowns.by_type)
 
 
 @_get("/tenants", query=_query_of("tenants", TENANT))
-async def get_tenant_statistics(call: Call, wanted: _Wanted) -> Reply[types.TenantStatistics]:
+async def get_tenant_statistics(call: Call, request: _Request) -> Reply[types.TenantStatistics]:
     """Get the failures and durations of the busiest tenants."""
-    return await _answer(call, wanted, breakdowns.by_tenant)
+    return await _respond(call, request, breakdowns.by_tenant)
 
 
 @_get("/queues", query=_query_of("types", TYPE))
-async def get_queue_statistics(call: Call, wanted: _Wanted) -> Reply[types.QueueStatistics]:
+async def get_queue_statistics(call: Call, request: _Request) -> Reply[types.QueueStatistics]:
     """Get the failures and durations of the busiest queues."""
-    return await _answer(call, wanted, breakdowns.by_queue)
+    return await _respond(call, request, breakdowns.by_queue)
 
 
 @resource.get("/symptoms", roles=MONITOR, scope=OWN_QUEUES, query=READING)
@@ -98,22 +100,22 @@ def _now_ms(service: Service) -> int:
     return machine.wall_time_ms + max(0, service.replica.cluster_now_ms() - machine.cluster_time_ms)
 
 
-async def _answer(
-    call: Call, wanted: _Wanted, summarize: Callable[[TableView, Window, int], Awaitable[T]]
+async def _respond(
+    call: Call, request: _Request, summarize: Callable[[TableView, Window, int], Awaitable[T]]
 ) -> Reply[T]:
-    service, tier = call.service, wanted.query.tier
+    service, tier = call.service, request.query.tier
     await service.check_rules(STATISTICS_FROM, "statistics")
-    result = await service.read(wanted.query, wanted.reading)
+    result = await service.read(request.query, request.reading)
     view, machine = result.value, service.replica.machine
     now_ms = _now_ms(service)
     window = Window(RANGES[tier], RANGES_MS[tier], view.step_ms, now_ms, machine.calendar_offset_ms)
 
     async def compute() -> Reply[T]:
-        summary = await summarize(view, window, wanted.limit)
-        return Reply(summary, headers=read_headers(result, wanted.reading))
+        summary = await summarize(view, window, request.limit)
+        return Reply(summary, headers=read_headers(result, request.reading))
 
-    key = summarize, wanted, renewed_caller()
-    return await service.costly_statistics.get(key, compute, may_reuse=wanted.reading == STALE)
+    key = summarize, request, renewed_caller()
+    return await service.costly_statistics.get(key, compute, may_reuse=request.reading == STALE)
 
 
 @resource.metrics

@@ -24,7 +24,7 @@ from quorate.cluster.state_machine.workflows.queries import GetSteps
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import Roles
 from quorate.gateway.resources.attempts import LEASE_TOKEN
-from quorate.gateway.resources.new_steps import INPUTS, KNOWN, NAME, REPLAY, rules_for
+from quorate.gateway.resources.new_steps import INPUTS, KNOWN_CURSOR, NAME, REPLAY, rules_for
 from quorate.gateway.resources.steps import page_after_adding
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.steps import cursor_of, serialize_page
@@ -38,7 +38,7 @@ from quorate.protocol.wire.encoding import Format, pack
 from quorate.protocol.wire.frames import Called, packed_reply
 
 _MSGPACK = str(Format.MSGPACK)
-_FIRST = NewAttempt()
+_FIRST_ATTEMPT = NewAttempt()
 
 _log = logging.getLogger(__name__)
 
@@ -50,7 +50,7 @@ class _Function(msgspec.Struct, forbid_unknown_fields=True):
     inputs: str | msgspec.UnsetType = msgspec.UNSET
 
 
-class _Saving(msgspec.Struct, forbid_unknown_fields=True):
+class _SaveRequest(msgspec.Struct, forbid_unknown_fields=True):
     id: str
     lease_token: int
     steps: tuple[_Function]
@@ -95,18 +95,18 @@ async def save(service: Service, calls: Sequence[Called], roles: Roles) -> list[
 def _command(call: Called) -> AddSteps | None:
     """Return None if the call is invalid. No result is too large: only small frames are grouped."""
     try:
-        saving = msgspec.convert(call.members, _Saving)
+        saving = msgspec.convert(call.members, _SaveRequest)
         (step,) = saving.steps
         inputs = None if step.inputs is msgspec.UNSET else INPUTS.check.read(step.inputs)
         result = pack(step.result) if step.attempt is None else None
-        attempt = None if step.attempt is None else _FIRST
+        attempt = None if step.attempt is None else _FIRST_ATTEMPT
         return AddSteps(
             TASK_ID.read(saving.id),
             LEASE_TOKEN.check.read(saving.lease_token),
             (NewStep(NAME.check.read(step.name), result, inputs=inputs, attempt=attempt),),
             (),
             _MSGPACK,
-            cursor_of(KNOWN.check.read(saving.cursor)),
+            cursor_of(KNOWN_CURSOR.check.read(saving.cursor)),
             saving.continues,
             replay=REPLAY.check.read(saving.replay),
         )

@@ -31,17 +31,22 @@ from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.redaction import hides_content
 from quorate.gateway.access.roles import ADMIN, MONITOR, OPERATE, SUBMIT, WORK
 from quorate.gateway.resources import polls
-from quorate.gateway.resources.attempts import LEASE_PROBLEMS, LEASE_TOKEN, SIGNALS_READ, settled
+from quorate.gateway.resources.attempts import (
+    LEASE_PROBLEMS,
+    LEASE_TOKEN,
+    SIGNALS_READ,
+    settled_reply,
+)
 from quorate.gateway.resources.new_steps import (
     ADDING,
-    KNOWN,
+    KNOWN_CURSOR,
     REPLAY,
-    Adding,
+    AddStepsFactory,
     rules_for,
     rules_for_replay,
 )
 from quorate.gateway.resources.polls import Poll
-from quorate.gateway.resources.tasks import TASK_ID, moved
+from quorate.gateway.resources.tasks import TASK_ID, move_task
 from quorate.gateway.responses.steps import (
     CURSOR,
     SIGNAL_NAME,
@@ -54,7 +59,7 @@ from quorate.gateway.responses.tasks import split_progress
 from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Feature, Resource, fields_of, path_name
 from quorate.gateway.schema import problems
-from quorate.gateway.schema.outcomes import after_step, known, read_headers, write_headers
+from quorate.gateway.schema.outcomes import after_step, or_404, read_headers, write_headers
 from quorate.gateway.schema.queries import FRESH, STALE
 from quorate.gateway.schema.responses import Reply, stored
 from quorate.gateway.submitting.submissions import bounded
@@ -80,7 +85,7 @@ AFTER = polls.cursor_field(
     "/{id}/steps",
     roles=MONITOR + SUBMIT + WORK,
     scope=OWN_QUEUES,
-    query=polls.polling(AFTER),
+    query=polls.poll_query(AFTER),
     problems=["task_unknown", "upgrade_pending"],
 )
 async def get_steps(call: Call, task_id: str, poll: Poll) -> Reply[types.StepPage]:
@@ -92,18 +97,18 @@ async def get_steps(call: Call, task_id: str, poll: Poll) -> Reply[types.StepPag
     query = GetSteps(task_id, cursor_of(poll.cursor))
     first: StepPage | None = None
 
-    def is_news(page: StepPage) -> bool:
+    def is_changed(page: StepPage) -> bool:
         nonlocal first
         first = first or page
         is_reset = page.after != query.after
         return bool(page.steps) or is_reset or page.status in FINAL or page != first
 
-    result = await polls.read_news(call.service, task_id, query, poll, is_news)
+    result = await polls.read_change(call.service, task_id, query, poll, is_changed)
     headers = read_headers(result, poll.reading)
-    page = serialize_page(known(result.value, "task", task_id, headers))
+    page = serialize_page(or_404(result.value, "task", task_id, headers))
     if call.service.shared.monitor_steps and hides_content():
         view = (await call.service.read(GetTask(task_id), STALE)).value
-        page["type"] = known(view, "task", task_id, headers).type  # Redaction depends on the type.
+        page["type"] = or_404(view, "task", task_id, headers).type  # Redaction depends on the type.
     return Reply(page, headers=headers)
 
 
@@ -117,9 +122,11 @@ async def get_steps(call: Call, task_id: str, poll: Poll) -> Reply[types.StepPag
     body=ADDING,
     problems=[*LEASE_PROBLEMS, "cluster_full", "upload_unknown", "not_encrypted"],
 )
-async def add_steps(call: Call, task_id: str, adding: Adding) -> Reply[types.StepPage]:
+async def add_steps(
+    call: Call, task_id: str, command_for: AddStepsFactory
+) -> Reply[types.StepPage]:
     """Add up to 1,000 steps to a running task. A child also needs the role `submit`."""
-    command = adding(task_id)
+    command = command_for(task_id)
     if command.tasks and (caller := renewed_caller()) is not None:
         caller.check_roles(SUBMIT)
     for step in command.steps:
@@ -143,7 +150,7 @@ async def page_after_adding(command: AddSteps, index: int, call: Call) -> Reply[
     with after_step("the steps were added"):
         result = await call.service.read_after(query, index)
     headers = read_headers(result)
-    return Reply(serialize_page(known(result.value, "task", task_id, headers)), 200, headers)
+    return Reply(serialize_page(or_404(result.value, "task", task_id, headers)), 200, headers)
 
 
 # Ending a run.
@@ -152,7 +159,7 @@ UNTIL_NAMES_MAX = 2 * STEPS_MAX
 _SIGNAL_STEP = re.compile(rf"{SIGNAL_PREFIX}{SIGNAL_NAME}#[1-9][0-9]*")
 
 
-def _awaited(value: object) -> str:
+def _read_awaited(value: object) -> str:
     """Validate the name of an awaited step. A malformed name of a signal would wait forever."""
     name = check_step_name.read(value)
     if name.startswith(SIGNAL_PREFIX) and not _SIGNAL_STEP.fullmatch(name):
@@ -163,7 +170,9 @@ def _awaited(value: object) -> str:
 
 
 def _check_until() -> Check[tuple[tuple[str, ...], ...]]:
-    names = field_types.list_of(Check(_awaited, check_step_name.schema), items_max=UNTIL_NAMES_MAX)
+    names = field_types.list_of(
+        Check(_read_awaited, check_step_name.schema), items_max=UNTIL_NAMES_MAX
+    )
     lists = field_types.list_of(names, items_min=1, items_max=UNTIL_NAMES_MAX)
 
     def read(value: object) -> tuple[tuple[str, ...], ...]:
@@ -183,9 +192,9 @@ UNTIL = Field(
     "one list have ended. Only the steps of signals need not exist yet.",
     is_required=True,
 )
-KEPT = Field(
-    KNOWN.name,
-    KNOWN.check,
+KEPT_CURSOR = Field(
+    KNOWN_CURSOR.name,
+    KNOWN_CURSOR.check,
     "The cursor up to which this worker keeps the steps. Its next leases of the task omit them.",
 )
 SEEN = Field(
@@ -199,16 +208,16 @@ RESTART = Shape("Restart", LEASE_TOKEN, CHECKPOINT, SIGNALS_READ)
 
 
 def _restart_of(body: Body) -> tuple[FieldValues, Format]:
-    return problems.parse(RESTART, body.value), body.written_in
+    return problems.parse(RESTART, body.value), body.format
 
 
 def _with_progress(checkpoint: object, page: StepPage | None, written_in: Format) -> bytes | None:
     """The checkpoint together with the progress so far, or alone if both are too large."""
     alone = None if checkpoint is None else encode({CHECKPOINT.name: checkpoint}, written_in)
     report = None if page is None else stored(page.progress, page.progress_content_type)
-    shown = None if report is None else split_progress(report)[0]
-    if shown is not None:
-        value = decode_stored(shown.payload, shown.content_type)
+    progress = None if report is None else split_progress(report)[0]
+    if progress is not None:
+        value = decode_stored(progress.payload, progress.content_type)
         both = encode({"progress": value, CHECKPOINT.name: checkpoint}, written_in)
         if len(both) <= PAYLOAD_BYTES_MAX:
             return both
@@ -222,16 +231,16 @@ def _with_progress(checkpoint: object, page: StepPage | None, written_in: Format
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=False,
-    body=fields_of(Shape("Suspension", LEASE_TOKEN, UNTIL, KEPT, REPLAY, SEEN)),
+    body=fields_of(Shape("Suspension", LEASE_TOKEN, UNTIL, KEPT_CURSOR, REPLAY, SEEN)),
     problems=LEASE_PROBLEMS,
 )
 async def suspend(call: Call, task_id: str, body: FieldValues) -> Reply[types.Settled]:
     """End a run, and block the task until some of its steps have ended. This uses no attempt."""
-    cursor, replay, seen = cursor_of(body[KEPT]), body[REPLAY], body.get(SEEN, None)
+    cursor, replay, seen = cursor_of(body[KEPT_CURSOR]), body[REPLAY], body.get(SEEN, None)
     if replay != FIRST_REPLAY or seen is not None:
         await call.service.check_rules(rules_for_replay(replay), _NEWER_FIELDS)
     command = Suspend(task_id, body[LEASE_TOKEN], body[UNTIL], cursor, replay=replay, seen=seen)
-    return settled(await call.service.propose(command))
+    return settled_reply(await call.service.propose(command))
 
 
 @resource.route(
@@ -245,15 +254,15 @@ async def suspend(call: Call, task_id: str, body: FieldValues) -> Reply[types.Se
     problems=[*LEASE_PROBLEMS, "cluster_full"],
 )
 async def restart(
-    call: Call, task_id: str, given: tuple[FieldValues, Format]
+    call: Call, task_id: str, request: tuple[FieldValues, Format]
 ) -> Reply[types.Settled]:
     """End a run, and queue the task with no steps but its dependencies and unread signals."""
-    fields, written_in = given
+    fields, written_in = request
     page = (await call.service.read(GetSteps(task_id, limit=0), FRESH)).value
     progress = _with_progress(fields[CHECKPOINT], page, written_in)
     read = tuple(fields[SIGNALS_READ].items())
     command = Restart(task_id, fields[LEASE_TOKEN], progress, str(written_in), read)
-    return settled(await call.service.propose(command))
+    return settled_reply(await call.service.propose(command))
 
 
 # Signals.
@@ -273,13 +282,15 @@ IN_MAINTENANCE = Field(
 )
 SIGNAL = Shape("Signal", DATA, SIGNAL_ID, IN_MAINTENANCE)
 
-_Sent = tuple[bytes, str, str | None, bool]  # The data, its format, `id` and `in_maintenance`.
+_SignalFields = tuple[
+    bytes, str, str | None, bool
+]  # The data, its format, `id` and `in_maintenance`.
 
 
-def _signal_of(body: Body) -> _Sent:
+def _signal_of(body: Body) -> _SignalFields:
     fields = problems.parse(SIGNAL, body.value)
-    payload = bounded(encode(fields[DATA], body.written_in), DATA.name)
-    return payload, str(body.written_in), fields.get(SIGNAL_ID, None), fields[IN_MAINTENANCE]
+    payload = bounded(encode(fields[DATA], body.format), DATA.name)
+    return payload, str(body.format), fields.get(SIGNAL_ID, None), fields[IN_MAINTENANCE]
 
 
 # Over `/connect`, path and body share one map, in which `id` is the signal's.
@@ -302,7 +313,9 @@ def _signal_of(body: Body) -> _Sent:
         "upgrade_pending",
     ],
 )
-async def signal(call: Call, task_id: str, name: str, sent: _Sent) -> Reply[types.Signalled]:
+async def signal(
+    call: Call, task_id: str, name: str, sent: _SignalFields
+) -> Reply[types.Signalled]:
     """Send a signal to an unfinished task."""
     payload, content_type, signal_id, in_maintenance = sent
     command = Signal(task_id, name, payload, content_type, signal_id, in_maintenance=in_maintenance)
@@ -336,4 +349,4 @@ async def wake(call: Call, task_id: str) -> Reply[types.MovedTask]:
     Any other unfinished task, and one that waits for its dependencies, stays as it is.
     """
     await call.service.check_rules(WAKING_FROM, "waking")
-    return await moved(call, Wake(task_id))
+    return await move_task(call, Wake(task_id))

@@ -43,7 +43,7 @@ from quorate.gateway.routing.resource import (
     path_name,
 )
 from quorate.gateway.schema import metrics, problems, queries
-from quorate.gateway.schema.outcomes import known, read_headers, write_headers
+from quorate.gateway.schema.outcomes import or_404, read_headers, write_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import FRESH, WAIT_SECONDS_MAX, PageRequest, Reading
 from quorate.gateway.schema.responses import Reply, stored
@@ -64,7 +64,7 @@ _is_key = re.compile(_KEY_PATTERN).fullmatch
 _DOTS = [".", ".."]  # No URL can have these as a part of its path.
 
 
-def _key(value: object) -> str:
+def _read_key(value: object) -> str:
     if isinstance(value, str) and _is_key(value) and value not in _DOTS:
         return value
     raise field_types.refused(
@@ -73,7 +73,9 @@ def _key(value: object) -> str:
     )
 
 
-check_key = Check(_key, {"type": "string", "pattern": f"^{_KEY_PATTERN}$", "not": {"enum": _DOTS}})
+check_key = Check(
+    _read_key, {"type": "string", "pattern": f"^{_KEY_PATTERN}$", "not": {"enum": _DOTS}}
+)
 check_version = field_types.integer(0, (1 << 53) - 1)
 KEY = path_name(check_key, "key")
 
@@ -124,26 +126,26 @@ PUT = Shape("NewValue", VALUE, TTL, IF_VERSION, EVICTABLE, FINAL, LINGER, WRITE_
 
 class _Put(NamedTuple):
     lingers: bool
-    at: Callable[[str, str], PutKey]  # Makes the command for a bucket and a key.
+    command_for: Callable[[str, str], PutKey]  # Makes the command for a bucket and a key.
 
 
 def _put_of(body: Body) -> _Put:
     fields = problems.parse(PUT, body.value)
-    payload = encode(fields[VALUE], body.written_in)
+    payload = encode(fields[VALUE], body.format)
     if len(payload) > VALUE_BYTES_MAX:
         detail = f"value has {len(payload):,} bytes, the limit is {VALUE_BYTES_MAX:,}"
         raise Problem("too_large", detail)
-    at = partial(
+    command_for = partial(
         PutKey,
         payload=payload,
-        content_type=str(body.written_in),
+        content_type=str(body.format),
         write_id=fields[WRITE_ID],
         ttl_ms=fields[TTL],
         is_evictable=fields[EVICTABLE],
         is_final=fields[FINAL],
         if_version=fields[IF_VERSION],
     )
-    return _Put(fields[LINGER], at)
+    return _Put(fields[LINGER], command_for)
 
 
 @resource.route(
@@ -160,7 +162,7 @@ def _put_of(body: Body) -> _Put:
 async def put_key(call: Call, bucket: str, key: str, put: _Put) -> Reply[types.KeyWritten]:
     """Store a value."""
     lingers = put.lingers and not call.service.notifier.is_watched(bucket, key)
-    committed = await call.service.propose(put.at(bucket, key), may_linger=lingers)
+    committed = await call.service.propose(put.command_for(bucket, key), may_linger=lingers)
     version, count = committed.reply
     headers = write_headers(committed)
     if version != MISSING:
@@ -220,7 +222,7 @@ async def clear_bucket(call: Call, bucket: str, query: FieldValues) -> Reply[typ
 # Reading and watching.
 
 
-def _shown(view: KeyView) -> types.StoreEntry:
+def _serialize_entry(view: KeyView) -> types.StoreEntry:
     return {
         "key": view.key,
         "value": stored(view.payload, view.content_type),
@@ -257,11 +259,11 @@ async def get_key(call: Call, bucket: str, key: str, query: FieldValues) -> Repl
         result = await service.read_after(ReadKeys(bucket, ((key, None),)), result.index)
     (view,) = result.value.views
     headers = read_headers(result, reading)
-    found = known(view if view.version else None, "key", f"{key} in {bucket}", headers)
-    return Reply(_shown(found), headers=headers)
+    entry = or_404(view if view.version else None, "key", f"{key} in {bucket}", headers)
+    return Reply(_serialize_entry(entry), headers=headers)
 
 
-KNOWN = Field(
+KNOWN_VERSIONS = Field(
     "keys",
     field_types.object_of(check_key, field_types.or_null(check_version), entries_max=KEYS_MAX),
     "For each key, the version that the reader knows. With null, the key is always returned.",
@@ -278,14 +280,14 @@ CHANGE_WAIT = Field("wait", field_types.wait_seconds, WAIT.description, default=
     retry=RetrySafety.ALWAYS,
     is_audited=False,
     since=ANY_VERSION,
-    body=fields_of(Shape("KnownKeys", KNOWN, CHANGE_WAIT)),
+    body=fields_of(Shape("KnownKeys", KNOWN_VERSIONS, CHANGE_WAIT)),
 )
 async def read_keys(call: Call, bucket: str, body: FieldValues) -> Reply[types.ChangedKeys]:
     """Get several keys, or wait until one of them changes."""
-    query = ReadKeys(bucket, tuple(body[KNOWN].items()))
+    query = ReadKeys(bucket, tuple(body[KNOWN_VERSIONS].items()))
     result = await _read_changes(call.service, query, body[CHANGE_WAIT], FRESH)
     views, count, has_more = result.value
-    entries = list(map(_shown, views))
+    entries = list(map(_serialize_entry, views))
     return Reply({"entries": entries, "count": count, "more": has_more}, 200, read_headers(result))
 
 
@@ -337,23 +339,23 @@ async def list_keys(call: Call, bucket: str, query: FieldValues) -> Reply[types.
     result = await call.service.read(listing, reading)
     views, count, has_more = result.value
     page: types.KeyPage = {
-        "entries": list(map(_shown, views)),
+        "entries": list(map(_serialize_entry, views)),
         "count": count,
-        "next": KEY_PAGING.written(views[-1].key if has_more else None),
+        "next": KEY_PAGING.format_cursor(views[-1].key if has_more else None),
     }
     return Reply(page, headers=read_headers(result, reading))
 
 
 @resource.get("", roles=STORE + READ, scope=OWN_QUEUES, query=BUCKET_PAGING.query)
-async def list_buckets(call: Call, asked: PageRequest[str]) -> Reply[types.BucketPage]:
+async def list_buckets(call: Call, request: PageRequest[str]) -> Reply[types.BucketPage]:
     """List the buckets that have keys, by name."""
-    result = await call.service.read(ListBuckets(asked.limit, asked.cursor), asked.reading)
+    result = await call.service.read(ListBuckets(request.limit, request.cursor), request.reading)
     buckets, cursor = result.value
     page: types.BucketPage = {
         "buckets": [{"name": name, "count": count, "bytes": size} for name, count, size in buckets],
-        "next": BUCKET_PAGING.written(cursor),
+        "next": BUCKET_PAGING.format_cursor(cursor),
     }
-    return Reply(page, headers=read_headers(result, asked.reading))
+    return Reply(page, headers=read_headers(result, request.reading))
 
 
 @resource.metrics

@@ -59,7 +59,7 @@ def _check_parameters(field: str) -> Check[tuple[tuple[str, str], ...]]:
     return Check(read, schema)
 
 
-def _check_members() -> Check[tuple[tuple[str, str], ...]]:
+def _check_object() -> Check[tuple[tuple[str, str], ...]]:
     def read(value: object) -> tuple[tuple[str, str], ...]:
         if value in ({}, []):
             raise field_types.refused("must have at least one member")
@@ -70,7 +70,7 @@ def _check_members() -> Check[tuple[tuple[str, str], ...]]:
 
 def _check_arguments() -> Check[tuple[tuple[str, str], ...]]:
     """Like `meta`, but a number or a boolean needs no quotes."""
-    texts = _check_members()
+    texts = _check_object()
 
     def read(value: object) -> tuple[tuple[str, str], ...]:
         if isinstance(value, dict):
@@ -89,11 +89,11 @@ def _check_true(value: object) -> bool:
 
 
 def status_field(*statuses: TaskStatus) -> Field[TaskStatus]:
-    named: dict[str, TaskStatus] = {status.value: status for status in statuses}
-    aliases = {alias: name for alias, name in STATUS_ALIASES.items() if name in named}
-    named |= {alias: named[name] for alias, name in aliases.items()}
+    by_name: dict[str, TaskStatus] = {status.value: status for status in statuses}
+    aliases = {alias: name for alias, name in STATUS_ALIASES.items() if name in by_name}
+    by_name |= {alias: by_name[name] for alias, name in aliases.items()}
     meanings = "".join(f" `{alias}` means `{name}`." for alias, name in aliases.items())
-    return Field("status", field_types.one_of(named), f"Filter by status.{meanings}")
+    return Field("status", field_types.one_of(by_name), f"Filter by status.{meanings}")
 
 
 STATUS = status_field(*TaskStatus)
@@ -113,7 +113,7 @@ FINISHED_AFTER = Field(
     "finished_after", _check_date(), "Only tasks that ended at this time or later."
 )
 FINISHED_BEFORE = Field("finished_before", _check_date(), "Only tasks that ended before this time.")
-META = Field("meta", _check_members(), "Only tasks whose `meta` has all these members.")
+META = Field("meta", _check_object(), "Only tasks whose `meta` has all these members.")
 META_PARAMETERS = Field(
     "meta",
     _check_parameters("meta"),
@@ -179,17 +179,17 @@ _RELATED = (
 )
 WITHOUT_STATUS = (*_RELATED, *_DATES, META_PARAMETERS, *_TEXTS, ARGUMENT_PARAMETERS)
 PARAMETERS = (STATUS, *WITHOUT_STATUS)  # The query parameters of a list of tasks.
-MEMBERS = (*_RELATED, *_DATES, META, *_TEXTS, ARGUMENTS)  # For the body of an action.
+BODY_FIELDS = (*_RELATED, *_DATES, META, *_TEXTS, ARGUMENTS)  # For the body of an action.
 
 
-def nested(query: Mapping[str, object]) -> dict[str, object]:
+def nest_parameters(query: Mapping[str, object]) -> dict[str, object]:
     """Return *query* with one object for its parameters `meta.NAME`, and one for the arguments."""
     others = {}
     objects: dict[str, dict[str, object]] = {}
     for name, text in query.items():
-        field, dot, member = name.partition(".")
+        field, dot, inner_name = name.partition(".")
         if dot and field in (META.name, ARGUMENTS.name):
-            objects.setdefault(field, {})[member] = text
+            objects.setdefault(field, {})[inner_name] = text
         else:
             others[name] = text
     return {**others, **objects}
@@ -214,7 +214,7 @@ def filter_of(fields: FieldValues) -> TaskFilter:
     """The filter that a query or body describes."""
     error, message = fields.get(ERROR, None), fields.get(ERROR_GROUP, None)
     group, variant = (None, NO_VARIANT) if message is None else cause_of(message)
-    step, named = _parse_variant(fields.get(ERROR_VARIANT, None))
+    step, given_variant = _parse_variant(fields.get(ERROR_VARIANT, None))
     return TaskFilter(
         status=fields.get(STATUS, None),
         queue=fields.get(QUEUE, None),
@@ -238,6 +238,6 @@ def filter_of(fields: FieldValues) -> TaskFilter:
         is_damaged=fields.get(DAMAGED, False),
         arguments=fields.get(ARGUMENTS, ()),
         error_group=group,
-        error_variant=named or (None if variant == NO_VARIANT else variant),
+        error_variant=given_variant or (None if variant == NO_VARIANT else variant),
         error_step=step,
     )

@@ -91,14 +91,14 @@ async def set_type_options(call: Call, body: FieldValues) -> Reply[types.TypeCha
     """Replace the default options of task types. They apply when a submission omits an option."""
     service = call.service
     options = (
-        type_options_of(type_, each, service.defaults)
-        for type_, each in body[OPTIONS].items()
-        if each.values
+        type_options_of(type_, fields, service.defaults)
+        for type_, fields in body[OPTIONS].items()
+        if fields.values
     )
     command = SetTypeOptions(tuple(body[OPTIONS]), tuple(options))
-    if any(each.notify for each in command.options):
+    if any(entry.notify for entry in command.options):
         await service.check_rules(STEPS_FROM, "types with notify")
-    if any(each.batch for each in command.options):
+    if any(entry.batch for entry in command.options):
         await service.check_rules(BATCH_HANDLERS_FROM, "types with batch")
     stored = (await service.replica.read(GetTypeOptions(command.types))).value
     old = {entry.type: entry for entry in stored}
@@ -114,8 +114,8 @@ async def set_type_options(call: Call, body: FieldValues) -> Reply[types.TypeCha
 
 
 def _differences(old: TypeOptions, new: TypeOptions) -> Iterator[types.OptionChange]:
-    shows = {option.name: (option.attribute, option.show) for option in OF_TYPE}
-    for name, (attribute, show) in (shows | {"batch": ("batch", _show_batching)}).items():
+    formatters = {option.name: (option.attribute, option.show) for option in OF_TYPE}
+    for name, (attribute, show) in (formatters | {"batch": ("batch", _serialize_batching)}).items():
         old_value, new_value = getattr(old, attribute), getattr(new, attribute)
         if old_value != new_value:
             before = None if old_value is None else show(old_value)
@@ -123,7 +123,7 @@ def _differences(old: TypeOptions, new: TypeOptions) -> Iterator[types.OptionCha
             yield {"type": new.type, "option": name, "old": before, "new": after}
 
 
-def _show_batching(batch: Batching) -> object:
+def _serialize_batching(batch: Batching) -> object:
     return {"size": batch.size, "wait": number(batch.wait_ms), "per_tenant": batch.is_per_tenant}
 
 
@@ -140,12 +140,12 @@ def _show_batching(batch: Batching) -> object:
 )
 async def declare_types(call: Call, body: FieldValues) -> Reply[types.SharedTypes]:
     """Record an application's task types, and list those that other applications have declared."""
-    application, named = body.get(APPLICATION, None), set(body[TYPES])
+    application, names = body.get(APPLICATION, None), set(body[TYPES])
     declared = (await call.service.replica.read(ListDeclaredTypes())).value
     shared = {
-        other: sorted(named.intersection(theirs))
-        for other, theirs in declared.items()
-        if other != application and not named.isdisjoint(theirs)
+        other: sorted(names.intersection(their_types))
+        for other, their_types in declared.items()
+        if other != application and not names.isdisjoint(their_types)
     }
     if application is None or body[DRY_RUN]:
         return Reply({"shared": shared})
@@ -192,10 +192,10 @@ def allowed_for_worker(call: Call, command: SetTypeOptions) -> SetTypeOptions | 
         return None
     if caller is None or caller.has_everywhere(Role.SUBMIT):
         return command
-    types = tuple(each.type for each in command.options if each.notify)
+    types = tuple(entry.type for entry in command.options if entry.notify)
     stored = call.service.replica.machine.answer(GetTypeOptions(types))
-    kept = {each.type: each.notify for each in stored}
-    options = tuple(each._replace(notify=kept.get(each.type)) for each in command.options)
+    kept = {entry.type: entry.notify for entry in stored}
+    options = tuple(entry._replace(notify=kept.get(entry.type)) for entry in command.options)
     return replace(command, options=options)
 
 
@@ -204,10 +204,10 @@ def not_in_effect(call: Call, options: tuple[TypeOptions, ...]) -> list[str]:
 
     Options that name a hidden queue always count as different, so that a guess reveals no queue.
     """
-    types = tuple(each.type for each in options)
+    types = tuple(entry.type for entry in options)
     stored = {
-        each
-        for each in call.service.replica.machine.answer(GetTypeOptions(types))
-        if may_name(each.queue) and (each.notify is None or may_name(each.notify.queue))
+        entry
+        for entry in call.service.replica.machine.answer(GetTypeOptions(types))
+        if may_name(entry.queue) and (entry.notify is None or may_name(entry.notify.queue))
     }
-    return [each.type for each in options if each not in stored]
+    return [entry.type for entry in options if entry not in stored]

@@ -26,12 +26,12 @@ from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel, Delet
 from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline, TaskTimeline
 from quorate.gateway.access.roles import MONITOR, OPERATE, SUBMIT
 from quorate.gateway.access.scopes import unknown_task
-from quorate.gateway.resources.previews import deleted, spared_by_cancel
+from quorate.gateway.resources.previews import delete_tree, spared_by_cancel
 from quorate.gateway.responses.tasks import serialize_task
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource, path_id
 from quorate.gateway.schema import metrics, positions, queries
-from quorate.gateway.schema.outcomes import known, read_headers, write_headers
+from quorate.gateway.schema.outcomes import or_404, read_headers, write_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import READING, STALE, WAIT_SECONDS_MAX, Reading
 from quorate.gateway.schema.responses import Reply
@@ -84,7 +84,7 @@ async def get_task(call: Call, task_id: str, wait: tuple[float, Reading]) -> Rep
     wait_seconds, reading = wait
     result = await _task_when_ended(call, task_id, wait_seconds, reading)
     headers = read_headers(result, reading)
-    view = known(result.value, "task", task_id, headers)
+    view = or_404(result.value, "task", task_id, headers)
     if view.result_bytes and call.is_of_older_client:  # It would mistake null for the result.
         raise Problem(
             "too_large",
@@ -101,8 +101,8 @@ async def list_task_events(call: Call, task_id: str, reading: Reading) -> Reply[
     """List the events of a task, oldest first."""
     result = await call.service.read(GetTimeline(task_id), reading)
     headers = read_headers(result, reading)
-    timeline = known(result.value, "task", task_id, headers)
-    events = _shown_events(timeline, call.service.cluster_prefix)
+    timeline = or_404(result.value, "task", task_id, headers)
+    events = _serialize_events(timeline, call.service.cluster_prefix)
     return Reply(
         {"events": events, "count": len(events), "dropped": timeline.dropped}, headers=headers
     )
@@ -116,9 +116,11 @@ async def get_task_path(call: Call, task_id: str) -> Reply[types.TaskPath]:
     for a while how long a majority took to store it.
     """
     timeline = (await call.service.read(GetTimeline(task_id), STALE)).value
-    submission = known(timeline, "task", task_id, {}).entries[0]
+    submission = or_404(timeline, "task", task_id, {}).entries[0]
     received_by = await _received_by(call.service, task_id, submission.index)
-    appended_by, seconds = await _committed(call.service, submission.index, submission.term)
+    appended_by, seconds = await _leader_and_duration(
+        call.service, submission.index, submission.term
+    )
     path: types.TaskPath = {
         "index": submission.index,
         "term": submission.term,
@@ -154,7 +156,7 @@ async def cancel(call: Call, task_id: str, query: FieldValues) -> Reply[types.Ca
     if query[FORCE]:
         await call.service.check_rules(STEPS_FROM, "force")
     command = Cancel(task_id, force=bool(query[FORCE]))
-    reply = cast("Reply[types.CancelledTask]", await moved(call, command))
+    reply = cast("Reply[types.CancelledTask]", await move_task(call, command))
     may_compensate = reply.value.get("step_counts") and not command.force
     if may_compensate and (spared := await spared_by_cancel(call.service, task_id)):
         reply.value["spared"] = spared
@@ -172,10 +174,10 @@ async def cancel(call: Call, task_id: str, query: FieldValues) -> Reply[types.Ca
 )
 async def delete_task(call: Call, task_id: str) -> Reply[types.Deleted]:
     """Delete a task permanently, with its descendants, unless it is running."""
-    return await deleted(call, DeleteTask(task_id))
+    return await delete_tree(call, DeleteTask(task_id))
 
 
-async def moved(call: Call, command: Command[Accepted | Refused]) -> Reply[types.MovedTask]:
+async def move_task(call: Call, command: Command[Accepted | Refused]) -> Reply[types.MovedTask]:
     """Commit a command that changes the status of a task, and respond with the task."""
     committed = await call.service.propose(command)
     accepted = committed.reply
@@ -204,11 +206,13 @@ async def _task_when_ended(
         return await call.service.read(GetTask(task_id), since)
 
 
-def _shown_events(view: TaskTimeline, cluster_prefix: str) -> list[types.TaskEvent]:
+def _serialize_events(view: TaskTimeline, cluster_prefix: str) -> list[types.TaskEvent]:
     """A task's events, as `/events` sends them."""
     return [
         {
-            "position": None if position is None else positions.written(position, cluster_prefix),
+            "position": None
+            if position is None
+            else positions.format_position(position, cluster_prefix),
             "index": entry.index,
             "term": entry.term,
             "time": entry.time_ms,
@@ -240,7 +244,9 @@ async def _received_by(service: Service, task_id: str, index: int) -> str | None
     return None
 
 
-async def _committed(service: Service, index: int, term: int) -> tuple[str | None, float | None]:
+async def _leader_and_duration(
+    service: Service, index: int, term: int
+) -> tuple[str | None, float | None]:
     """The leader that appended the entry, and how long a majority took to store it."""
     replica = service.replica
     seconds = replica.commit_seconds(index)

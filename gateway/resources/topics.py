@@ -90,10 +90,10 @@ _QUERY = queries.query_of(_subscriber_of, PREFIX, CURSOR, WAIT)
 
 async def _stream_messages(request: web.Request, service: Service) -> web.StreamResponse:
     query = dict(HttpCall(service, request).query)
-    if seen := request.headers.get(streams.LAST_SEEN):
-        query[CURSOR.name] = seen
+    if last_id := request.headers.get(streams.LAST_SEEN):
+        query[CURSOR.name] = last_id
     subscriber = _QUERY.parse(query)
-    page = await _page(service, subscriber._replace(wait_seconds=0))
+    page = await _read_page(service, subscriber._replace(wait_seconds=0))
     response = web.StreamResponse(headers=streams.EVENT_HEADERS)
     await response.prepare(request)
     if request.method != "HEAD":
@@ -102,7 +102,7 @@ async def _stream_messages(request: web.Request, service: Service) -> web.Stream
             while not service.is_stopping:
                 await streams.send(request, response, await _frames(page))
                 subscriber = _Subscriber(subscriber.prefix, page["next"], KEEP_ALIVE_SECONDS)
-                page = await _page(service, subscriber)
+                page = await _read_page(service, subscriber)
     async with streams.unless_stalled(request, streams.STALLED_SECONDS):
         await response.write_eof()
     return response
@@ -114,17 +114,17 @@ async def subscribe(call: Call, subscriber: _Subscriber) -> Reply[types.Messages
 
     With `Accept: text/event-stream`, the messages are streamed.
     """
-    return Reply(await _page(call.service, subscriber))
+    return Reply(await _read_page(call.service, subscriber))
 
 
-async def _page(service: Service, subscriber: _Subscriber) -> types.Messages:
+async def _read_page(service: Service, subscriber: _Subscriber) -> types.Messages:
     """Wait for the next messages. A cursor from another node or an earlier start gives a gap."""
     buffer = service.replica.topics.buffer
     prefix, cursor, seconds = subscriber
-    own = f"m{service.start_id}-"
+    cursor_prefix = f"m{service.start_id}-"
     position, is_gap = buffer.end, cursor is not None
-    if cursor is not None and cursor.startswith(own):
-        position, is_gap = int(cursor.removeprefix(own), 16), False
+    if cursor is not None and cursor.startswith(cursor_prefix):
+        position, is_gap = int(cursor.removeprefix(cursor_prefix), 16), False
     until = service.now() + seconds
     while True:
         await time_slices.next_step()
@@ -138,7 +138,7 @@ async def _page(service: Service, subscriber: _Subscriber) -> types.Messages:
         ]
         is_gap |= page.follows_gap
         if messages or is_gap or service.is_stopping or service.now() >= until:
-            return {"messages": messages, "next": f"{own}{page.next:x}", "gap": is_gap}
+            return {"messages": messages, "next": f"{cursor_prefix}{page.next:x}", "gap": is_gap}
         async with while_allowed(subscriber.check):
             position = await buffer.wait(prefix, page.next, until - service.now())
 

@@ -22,7 +22,7 @@ from quorate.gateway.responses.steps import check_step_name
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import CALL, OWN_QUEUES, Feature, Resource, fields_of
 from quorate.gateway.schema import metrics, queries
-from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
+from quorate.gateway.schema.outcomes import or_404, read_headers, succeeded, write_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import Reading
 from quorate.gateway.schema.responses import Reply
@@ -38,22 +38,24 @@ READERS = READ + SUBMIT + WORK
 _LARGE = Feature("values over 1 MiB", LARGE_FROM)
 
 
-def _content(value: object) -> bytes:
+def _read_content(value: object) -> bytes:
     if isinstance(value, bytes) and 0 < len(value) <= CHUNK_BYTES:
         return value
-    given = f"{len(value):,}" if isinstance(value, bytes) else field_types.format_value(value)
-    raise field_types.refused(f"must be 1 to {CHUNK_BYTES:,} bytes, not {given}")
+    actual = f"{len(value):,}" if isinstance(value, bytes) else field_types.format_value(value)
+    raise field_types.refused(f"must be 1 to {CHUNK_BYTES:,} bytes, not {actual}")
 
 
 _check_number = field_types.integer(0, CHUNKS_MAX - 1)
 ID = Field("id", field_types.uuid, "The upload's id, which its sender chooses.", is_required=True)
 NUMBER = Field("number", _check_number, "The chunk's position, from 0.", is_required=True)
-CONTENT = Field("content", field_types.Check(_content, {}), "The next bytes.", is_required=True)
+CONTENT = Field(
+    "content", field_types.Check(_read_content, {}), "The next bytes.", is_required=True
+)
 RESULT_OF = Field("result_of", field_types.or_null(field_types.uuid), "The task, for a result.")
 OF = Field(
     "of", field_types.one_of({"data": False, "result": True}), "What to read.", is_required=True
 )
-WANTED = Field(
+QUERIED_NUMBER = Field(
     "number", field_types.integer_text(_check_number), NUMBER.description, is_required=True
 )
 STEP = Field("step", check_step_name, "Read the result of this step, and not that of the task.")
@@ -101,23 +103,23 @@ async def drop_upload(call: Call, body: FieldValues) -> Reply[types.Success]:
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=False,
-    query=queries.fields_query(OF, WANTED, STEP, *queries.FRESHNESS),
+    query=queries.fields_query(OF, QUERIED_NUMBER, STEP, *queries.FRESHNESS),
 )
 async def task_chunk(call: Call, task_id: str, query: FieldValues) -> Reply[types.Chunk]:
     """Get one chunk of a task's data or result."""
-    wanted = GetChunk(task_id, query[WANTED], query[OF], query.get(STEP, None))
-    result = await read_unless_large(call.service, wanted, queries.reading_of(query))
+    get_chunk = GetChunk(task_id, query[QUERIED_NUMBER], query[OF], query.get(STEP, None))
+    result = await read_unless_large(call.service, get_chunk, queries.reading_of(query))
     if result.value.is_skipped:
-        result = await read_large(call.service, wanted, is_stream=False)
+        result = await read_large(call.service, get_chunk, is_stream=False)
     chunk = result.value
-    shown: types.Chunk = {
+    response: types.Chunk = {
         "content": chunk.content,
         "chunks": chunk.chunks,
         "size": chunk.size,
         "digest": chunk.digest.hex(),
         "content_type": chunk.content_type,
     }
-    return Reply(shown, headers=read_headers(result))
+    return Reply(response, headers=read_headers(result))
 
 
 async def read_unless_large(
@@ -128,7 +130,7 @@ async def read_unless_large(
     Raises:
         Problem: 404 if there is no such task, result or chunk.
     """
-    return _existing(query, await service.read(replace(query, skips_large=True), reading))
+    return _require_chunk(query, await service.read(replace(query, skips_large=True), reading))
 
 
 async def read_large(service: Service, query: GetChunk, *, is_stream: bool) -> QueryResult[Chunk]:
@@ -138,11 +140,11 @@ async def read_large(service: Service, query: GetChunk, *, is_stream: bool) -> Q
         Problem: as `read_unless_large`, or `overloaded`.
     """
     async with service.transfers.reading.turn(is_stream=is_stream):
-        return _existing(query, await service.read(query, queries.STALE))
+        return _require_chunk(query, await service.read(query, queries.STALE))
 
 
-def _existing(query: GetChunk, result: QueryResult[Chunk | None]) -> QueryResult[Chunk]:
-    chunk = known(result.value, "task", query.task_id, {})
+def _require_chunk(query: GetChunk, result: QueryResult[Chunk | None]) -> QueryResult[Chunk]:
+    chunk = or_404(result.value, "task", query.task_id, {})
     if chunk.content is None:
         step = "" if query.step is None else f"step {query.step!r} of "
         what = f"chunk {query.number}" if chunk.chunks else "result"

@@ -61,18 +61,18 @@ async def _count(
             break
         query = replace(query, cursor=result.value.next)
         result = await next_step(service, query, result.index, until)
-    largest = sorted(groups.values(), key=lambda each: (-each.tasks, each.first_ms))[:limit]
-    listed: types.Waits = {
-        "waits": [_shown(each) for each in largest],
+    largest = sorted(groups.values(), key=lambda group: (-group.tasks, group.first_ms))[:limit]
+    response: types.Waits = {
+        "waits": [_serialize_group(group) for group in largest],
         "count": len(largest),
-        "others": blocked - sum(each.tasks for each in largest),
+        "others": blocked - sum(group.tasks for group in largest),
         "counted_at": timestamps.format_ms(counted_ms),
     }
-    return Reply(listed, headers=read_headers(first, reading))
+    return Reply(response, headers=read_headers(first, reading))
 
 
-def _shown(group: WaitGroup) -> types.WaitGroup:
-    shown: types.WaitGroup = {
+def _serialize_group(group: WaitGroup) -> types.WaitGroup:
+    response: types.WaitGroup = {
         "type": group.type,
         "kind": group.kind,
         "step": group.pattern if group.step is None else group.step,
@@ -84,5 +84,5 @@ def _shown(group: WaitGroup) -> types.WaitGroup:
         "until": timestamps.format_ms(group.until_ms),
     }
     if has_several_grants():
-        shown["queues"] = sorted(group.queues)
-    return shown
+        response["queues"] = sorted(group.queues)
+    return response

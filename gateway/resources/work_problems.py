@@ -29,7 +29,7 @@ from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.problems import listing
 from quorate.gateway.problems.incidents import Incidents
-from quorate.gateway.resources.search_steps import counted, end_of_search, next_step
+from quorate.gateway.resources.search_steps import end_of_search, next_step, run_count
 from quorate.gateway.resources.task_filters import QUEUE
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource
@@ -56,14 +56,14 @@ _SCRAPE_SECONDS = 5.0  # Half of the time for which Prometheus waits by default.
 @_get("/problems", query=queries.fields_query(queries.LIMIT, *queries.FRESHNESS))
 async def list_work_problems(call: Call, members: FieldValues) -> Reply[types.WorkProblems]:
     """List the problems of tasks, queues, schedules and workers, the most serious first."""
-    return await _reply(call, members, _problems, queries.limit_of(members, LIMIT))
+    return await _reply(call, members, _find_problems, queries.limit_of(members, LIMIT))
 
 
 @_get("/waiting", query=queries.fields_query(QUEUE, queries.LIMIT, *queries.FRESHNESS))
 async def get_waiting_tasks(call: Call, members: FieldValues) -> Reply[types.WaitingTasks]:
     """Count the pending tasks by what they wait for, and by tenant."""
     limit = queries.limit_of(members, LIMIT)
-    return await _reply(call, members, _waiting, members.get(QUEUE, None), limit)
+    return await _reply(call, members, _count_waiting, members.get(QUEUE, None), limit)
 
 
 @resource.metrics
@@ -71,7 +71,7 @@ async def _metrics(service: Service) -> list[Metric]:
     """Give up if the count takes too long, so that the other metrics still arrive."""
     try:
         async with asyncio.timeout(_SCRAPE_SECONDS):
-            return [listing.metric(await _computed(service, STALE, _problems, LIMIT))]
+            return [listing.metric(await _compute_shared(service, STALE, _find_problems, LIMIT))]
     except (TimeoutError, Problem):
         return []
 
@@ -83,19 +83,19 @@ async def observe_progress(service: Service) -> None:
         await asyncio.sleep(_OBSERVE_SECONDS)
         if service.readiness.has_caught_up and not service.replica.is_out:
             with suppress(Problem, QuorateError):
-                await counted(service, query, end_of_search())
+                await run_count(service, query, end_of_search())
 
 
 async def _reply(
     call: Call, members: FieldValues, compute: Callable[..., Awaitable[T]], *arguments: object
 ) -> Reply[T]:
     reading = queries.reading_of(members)
-    begun = await call.service.read(GetEventSpan(), reading)
-    answer = await _computed(call.service, reading, compute, *arguments)
-    return Reply(answer, headers=read_headers(begun, reading))
+    start = await call.service.read(GetEventSpan(), reading)
+    response = await _compute_shared(call.service, reading, compute, *arguments)
+    return Reply(response, headers=read_headers(start, reading))
 
 
-async def _computed(
+async def _compute_shared(
     service: Service, reading: Reading, compute: Callable[..., Awaitable[T]], *arguments: object
 ) -> T:
     """Run *compute*. If there are many tasks, stale reads reuse its result for a while."""
@@ -106,9 +106,9 @@ async def _computed(
     return await service.costly_counts.get(key, work, may_reuse=may_reuse)
 
 
-async def _problems(service: Service, limit: int) -> types.WorkProblems:
+async def _find_problems(service: Service, limit: int) -> types.WorkProblems:
     until, incidents = end_of_search(), Incidents()
-    census = await counted(service, CountTroubles(observations=service.observations), until)
+    census = await run_count(service, CountTroubles(observations=service.observations), until)
     now_ms, offset_ms = census.view.wall_ms, service.replica.machine.calendar_offset_ms
     for key, group in census.result.retrying.items():
         await time_slices.next_step()
@@ -116,7 +116,7 @@ async def _problems(service: Service, limit: int) -> types.WorkProblems:
     # Read the symptoms first, so that a task that fails meanwhile does not look like an old one.
     symptoms = (await next_step(service, GetSymptoms(now_ms), 0, until)).value
     recent = TaskFilter(finished_from_ms=now_ms + offset_ms - _INCIDENT_MS)
-    for kind in {each.kind for each in symptoms.counts} & {DEAD_LETTERS, FAILED_CHILDREN}:
+    for kind in {count.kind for count in symptoms.counts} & {DEAD_LETTERS, FAILED_CHILDREN}:
         query = ListCauses(recent, of_children=kind == FAILED_CHILDREN)
         index = 0
         while True:
@@ -130,31 +130,31 @@ async def _problems(service: Service, limit: int) -> types.WorkProblems:
     return await listing.list_problems(counts, limit)
 
 
-async def _waiting(service: Service, queue: str | None, limit: int) -> types.WaitingTasks:
-    census: Census[Waits] = await counted(service, CountWaiting(queue), end_of_search())
+async def _count_waiting(service: Service, queue: str | None, limit: int) -> types.WaitingTasks:
+    census: Census[Waits] = await run_count(service, CountWaiting(queue), end_of_search())
     reasons, tenants = census.result
 
     def age(tally: Tally) -> float:
         return max(0, census.view.wall_ms - (tally.since_ms or 0)) / 1000
 
     return {
-        "count": sum(each.count for each in reasons.values()),
+        "count": sum(tally.count for tally in reasons.values()),
         "reason_count": len(reasons),
         "reasons": [
             {
                 "reason": reason,
-                "detail": each.detail,
-                "count": each.count,
-                "oldest_seconds": age(each),
-                "task_id": each.task_id or "",
-                "type_count": len(each.types),
-                "types": listing.most_common(each.types),
+                "detail": tally.detail,
+                "count": tally.count,
+                "oldest_seconds": age(tally),
+                "task_id": tally.task_id or "",
+                "type_count": len(tally.types),
+                "types": listing.most_common(tally.types),
             }
-            for reason, each in nlargest(limit, reasons.items(), key=lambda item: item[1].count)
+            for reason, tally in nlargest(limit, reasons.items(), key=lambda item: item[1].count)
         ],
         "tenant_count": len(tenants),
         "tenants": [
-            {"tenant": tenant, "count": each.count, "oldest_seconds": age(each)}
-            for tenant, each in nlargest(limit, tenants.items(), key=lambda item: item[1].count)
+            {"tenant": tenant, "count": tally.count, "oldest_seconds": age(tally)}
+            for tenant, tally in nlargest(limit, tenants.items(), key=lambda item: item[1].count)
         ],
     }

@@ -40,7 +40,7 @@ from quorate.gateway.delivery.long_poll import PollRequest
 from quorate.gateway.delivery.registrations import Abilities
 from quorate.gateway.delivery.worker_push import Offering
 from quorate.gateway.resources.attempts import check_token
-from quorate.gateway.resources.search_steps import counted, end_of_search
+from quorate.gateway.resources.search_steps import end_of_search, run_count
 from quorate.gateway.resources.task_types import allowed_for_worker, not_in_effect
 from quorate.gateway.routing.calls import Body, BodyParser, Call, FrameCall
 from quorate.gateway.routing.resource import (
@@ -53,7 +53,7 @@ from quorate.gateway.routing.resource import (
     path_id,
 )
 from quorate.gateway.schema import metrics, problems, queries
-from quorate.gateway.schema.outcomes import known, read_headers, succeeded, unknown, write_headers
+from quorate.gateway.schema.outcomes import or_404, read_headers, succeeded, unknown, write_headers
 from quorate.gateway.schema.queries import (
     IGNORED_QUERY,
     READING,
@@ -189,7 +189,7 @@ REGISTRATION = Shape(
     ROUND_ROBIN,
 )
 
-WANTED_MAX = Field("max", field_types.integer(1, SLOTS_MAX), "Maximum number of tasks.", default=1)
+TASKS_MAX = Field("max", field_types.integer(1, SLOTS_MAX), "Maximum number of tasks.", default=1)
 WAIT = Field("wait", field_types.wait_seconds, "Seconds to wait for a task; 60 at most.", default=0)
 REQUEST_ID = Field(
     "request_id",
@@ -201,7 +201,7 @@ HELD = Field(
     _check_tokens,
     "Tokens of the leases that the worker holds. The node resends any lease not listed here.",
 )
-WISH = Shape("Wish", WANTED_MAX, WAIT, REQUEST_ID, HELD, STEPS_AGAIN, LARGE_AGAIN, REPLAY)
+POLL = Shape("Wish", TASKS_MAX, WAIT, REQUEST_ID, HELD, STEPS_AGAIN, LARGE_AGAIN, REPLAY)
 
 LEASE_TOKENS = Field(
     "lease_tokens",
@@ -237,14 +237,14 @@ OFFERED_SLOTS = Field(
     "How many tasks the worker can run at once, including those it has already leased.",
     is_required=True,
 )
-AHEAD = Field(
+PREFETCH = Field(
     "ahead",
     field_types.object_of(
         check_type, field_types.integer(1, SLOTS_MAX), entries_max=PREFETCH_TYPES_MAX
     ),
     "For each task type, how many tasks the worker prefetches while its slots are busy.",
 )
-AHEAD_TIMEOUTS = Field(
+PREFETCH_TIMEOUTS = Field(
     "ahead_timeouts",
     field_types.boolean,
     "Whether `ahead` includes tasks whose `timeout` is at least two leases long. The worker must "
@@ -262,8 +262,8 @@ OFFER = Shape(
     OFFERED_SLOTS,
     HELD,
     ARRIVING_AFTER,
-    AHEAD,
-    AHEAD_TIMEOUTS,
+    PREFETCH,
+    PREFETCH_TIMEOUTS,
     BATCHES,
     STEPS_AGAIN,
     LARGE_AGAIN,
@@ -302,12 +302,12 @@ def registration_of(
         replay=min(fields[REPLAY], newest_replay(rules)),
         is_round_robin=fields[ROUND_ROBIN] and rules >= ROUND_ROBIN_FROM,
     )
-    named = fields.get(OPTIONS, None)
-    if named is None:
+    by_type = fields.get(OPTIONS, None)
+    if by_type is None:
         return Registration(session, None, _abilities(fields))
-    stated = {type_: fields for type_, fields in named.items() if fields is not None}
-    options = tuple(type_options_of(type_, fields, defaults) for type_, fields in stated.items())
-    replaced = tuple(type_ for type_ in types if type_ in stated or type_ not in named)
+    non_null = {type_: fields for type_, fields in by_type.items() if fields is not None}
+    options = tuple(type_options_of(type_, fields, defaults) for type_, fields in non_null.items())
+    replaced = tuple(type_ for type_ in types if type_ in non_null or type_ not in by_type)
     return Registration(session, SetTypeOptions(replaced, options), _abilities(fields))
 
 
@@ -318,31 +318,31 @@ def _registration_of(body: Body) -> Registration:
 
 def poll_of(body: object) -> PollRequest:
     """The parameters of a worker's long poll; `wait` above a minute is capped."""
-    fields = problems.parse(WISH, body)
+    fields = problems.parse(POLL, body)
     wait_seconds = min(fields[WAIT] / 1000, WAIT_SECONDS_MAX)
     return PollRequest(
-        fields[WANTED_MAX],
+        fields[TASKS_MAX],
         wait_seconds,
         fields.get(REQUEST_ID, None),
-        _held(fields),
+        _held_tokens(fields),
         _abilities(fields),
     )
 
 
 def _offering_of(body: Body) -> Offering:
     fields = problems.parse(OFFER, body.value)
-    ahead = tuple((fields.get(AHEAD, None) or {}).items())
+    prefetch = tuple((fields.get(PREFETCH, None) or {}).items())
     batches = fields.get(BATCHES, None) or {}
-    batching = tuple((type_, *each) for type_, each in batches.items())
+    batching = tuple((type_, *options) for type_, options in batches.items())
     return Offering(
         fields[EPOCH],
         fields[OFFERED_SLOTS],
-        _held(fields),
-        ahead,
+        _held_tokens(fields),
+        prefetch,
         _abilities(fields),
         batching,
         fields.get(ARRIVING_AFTER, None),
-        fields[AHEAD_TIMEOUTS],
+        fields[PREFETCH_TIMEOUTS],
     )
 
 
@@ -350,7 +350,7 @@ def _abilities(fields: FieldValues) -> Abilities:
     return Abilities(fields[STEPS], fields[LARGE], fields[REPLAY])
 
 
-def _held(fields: FieldValues) -> tuple[int, ...] | None:
+def _held_tokens(fields: FieldValues) -> tuple[int, ...] | None:
     tokens = fields.get(HELD, None)
     return None if tokens is None else _distinct(tokens)
 
@@ -363,9 +363,13 @@ def _distinct(items: tuple[T, ...]) -> tuple[T, ...]:
 async def list_workers(call: Call, page: PageRequest[int]) -> Reply[types.WorkerPage]:
     """List workers. Lost workers stay listed for an hour."""
     result = await call.service.read(ListWorkers(page.limit, page.cursor), page.reading)
-    workers = await time_slices.convert_all(_shown, result.value.workers)
+    workers = await time_slices.convert_all(_serialize_worker, result.value.workers)
     return Reply(
-        {"workers": workers, "count": len(workers), "next": PAGING.written(result.value.next)},
+        {
+            "workers": workers,
+            "count": len(workers),
+            "next": PAGING.format_cursor(result.value.next),
+        },
         headers=read_headers(result, page.reading),
     )
 
@@ -409,7 +413,9 @@ async def get_worker(call: Call, worker_id: str, reading: Reading) -> Reply[type
     """Get a worker."""
     result = await call.service.read(GetWorker(worker_id), reading)
     headers = read_headers(result, reading)
-    return Reply(_shown(known(result.value, "worker", worker_id, headers)), headers=headers)
+    return Reply(
+        _serialize_worker(or_404(result.value, "worker", worker_id, headers)), headers=headers
+    )
 
 
 @resource.get(
@@ -421,11 +427,11 @@ async def get_worker_work(call: Call, worker_id: str, reading: Reading) -> Reply
     headers = read_headers(result, reading)
     if result.value is None:
         raise unknown("worker", worker_id, headers)
-    census = await counted(call.service, CountRemaining(worker_id), end_of_search())
-    found: Remaining = census.result
-    if not found.is_known:
+    census = await run_count(call.service, CountRemaining(worker_id), end_of_search())
+    outlook: Remaining = census.result
+    if not outlook.is_known:
         raise unknown("worker", worker_id, headers)
-    counts = found.counts
+    counts = outlook.counts
     remaining: types.RemainingTasks = {
         "delayed": counts["delayed"],
         "retrying": counts["retrying"],
@@ -435,8 +441,8 @@ async def get_worker_work(call: Call, worker_id: str, reading: Reading) -> Reply
         "over_limit": counts["over_limit"],
     }
     work: types.WorkerWork = {
-        "in_maintenance": found.in_maintenance,
-        "remaining": None if found.has_work else remaining,
+        "in_maintenance": outlook.in_maintenance,
+        "remaining": None if outlook.has_work else remaining,
     }
     return Reply(work, headers=headers)
 
@@ -495,7 +501,7 @@ async def leave(call: Call, worker_id: str) -> Reply[types.Success]:
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=False,
-    body=BodyParser(WISH, lambda body: poll_of(body.value)),
+    body=BodyParser(POLL, lambda body: poll_of(body.value)),
     problems=_SESSION_PROBLEMS,
 )
 async def lease(call: Call, worker_id: str, request: PollRequest) -> Reply[types.Leases]:
@@ -560,8 +566,8 @@ async def heartbeat(call: Call, worker_id: str, body: FieldValues) -> Reply[type
     """
     service, tokens = call.service, _distinct(body[LEASE_TOKENS])
     blocked_slots = body[BLOCKED_SLOTS] if service.rules >= BLOCKED_SLOTS_FROM else 0
-    named = with_arriving(service.replica, worker_id, tokens, body.get(ARRIVING_AFTER, None))
-    command = Heartbeat(worker_id, named, service.node_id, blocked_slots=blocked_slots)
+    held_tokens = with_arriving(service.replica, worker_id, tokens, body.get(ARRIVING_AFTER, None))
+    command = Heartbeat(worker_id, held_tokens, service.node_id, blocked_slots=blocked_slots)
     committed = await service.propose(await service.replica.idle_heartbeats.wait_for_round(command))
     renewed = committed.reply
     return Reply(
@@ -584,7 +590,7 @@ def _metrics(service: Service) -> list[Metric]:
     ]
 
 
-def _shown(view: WorkerView) -> types.Worker:
+def _serialize_worker(view: WorkerView) -> types.Worker:
     return {
         "id": view.id,
         "name": view.name,

@@ -8,38 +8,38 @@ from quorate.gateway.schema import positions
 from quorate.protocol import types
 from quorate.protocol.wire import timestamps
 
-_OF_THE_ENTRY = ("position", "index", "term", "time", "date")
+_ENTRY_FIELDS = ("position", "index", "term", "time", "date")
 
 
-def serialize_event(happened: Event, cluster_prefix: str, date_ms: int | None) -> types.Event:
+def serialize_event(event: Event, cluster_prefix: str, date_ms: int | None) -> types.Event:
     """Convert an event to its API form. Fields that do not apply are null.
 
     `time` is cluster time, in milliseconds.
     """
-    is_step, is_key = happened.kind in ("step", "woken"), happened.kind in KEY_EVENT_KINDS
+    is_step, is_key = event.kind in ("step", "woken"), event.kind in KEY_EVENT_KINDS
     return {
-        "position": positions.written(happened.position, cluster_prefix),
-        "index": happened.index,
-        "term": happened.term,
-        "time": happened.time_ms,
+        "position": positions.format_position(event.position, cluster_prefix),
+        "index": event.index,
+        "term": event.term,
+        "time": event.time_ms,
         "date": timestamps.format_ms(date_ms),
-        "kind": happened.kind,
-        "task_id": happened.task_id,
-        "queue": happened.queue,
-        "status": happened.status,
-        "worker_id": happened.worker_id,
-        "lease_token": happened.lease_token,
-        "attempt": happened.attempt,
-        "error": None if is_step or is_key else happened.error,
-        "step": happened.error if is_step else None,
-        "key": happened.error if is_key else None,
-        "node": happened.node,
-        "schedule": happened.schedule,
-        "by": happened.by,
+        "kind": event.kind,
+        "task_id": event.task_id,
+        "queue": event.queue,
+        "status": event.status,
+        "worker_id": event.worker_id,
+        "lease_token": event.lease_token,
+        "attempt": event.attempt,
+        "error": None if is_step or is_key else event.error,
+        "step": event.error if is_step else None,
+        "key": event.error if is_key else None,
+        "node": event.node,
+        "schedule": event.schedule,
+        "by": event.by,
     }
 
 
-def serialize_in_entry(happened: Event) -> dict[str, object]:
+def serialize_in_entry(event: Event) -> dict[str, object]:
     """An event without its log entry's fields. Older readers expect a step or key in `error`."""
-    shown = {**serialize_event(happened, "", None), "error": happened.error}
-    return {name: value for name, value in shown.items() if name not in _OF_THE_ENTRY}
+    fields = {**serialize_event(event, "", None), "error": event.error}
+    return {name: value for name, value in fields.items() if name not in _ENTRY_FIELDS}

@@ -16,17 +16,17 @@ _DEPENDENT = tuple((option.name, option.needs) for option in _RETURNED if option
 
 def returned_options(task: StoredOptions) -> dict[str, object]:
     """The options of a task as responses show them. An option that does not apply is None."""
-    shown = _returned_of_spec(task.spec).copy()
+    options = _returned_of_spec(task.spec).copy()
     if task.spec.notify is not None:  # It depends on the caller, so it must not come from a cache.
-        shown["notify"] = _visible_notify(task.spec.notify)
+        options["notify"] = _visible_notify(task.spec.notify)
     if task.extras is not None:
         for option in _RETURNED_EXTRAS:
             if (value := task.extras[option.place]) != option.unset:
-                shown[option.name] = option.show(value)
+                options[option.name] = option.show(value)
     for name, needed in _DEPENDENT:
-        if not shown[needed]:
-            shown[name] = None
-    return shown
+        if not options[needed]:
+            options[name] = None
+    return options
 
 
 @lru_cache(maxsize=1_024)
@@ -39,16 +39,16 @@ def given_options(task: StoredOptions) -> dict[str, object]:
     """The options of a task as a submission gives them, without those that it omitted."""
     spec, extras = task.spec, task.extras or NO_EXTRAS
     values = ((option, option.stored_in(spec, extras)) for option in STORED)
-    shown = {
+    options = {
         option.name: option.show(value)
         for option, value in values
         # A record from before an option existed has no bit to say that the option was omitted.
         if value is not None
         and (not spec.left_out & option.bit if option.bit else value != option.unset)
     }
-    if "notify" in shown and spec.notify is not None:
-        shown["notify"] = _visible_notify(spec.notify)
-    return shown
+    if "notify" in options and spec.notify is not None:
+        options["notify"] = _visible_notify(spec.notify)
+    return options
 
 
 def _visible_notify(notify: Notify) -> object:

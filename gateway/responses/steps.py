@@ -21,14 +21,14 @@ _AROUND_STEP_BYTES = 470  # An upper bound on a step's field names, id, numbers 
 check_step_name = field_types.text(characters_max=255)
 
 
-def _signal_name(value: object) -> str:
+def _read_signal_name(value: object) -> str:
     if isinstance(value, str) and re.fullmatch(SIGNAL_NAME, value):
         return value
-    given = field_types.format_value(value)
-    raise field_types.refused(f"must have 1 to 200 characters, without '#' and ':', not {given}")
+    actual = field_types.format_value(value)
+    raise field_types.refused(f"must have 1 to 200 characters, without '#' and ':', not {actual}")
 
 
-check_signal_name = Check(_signal_name, {"type": "string", "pattern": f"^{SIGNAL_NAME}$"})
+check_signal_name = Check(_read_signal_name, {"type": "string", "pattern": f"^{SIGNAL_NAME}$"})
 
 
 def cursor_of(text: str | None) -> StepCursor | None:
@@ -40,26 +40,26 @@ def cursor_of(text: str | None) -> StepCursor | None:
 
 
 def serialize_page(page: StepPage) -> types.StepPage:
-    shown: types.StepPage = {
-        "steps": [_shown(step) for step in page.steps],
+    response: types.StepPage = {
+        "steps": [_serialize_step(step) for step in page.steps],
         "status": cast("types.TaskStatus", page.status),
         "progress": stored(page.progress, page.progress_content_type),
         "more": page.more,
-        "next": _written(page.next),
-        "after": None if page.after is None else _written(page.after),
+        "next": _format_cursor(page.next),
+        "after": None if page.after is None else _format_cursor(page.after),
         "restarts": page.restarts,
         "emitted": page.emitted,
         "discarded": dict(page.discarded),
     }
     if page.warnings:
-        shown["warnings"] = list(page.warnings)
+        response["warnings"] = list(page.warnings)
     if page.seen is not None:
-        shown["seen"] = page.seen
+        response["seen"] = page.seen
     if page.resumable:
-        shown["resumable"] = dict(page.resumable)
+        response["resumable"] = dict(page.resumable)
     if page.has_lost_worker:
-        shown["worker_lost"] = True
-    return shown
+        response["worker_lost"] = True
+    return response
 
 
 def page_bytes_max(page: StepPage) -> int:
@@ -75,12 +75,12 @@ def page_bytes_max(page: StepPage) -> int:
     return size
 
 
-def _written(cursor: StepCursor) -> str:
+def _format_cursor(cursor: StepCursor) -> str:
     return f"s{cursor.epoch:x}-{cursor.change:x}"
 
 
-def _shown(step: StepView) -> types.Step:
-    shown: types.Step = {
+def _serialize_step(step: StepView) -> types.Step:
+    response: types.Step = {
         "name": step.name,
         "kind": step.kind.value,
         "status": step.status.value,
@@ -96,17 +96,17 @@ def _shown(step: StepView) -> types.Step:
         "code_version": step.code_version,
     }
     if step.result_bytes:
-        shown["result_bytes"] = step.result_bytes
+        response["result_bytes"] = step.result_bytes
     if step.inputs:
-        shown["inputs"] = step.inputs
+        response["inputs"] = step.inputs
     if step.compensates:
-        shown["compensates"] = step.compensates
+        response["compensates"] = step.compensates
     if step.failed_attempts:
-        shown["failed_attempts"] = step.failed_attempts
+        response["failed_attempts"] = step.failed_attempts
     if step.limits:
-        shown["limits"] = dict(step.limits)
+        response["limits"] = dict(step.limits)
     if step.starts_in_ms is not None:
-        shown["starts_in"] = step.starts_in_ms / 1_000
+        response["starts_in"] = step.starts_in_ms / 1_000
     if step.is_message:
-        shown["message"] = True
-    return shown
+        response["message"] = True
+    return response

@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.searches.queries import TaskView
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.responses.options import returned_options
-from quorate.gateway.schema.response_sizes import AROUND_BYTES_MAX, fitting_count, stored_bytes
+from quorate.gateway.schema.response_sizes import OVERHEAD_BYTES_MAX, fitting_count, stored_bytes
 from quorate.gateway.schema.responses import stored
 from quorate.protocol import types
 from quorate.protocol.wire import timestamps, trace_context
@@ -66,7 +66,7 @@ def serialize_task(view: TaskView) -> types.Task:
         "checkpoint": checkpoint,
         "result": stored(view.result, view.result_content_type, view.result_bytes),
         "error": view.error,
-        "exceptions": [_exception(*each) for each in view.exceptions],
+        "exceptions": [_exception(*raised) for raised in view.exceptions],
         "cancel_requested": view.cancel_requested,
         "waiting_for": view.waiting_for,
         "waiting_detail": view.waiting_detail,
@@ -79,17 +79,17 @@ def serialize_task(view: TaskView) -> types.Task:
     }
 
 
-def serialize_like(new: NewTask, other: TaskView, other_shown: types.Task) -> types.Task:
+def serialize_like(new: NewTask, other: TaskView, other_task: types.Task) -> types.Task:
     """Serialize *new* quickly, by copying the response for a task with the same `likeness`."""
-    shown = other_shown.copy()
-    shown["id"], shown["data"] = new.id, Stored(new.payload, other.content_type)
+    task = other_task.copy()
+    task["id"], task["data"] = new.id, Stored(new.payload, other.content_type)
     if new.extras != other.extras:
         extras = new.extras or NO_EXTRAS
         options: Any = returned_options(NewTask(new.id, b"", other.spec, extras=extras))
-        shown.update(options)
-        shown["traceparent"], shown["tracestate"] = _trace_of(extras.traceparent)
-        shown["submitted_by"] = extras.submitted_by
-    return shown
+        task.update(options)
+        task["traceparent"], task["tracestate"] = _trace_of(extras.traceparent)
+        task["submitted_by"] = extras.submitted_by
+    return task
 
 
 def _has_steps(view: TaskView) -> bool:
@@ -102,29 +102,29 @@ def _trace_of(stored: str | None) -> tuple[str | None, str | None]:
 
 
 def _optional_fields(view: TaskView) -> types.OptionalTaskFields:
-    shown: types.OptionalTaskFields = {}
+    fields: types.OptionalTaskFields = {}
     if view.spec.argument is not None:
-        shown["argument"] = view.spec.argument
+        fields["argument"] = view.spec.argument
     if view.spec.has_steps:
-        shown["replay"] = view.spec.replay
+        fields["replay"] = view.spec.replay
     if view.next_task is not None:
-        shown["next_task_id"] = view.next_task
+        fields["next_task_id"] = view.next_task
     if view.payload_bytes:
-        shown["data_bytes"] = view.payload_bytes
+        fields["data_bytes"] = view.payload_bytes
     if view.result_bytes:
-        shown["result_bytes"] = view.result_bytes
+        fields["result_bytes"] = view.result_bytes
     if view.blocked_until_ms is not None:
-        shown["blocked_until"] = timestamps.format_ms(view.blocked_until_ms)
+        fields["blocked_until"] = timestamps.format_ms(view.blocked_until_ms)
     if view.children:
-        shown["children"] = view.children
-        shown["child_counts"] = {name.value: count for name, count in view.child_counts}
+        fields["children"] = view.children
+        fields["child_counts"] = {name.value: count for name, count in view.child_counts}
     if view.has_lost_bodies:
-        shown["body_unavailable"] = True
+        fields["body_unavailable"] = True
     if view.extras is not None and view.extras.origin_tenant and view.status.is_final:
         caller = current_caller()
         if caller is None or not caller.is_limited:  # It may come from a hidden queue.
-            shown["origin_tenant"] = view.extras.origin_tenant
-    return shown
+            fields["origin_tenant"] = view.extras.origin_tenant
+    return fields
 
 
 def tasks_fitting(tasks: Sequence[TaskView], bytes_max: int) -> int:
@@ -168,7 +168,7 @@ def _task_bytes_max(task: TaskView) -> int:
     # The progress is shown twice: whole, and in its two parts.
     stored = (task.payload, task.progress, task.progress, task.result, *exceptions)
     return (
-        AROUND_BYTES_MAX
+        OVERHEAD_BYTES_MAX
         + len(pack((task.spec, task.extras, task.error, task.waiting_detail, task.blocked_on)))
         + (len(pack(task.warnings)) if task.warnings else 0)
         + sum(map(stored_bytes, stored))

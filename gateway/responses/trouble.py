@@ -11,7 +11,7 @@ def serialize_trouble(trouble: Trouble | None) -> types.Trouble | None:
     """*trouble* as the current caller may see it."""
     if trouble is None:
         return None
-    shown: types.Trouble = {
+    response: types.Trouble = {
         "kind": trouble.kind.value,
         "index": trouble.index,
         "message": trouble.message,
@@ -20,12 +20,12 @@ def serialize_trouble(trouble: Trouble | None) -> types.Trouble | None:
         "error": trouble.error,
         "suspects": list(trouble.suspects),
     }
-    return as_allowed(shown)
+    return redact_trouble(response)
 
 
-def as_allowed(shown: types.Trouble) -> types.Trouble:
+def redact_trouble(trouble: types.Trouble) -> types.Trouble:
     """Leave out what may concern a queue that the current caller does not see."""
     caller = current_caller()
     if caller is None or not caller.is_limited:
-        return shown
-    return {**shown, "error": None, "suspects": []}
+        return trouble
+    return {**trouble, "error": None, "suspects": []}

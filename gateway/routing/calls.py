@@ -53,7 +53,7 @@ INLINE_TASKS_MAX = 250
 
 FORM = "application/x-www-form-urlencoded"  # What `curl -d` sends by default.
 # The format of each object in a body, by the body's media type.
-_WRITTEN_IN = {LINES: Format.JSON} | {each.value: each for each in Format}
+_BODY_FORMATS = {LINES: Format.JSON} | {format_.value: format_ for format_ in Format}
 _MSGPACK = Format.MSGPACK
 
 
@@ -61,7 +61,7 @@ class Body(Struct, frozen=True):
     """A decoded body, the format that it had, and the call that brought it."""
 
     value: object
-    written_in: Format
+    format: Format
     call: Call
 
 
@@ -127,14 +127,14 @@ class Call(ABC):
 Handler = Callable[[Call], Awaitable[Reply[Any]]]
 
 
-def answer(handler: Handler, call: Call) -> Awaitable[Reply[Any]]:
+def run_handler(handler: Handler, call: Call) -> Awaitable[Reply[Any]]:
     """Run the handler, with the time limit from the client's `Prefer: wait` if there is one."""
     preferences = listed(call.headers, "prefer")
     seconds = preferred_wait(preferences) if "wait" in preferences.lower() else None
-    return handler(call) if seconds is None else _answer_within(seconds, handler, call)
+    return handler(call) if seconds is None else _run_within(seconds, handler, call)
 
 
-async def _answer_within(seconds: float, handler: Handler, call: Call) -> Reply[Any]:
+async def _run_within(seconds: float, handler: Handler, call: Call) -> Reply[Any]:
     with limited_to(seconds):
         return await handler(call)
 
@@ -156,9 +156,9 @@ class HttpCall(Call):
         if not self._request.query_string:
             return {}
         query = self._request.query
-        doubled = sorted({name for name in query if len(query.getall(name)) > 1})
-        if doubled:
-            raise invalid([FieldError(name[:64], "is given more than once") for name in doubled])
+        repeated = sorted({name for name in query if len(query.getall(name)) > 1})
+        if repeated:
+            raise invalid([FieldError(name[:64], "is given more than once") for name in repeated])
         return query
 
     async def parse(self, parser: BodyParser[T]) -> T:
@@ -176,9 +176,9 @@ class HttpCall(Call):
                 content = await reader.content()
             renewed_caller()  # A body can take minutes to arrive.
             if not content and may_be_omitted:
-                return parse(Body({}, _WRITTEN_IN[media], self))
+                return parse(Body({}, _BODY_FORMATS[media], self))
             if len(content) > INLINE_BYTES_MAX or parser.is_slow:
-                return await run_on_thread(self._parsed, content, media, parser)
+                return await run_on_thread(self._parse_content, content, media, parser)
             body = self._body_of(content, media, parser)
             return await run_on_thread(parse, body) if _is_long(body, many) else parse(body)
 
@@ -189,7 +189,7 @@ class HttpCall(Call):
         assert parser.stored is not None, "only a stored field can be large"
         task_id = normalized(self.path.get("id", ""))
         self.upload = RequestUpload(
-            self.service, parser.stored, _WRITTEN_IN[media], result_of=task_id
+            self.service, parser.stored, _BODY_FORMATS[media], result_of=task_id
         )
         unread = [head]
 
@@ -198,7 +198,7 @@ class HttpCall(Call):
 
         return await self.upload.rest_of(read, CONTENT_BYTES_MAX)
 
-    def _parsed(self, content: bytes, media: str, parser: BodyParser[T]) -> T:
+    def _parse_content(self, content: bytes, media: str, parser: BodyParser[T]) -> T:
         body = self._body_of(content, media, parser)
         try:
             return parser.parse(body)
@@ -213,15 +213,15 @@ class HttpCall(Call):
             raise Problem("undecodable", str(error)) from None
         if self.upload is not None and self.upload.ticket and isinstance(value, dict):
             value[UPLOAD.name] = self.upload.ticket
-        return Body(value, _WRITTEN_IN[media], self)
+        return Body(value, _BODY_FORMATS[media], self)
 
 
 async def exchange(request: web.Request, handler: Handler, service: Service) -> web.Response:
     """Run *handler* for *request*, after checking that the client accepts one of our formats."""
-    accepted = _accepted(header_of(request))
+    accepted = _accepted(accept_header(request))
     call = HttpCall(service, request)
     try:
-        reply = await answer(handler, call)
+        reply = await run_handler(handler, call)
     finally:
         if call.upload is not None:
             call.upload.close()
@@ -235,7 +235,7 @@ async def exchange(request: web.Request, handler: Handler, service: Service) -> 
 
 def formats_of(request: web.Request) -> tuple[Format, Format]:
     """The formats of the body and the response, for a request that `exchange` has served."""
-    return _WRITTEN_IN[_media_of(request, takes_lines=False)], _accepted(header_of(request))
+    return _BODY_FORMATS[_media_of(request, takes_lines=False)], _accepted(accept_header(request))
 
 
 def _is_long(body: Body, many: str | None) -> bool:
@@ -254,14 +254,14 @@ def _decoded(content: bytes, media: str, parser: BodyParser[T]) -> object:
     ):
         raise too_large(CONTENT_BYTES_MAX)
     try:
-        return decode(content, _WRITTEN_IN[media], stored=parser.stored)
+        return decode(content, _BODY_FORMATS[media], stored=parser.stored)
     except Undecodable:
         if parser.decode_refused is None or media != Format.JSON:
             raise
     return parser.decode_refused(content)
 
 
-def header_of(request: web.Request) -> str:
+def accept_header(request: web.Request) -> str:
     """The Accept header, or "". Several lines are joined, and cut to the length of one."""
     return listed(request.headers, "Accept")
 
@@ -269,12 +269,12 @@ def header_of(request: web.Request) -> str:
 def weight(header: str, media: str) -> float:
     """The weight of *media* in an Accept *header*; the most specific matching range decides."""
     ranges = (media, f"{media.partition('/')[0]}/*", "*/*")
-    found: dict[str, float] = {}
+    weights: dict[str, float] = {}
     for media_range in header.split(","):
-        named, *parameters = (part.strip().lower() for part in media_range.split(";"))
-        if named in ranges:
-            found[named] = _quality(parameters)
-    return next((found[named] for named in ranges if named in found), 0.0)
+        name, *parameters = (part.strip().lower() for part in media_range.split(";"))
+        if name in ranges:
+            weights[name] = _quality(parameters)
+    return next((weights[name] for name in ranges if name in weights), 0.0)
 
 
 def _quality(parameters: list[str]) -> float:
@@ -309,21 +309,21 @@ def _media_of(request: web.Request, *, takes_lines: bool) -> str:
             "unsupported_media_type",
             f"Content-Encoding {coding[:64]!r} is not supported: send the body uncompressed",
         )
-    given = request.headers.get("Content-Type", "").strip()
-    if not given or given == Format.JSON:
+    header = request.headers.get("Content-Type", "").strip()
+    if not header or header == Format.JSON:
         return Format.JSON
-    if len(given) > MEDIA_CHARACTERS_MAX:
-        detail = f"Content-Type has {len(given):,} characters, the limit is {MEDIA_CHARACTERS_MAX}"
+    if len(header) > MEDIA_CHARACTERS_MAX:
+        detail = f"Content-Type has {len(header):,} characters, the limit is {MEDIA_CHARACTERS_MAX}"
         raise Problem("unsupported_media_type", detail)
     charset = (request.charset or "utf-8").lower()
-    taken = (*Format, LINES) if takes_lines else tuple(Format)
-    if request.content_type in taken and charset in ("utf-8", "utf8"):
+    supported = (*Format, LINES) if takes_lines else tuple(Format)
+    if request.content_type in supported and charset in ("utf-8", "utf8"):
         return request.content_type
     hint = f"; send the header Content-Type: {Format.JSON}" if request.content_type == FORM else ""
     raise Problem(
         "unsupported_media_type",
-        f"Content-Type {given[:100]!r} is not one of {', '.join(taken)}, in UTF-8{hint}",
-        headers={"Accept": ", ".join(taken)},
+        f"Content-Type {header[:100]!r} is not one of {', '.join(supported)}, in UTF-8{hint}",
+        headers={"Accept": ", ".join(supported)},
     )
 
 
@@ -354,8 +354,8 @@ class FrameCall(Call):
         has_body = route.body is not None
         count = len(called.extras) + (0 if has_body else len(fields))
         if count > PARAMETERS_MAX:
-            said = f"the call has {count:,} parameters, the limit is {PARAMETERS_MAX:,}"
-            raise invalid([FieldError("", said)])
+            message = f"the call has {count:,} parameters, the limit is {PARAMETERS_MAX:,}"
+            raise invalid([FieldError("", message)])
         errors: list[FieldError] = []
         path = {}
         for name in route.path_names:
@@ -410,6 +410,6 @@ def _text(name: str, value: object, errors: list[FieldError]) -> str:
         return str(value)
     if isinstance(value, float):
         return f"{value:.9f}"
-    said = "is required" if value is None else "must be a string or a number"
-    errors.append(FieldError(name[:64], said))
+    message = "is required" if value is None else "must be a string or a number"
+    errors.append(FieldError(name[:64], message))
     return ""

@@ -37,7 +37,7 @@ DESCRIPTION = (
 )
 # The problem codes that are common to all routes of a kind.
 _ALWAYS = ("forbidden_host", "starting")
-_JUDGED = ("unauthorized", "forbidden")
+_WITH_ROLES = ("unauthorized", "forbidden")
 _NEGOTIATED = ("not_acceptable",)
 _WRITING = ("forbidden_origin", "overloaded", "no_quorum", "outcome_unknown")
 _READING = ("overloaded", "no_quorum", "not_caught_up", "out_of_service", "body_unavailable")
@@ -76,7 +76,7 @@ def document_of(routes: Sequence[Route], streams: Iterable[Stream]) -> Mapping[s
     for stream in streams:
         paths[stream.path]["get"] = _stream(stream)
     for path, summary, media in _STATIC:
-        paths[path]["get"] = _page(path, summary, {"200": _content(media)})
+        paths[path]["get"] = _get_operation(path, summary, {"200": _content(media)})
     paths[PATH]["get"] = _connect()
     return {
         "openapi": OPENAPI,
@@ -88,12 +88,12 @@ def document_of(routes: Sequence[Route], streams: Iterable[Stream]) -> Mapping[s
 
 def _problem_codes(route: Route) -> tuple[str, ...]:
     """Every problem code that a route can respond with, in the order of `PROBLEM_TYPES`."""
-    codes = {*_ALWAYS, *_NEGOTIATED, *route.problems, *(_JUDGED if route.roles else ())}
+    codes = {*_ALWAYS, *_NEGOTIATED, *route.problems, *(_WITH_ROLES if route.roles else ())}
     if route.query.shape.fields or route.method != "GET":
         codes.add("invalid")
     if route.method != "GET":
         codes.update(_WRITING)
-    elif not _is_own(route):
+    elif not _is_local_read(route):
         codes.update(_READING)
     if route.body is not None:
         codes.update(_WITH_BODY)
@@ -101,10 +101,10 @@ def _problem_codes(route: Route) -> tuple[str, ...]:
 
 
 def _operation(route: Route) -> dict[str, Any]:
-    errors = _refused(_problem_codes(route), but=route.statuses)
-    answered = _answered(route.response, _headers(route))
+    errors = _error_responses(_problem_codes(route), but=route.statuses)
+    success = _success_response(route.response, _headers(route))
     if route.events is not None:
-        answered["content"][EVENT_STREAM] = {"schema": {}}
+        success["content"][EVENT_STREAM] = {"schema": {}}
     operation: dict[str, Any] = {
         "operationId": route.name,
         "summary": route.summary,
@@ -114,7 +114,7 @@ def _operation(route: Route) -> dict[str, Any]:
             *_query_parameters(route.query.shape),
             *route.request_headers,
         ],
-        "responses": {str(status): answered for status in route.statuses} | errors,
+        "responses": {str(status): success for status in route.statuses} | errors,
         "security": _security(route.roles),
     }
     if route.body is not None:
@@ -123,30 +123,32 @@ def _operation(route: Route) -> dict[str, Any]:
 
 
 def _stream(stream: Stream) -> dict[str, Any]:
-    codes = {*_ALWAYS, *_NEGOTIATED, *_JUDGED, *stream.problems}
+    codes = {*_ALWAYS, *_NEGOTIATED, *_WITH_ROLES, *stream.problems}
     if stream.query.fields:
         codes.add("invalid")
-    refused = _refused(code for code in PROBLEM_TYPES if code in codes)
-    page = _page(stream.path, stream.summary, {"200": _content(stream.media)} | refused)
-    about: dict[str, Any] = {
+    errors = _error_responses(code for code in PROBLEM_TYPES if code in codes)
+    page = _get_operation(stream.path, stream.summary, {"200": _content(stream.media)} | errors)
+    details: dict[str, Any] = {
         "parameters": _query_parameters(stream.query),
         "security": _security(stream.roles),
     }
     if "{id}" in stream.path:
         task_id = {"name": "id", "in": "path", "required": True, "schema": uuid.schema}
-        about["parameters"].insert(0, task_id)
-        about |= {
+        details["parameters"].insert(0, task_id)
+        details |= {
             "operationId": page["operationId"].replace("s_{id}", ""),
             "tags": [stream.path.split("/")[1]],
         }
-    return page | about
+    return page | details
 
 
 def _connect() -> dict[str, Any]:
     summary = f"Open a WebSocket (subprotocol {PROTOCOL}) for calls and pushed tasks."
     switched = {"101": {"description": "The connection is now a WebSocket."}}
     codes = (*_ALWAYS, "unauthorized", "forbidden_origin", "upgrade_required")
-    return _page(PATH, summary, switched | _refused(codes)) | {"security": _security(ALL)}
+    return _get_operation(PATH, summary, switched | _error_responses(codes)) | {
+        "security": _security(ALL)
+    }
 
 
 def _security(roles: Roles) -> list[dict[str, list[str]]]:
@@ -159,13 +161,13 @@ def _security(roles: Roles) -> list[dict[str, list[str]]]:
     return [{}, *needed] if roles else []
 
 
-def _page(path: str, summary: str, answers: Mapping[str, Any]) -> dict[str, Any]:
+def _get_operation(path: str, summary: str, by_status: Mapping[str, Any]) -> dict[str, Any]:
     return {
         "operationId": re.sub(r"[./]", "_", path.strip("/")) or "dashboard",
         "summary": summary,
         "tags": [_NODE_TAG],
         "parameters": [],
-        "responses": dict(answers),
+        "responses": dict(by_status),
     }
 
 
@@ -173,7 +175,7 @@ def _content(media: str) -> Schema:
     return {"description": "Success.", "content": {media: {"schema": {}}}}
 
 
-def _is_own(route: Route) -> bool:
+def _is_local_read(route: Route) -> bool:
     """Whether the response shows only this node's own view."""
     return route.method == "GET" and queries.CONSISTENCY not in route.query.shape.fields
 
@@ -193,8 +195,8 @@ def parameter(field: Field[Any], place: str) -> dict[str, Any]:
     """Describe *field* as a parameter in the "query" or in a "header"."""
     schema = dict(field.schema)
     description = schema.pop("description")
-    found = {"name": field.name, "in": place, "description": description, "schema": schema}
-    return found | {"required": True} if field.is_required else found
+    described = {"name": field.name, "in": place, "description": description, "schema": schema}
+    return described | {"required": True} if field.is_required else described
 
 
 def _body(parser: BodyParser[Any]) -> Schema:
@@ -212,30 +214,32 @@ def _body(parser: BodyParser[Any]) -> Schema:
     return {
         "required": not parser.shape.allows_empty,
         "description": limit,
-        "content": {each: {"schema": lines if each == LINES else schema} for each in media},
+        "content": {
+            media_type: {"schema": lines if media_type == LINES else schema} for media_type in media
+        },
     }
 
 
 def _headers(route: Route) -> Schema:
     """A route's response headers, such as the log index of the state that the response shows."""
-    if _is_own(route):
+    if _is_local_read(route):
         return {}
-    own = _STALENESS if route.method == "GET" else (route.response_headers or {})
-    return {**_STATE_HEADERS, **own}
+    specific = _STALENESS if route.method == "GET" else (route.response_headers or {})
+    return {**_STATE_HEADERS, **specific}
 
 
-def _answered(response: Any, headers: Schema) -> dict[str, Any]:
+def _success_response(response: Any, headers: Schema) -> dict[str, Any]:
     schema = responses.reference_to(response)
-    answered: dict[str, Any] = {
+    success: dict[str, Any] = {
         "description": responses.name_of(response),
         "content": {format_.value: {"schema": schema} for format_ in Format},
     }
     if headers:
-        answered["headers"] = headers
-    return answered
+        success["headers"] = headers
+    return success
 
 
-def _refused(codes: Iterable[str], *, but: Iterable[int] = ()) -> dict[str, Any]:
+def _error_responses(codes: Iterable[str], *, but: Iterable[int] = ()) -> dict[str, Any]:
     """The error responses, grouped by status, without the statuses in *but*."""
     by_status: dict[int, list[str]] = defaultdict(list)
     for code in codes:
@@ -268,7 +272,7 @@ def _problem() -> Schema:
         "properties": {"field": text, "message": text},
         "required": ["field", "message"],
     }
-    members: dict[str, Schema] = {
+    fields: dict[str, Schema] = {
         "type": text,
         "title": text,
         "status": {"type": "integer"},
@@ -281,5 +285,5 @@ def _problem() -> Schema:
             "description": "The invalid fields, with an error message for each.",
         },
     }
-    required = [name for name in members if name != "errors"]
-    return {"type": "object", "properties": members, "required": required}
+    required = [name for name in fields if name != "errors"]
+    return {"type": "object", "properties": fields, "required": required}

@@ -99,10 +99,10 @@ class PathParameter(NamedTuple):
 def path_id(code: str) -> PathParameter:
     """A UUID, in lower case. No record has another id, so any other gets the 404 error *code*."""
 
-    def read(written: str) -> str:
-        if canonical := normalized(written):
+    def read(text: str) -> str:
+        if canonical := normalized(text):
             return canonical
-        raise Problem(code, f"{written[:64]!r} is not a valid id: ids are UUIDs")
+        raise Problem(code, f"{text[:64]!r} is not a valid id: ids are UUIDs")
 
     return PathParameter(field_types.uuid.schema, read)
 
@@ -110,9 +110,9 @@ def path_id(code: str) -> PathParameter:
 def path_name(check: field_types.Check[str], field: str = "name") -> PathParameter:
     """A name that passes *check*. Any other gets a 422 error for *field*."""
 
-    def read(written: str) -> str:
+    def read(text: str) -> str:
         try:
-            return check(written)
+            return check(text)
         except Invalid as error:
             raise invalid([FieldError(field, message) for _, message in error.errors]) from None
 
@@ -205,7 +205,7 @@ class Route:
         feature, first_version = self.since
         method = self.method
 
-        async def answer(call: Call) -> Reply[Any]:
+        async def handle(call: Call) -> Reply[Any]:
             arguments: tuple[object, ...] = ()
             if needs_all_queues:
                 check_all_queues()
@@ -227,18 +227,22 @@ class Route:
             try:
                 return await function(call, *arguments)
             except Problem as problem:
-                meant = resolve and await resolve(call.service, str(arguments[0]), problem, method)
-                if not meant:
+                real_id = resolve and await resolve(
+                    call.service, str(arguments[0]), problem, method
+                )
+                if not real_id:
                     await self._check_unlisted(call, problem, arguments)
                     raise
-            return await function(call, meant, *arguments[1:])
+            return await function(call, real_id, *arguments[1:])
 
         wrapper = self._redacting if Role.MONITOR in self.roles else self.wrapper
-        return answer if wrapper is None else wrapper(answer)
+        return handle if wrapper is None else wrapper(handle)
 
-    async def _check_unlisted(self, call: Call, problem: Problem, given: Sequence[object]) -> None:
+    async def _check_unlisted(
+        self, call: Call, problem: Problem, arguments: Sequence[object]
+    ) -> None:
         if self.path_names and self.roles != WORK:  # A worker acts on the 404.
-            await check_unlisted(call.service.replica, problem, str(given[0]))
+            await check_unlisted(call.service.replica, problem, str(arguments[0]))
 
     def _redacting(self, handler: Handler) -> Handler:
         """Wrap *handler*, so that its replies to the role `monitor` have no content."""
@@ -250,10 +254,10 @@ class Route:
             caller.check_roles(self.roles)  # A connection outlives a changed token for a moment.
             return not caller.sees_content
 
-        async def answer(call: Call) -> Reply[Any]:
+        async def handle(call: Call) -> Reply[Any]:
             if was_hidden := is_hidden():
-                if (shown := await self._with_content(handler, call)) is not None:
-                    return shown
+                if (full_reply := await self._with_content(handler, call)) is not None:
+                    return full_reply
                 check_parameters(self.query.shape, call.query, call.service.shared)
             readable = readable_queues() if was_hidden else ()
             reply = await handler(call)
@@ -264,7 +268,7 @@ class Route:
             redact = redactor(response, call.service.shared, readable)
             return Reply(await run_on_thread(redact, reply.value), reply.status, reply.headers)
 
-        return answer
+        return handle
 
     async def _with_content(self, handler: Handler, call: Call) -> Reply[Any] | None:
         """Run *handler* with the caller's roles other than `monitor`; None if they do not suffice.
@@ -443,7 +447,7 @@ def stream(
         if is_audited:
             AUDITED_ACTIONS.add(function.__name__)
 
-        async def answer(request: web.Request, service: Service) -> web.StreamResponse:
+        async def handle(request: web.Request, service: Service) -> web.StreamResponse:
             if scope is ALL_QUEUES:
                 check_all_queues()
             if not query.fields:
@@ -458,7 +462,7 @@ def stream(
                     raise
 
         return Stream(
-            path, answer, _summary_of(function), media, roles, query, problems, is_audited
+            path, handle, _summary_of(function), media, roles, query, problems, is_audited
         )
 
     return declare

@@ -26,8 +26,8 @@ _LEVELS_MAX = DEPTH_MAX + 1  # A frame adds one level to its body.
 _QUOTES_MAX = 2 * VALUES_MAX  # Each string has two quotes.
 
 
-def decode_bulk(content: bytes, media: str, member: str) -> object:
-    """Decode untrusted *content*. NDJSON becomes an object that lists its tasks in *member*.
+def decode_bulk(content: bytes, media: str, field: str) -> object:
+    """Decode untrusted *content*. NDJSON becomes an object that lists its tasks in *field*.
 
     If there are too many lines, only one line more than the limit is decoded. The extra line lets
     the caller see that the batch is too long.
@@ -40,9 +40,9 @@ def decode_bulk(content: bytes, media: str, member: str) -> object:
         return _packed_batch(content)
     _refuse_too_many_in_json(content)
     if media == Format.JSON:
-        return _json_batch(content, member)
+        return _json_batch(content, field)
     lines = islice(_LINE.finditer(content), BATCH_TASKS_MAX + 1)
-    return {member: [_line(content, line) for line in lines]}
+    return {field: [_line(content, line) for line in lines]}
 
 
 def refuse_too_many_packed(content: bytes) -> None:
@@ -66,10 +66,10 @@ def refuse_too_many_packed(content: bytes) -> None:
             if isinstance(part, pieces.Opened):
                 values += 1 + part.length
             elif isinstance(part, bytes):
-                own = msgpack.unpackb(
+                piece_size = msgpack.unpackb(
                     part, list_hook=count, object_pairs_hook=count, strict_map_key=False
                 )
-                values -= own  # The items of a piece were counted with their container.
+                values -= piece_size  # The items of a piece were counted with their container.
             if values > VALUES_MAX:
                 raise _too_many()
 
@@ -83,12 +83,12 @@ def _packed_batch(content: bytes) -> object:
     return decode(content, Format.MSGPACK)
 
 
-def _json_batch(content: bytes, member: str) -> object:
+def _json_batch(content: bytes, field: str) -> object:
     if len(content) > pieces.WHOLE_BYTES_MAX:
         # The whole may be too large to decode in C. Errors must name places in the whole.
         with suppress(c_encoding.Unusual, Undecodable):
-            items = c_encoding.json_items(content, member)
-            return {member: [decode(item, Format.JSON, around=-2) for item in items]}
+            items = c_encoding.json_items(content, field)
+            return {field: [decode(item, Format.JSON, around=-2) for item in items]}
     return decode(content, Format.JSON)
 
 

@@ -18,15 +18,15 @@ def counter(name: str, description: str, value: float) -> Metric:
 def gauges(name: str, description: str, label: str, values: Mapping[str, float | None]) -> Metric:
     """A gauge for each value of *label*, except where its number is None."""
     family = GaugeMetricFamily(f"quorate_{name}", description, labels=[label])
-    for each, value in values.items():
+    for label_value, value in values.items():
         if value is not None:
-            family.add_metric([each], value)
+            family.add_metric([label_value], value)
     return family
 
 
 def counters(name: str, description: str, label: str, values: Mapping[str, float]) -> Metric:
     """A counter for each value of *label*."""
     family = CounterMetricFamily(f"quorate_{name}", description, labels=[label])
-    for each, value in values.items():
-        family.add_metric([each], value)
+    for label_value, value in values.items():
+        family.add_metric([label_value], value)
     return family

@@ -37,7 +37,7 @@ def succeeded(committed: Committed[R]) -> Reply[types.Success]:
     return Reply({"success": True}, headers=write_headers(committed))
 
 
-def known(record: A | None, noun: str, key: str, headers: Mapping[str, str]) -> A:
+def or_404(record: A | None, noun: str, key: str, headers: Mapping[str, str]) -> A:
     """Return the *record* that a read has found, such as the "task" with the id *key*.
 
     Raises:

@@ -40,16 +40,16 @@ def prefix_of(cluster_id: str) -> str:
     return cluster_id[:_PREFIX_CHARACTERS] or _NO_PREFIX
 
 
-def written(position: Position, cluster_prefix: str) -> str:
+def format_position(position: Position, cluster_prefix: str) -> str:
     """The position as text, as in an event's `id:`."""
     return f"{_VERSION}-{cluster_prefix}-{position.index:x}-{position.offset:x}"
 
 
 def _read(value: object) -> ClusterPosition:
-    found = _PATTERN.fullmatch(value) if isinstance(value, str) else None
-    if found is None:
+    match = _PATTERN.fullmatch(value) if isinstance(value, str) else None
+    if match is None:
         raise field_types.refused("must be the `id:` of an event")
-    return ClusterPosition(found[1], Position(int(found[2], 16), int(found[3], 16)))
+    return ClusterPosition(match[1], Position(int(match[2], 16), int(match[3], 16)))
 
 
 check = field_types.Check(_read, {"type": "string", "pattern": f"^{_PATTERN.pattern}$"})

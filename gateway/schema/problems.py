@@ -147,14 +147,14 @@ class Problem(Exception):
         *,
         errors: Sequence[FieldError] = (),
         headers: Mapping[str, str] | None = None,
-        members: Mapping[str, object] | None = None,  # Fields besides the standard ones.
+        extra_fields: Mapping[str, object] | None = None,  # Fields besides the standard ones.
     ) -> None:
         super().__init__(detail)
         self.code = code
         self.detail = detail
         self.errors = tuple(errors)
         self.headers = dict(headers or {})
-        self.members = dict(members or {})
+        self.extra_fields = dict(extra_fields or {})
         if code == "in_maintenance":
             self.headers = {**_RETRY_AFTER_MAINTENANCE, **self.headers}
         elif code in _RETRIED_LATER:
@@ -169,7 +169,7 @@ class Problem(Exception):
 
     def body(self) -> dict[str, object]:
         """The problem as an object; `error` repeats the detail for simple clients."""
-        members: dict[str, object] = {
+        fields: dict[str, object] = {
             "type": f"/docs#{self.code}",
             "title": PROBLEM_TYPES[self.code].title,
             "status": self.status,
@@ -178,18 +178,18 @@ class Problem(Exception):
             "error": self.detail,
         }
         if self.errors:
-            members["errors"] = [error._asdict() for error in self.errors[:ERRORS_MAX]]
-        return members | self.members
+            fields["errors"] = [error._asdict() for error in self.errors[:ERRORS_MAX]]
+        return fields | self.extra_fields
 
     def response(self) -> web.Response:
         """The problem as an HTTP response; always JSON, as the RFC defines it."""
         body = json.dumps(self.body(), ensure_ascii=False).encode("utf-8", "replace")
-        answer = web.Response(
+        response = web.Response(
             status=self.status, body=body, content_type=CONTENT_TYPE, headers=self.headers
         )
         if self.headers.get("Connection") == "close":
-            answer.force_close()
-        return answer
+            response.force_close()
+        return response
 
 
 def invalid(errors: Sequence[FieldError]) -> Problem:
@@ -206,16 +206,16 @@ def parse(shape: Shape, value: object) -> FieldValues:
     Raises:
         Problem: 422, with every error.
     """
-    members = shape.read(value)
-    if members.errors:
-        raise_errors(members)
-    return members
+    fields = shape.read(value)
+    if fields.errors:
+        raise_errors(fields)
+    return fields
 
 
-def raise_errors(members: FieldValues) -> None:
+def raise_errors(fields: FieldValues) -> None:
     """Raise a 422 problem with the errors of a body or query, if it has any."""
-    if members.errors:
-        raise invalid([FieldError(name, message) for name, message in members.errors])
+    if fields.errors:
+        raise invalid([FieldError(name, message) for name, message in fields.errors])
 
 
 def of_refusal(refused: Refused, headers: Mapping[str, str]) -> Problem:
@@ -250,7 +250,7 @@ def of_error(error: QuorateError) -> Problem:
     if isinstance(error, ChangeRefused):
         return Problem("change_refused", str(error))
     if isinstance(error, EntriesGone):
-        return Problem("entries_gone", str(error), members={"first": error.first})
+        return Problem("entries_gone", str(error), extra_fields={"first": error.first})
     return _unexpected()
 
 

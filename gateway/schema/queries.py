@@ -49,7 +49,7 @@ def fields_query(*fields: Field[Any]) -> QueryParser[FieldValues]:
 
 
 # For handlers that take no query: `NO_QUERY` refuses all parameters, `IGNORED_QUERY` ignores them.
-NO_QUERY: QueryParser[Any] = query_of(lambda _members: None)
+NO_QUERY: QueryParser[Any] = query_of(lambda _fields: None)
 IGNORED_QUERY: QueryParser[Any] = QueryParser(query_shape(), lambda _query: None)
 
 
@@ -137,7 +137,7 @@ class Paging(Generic[C]):
         cursor = fields.get(self._cursor, None)
         return PageRequest(limit_of(fields, self._limit), cursor, reading_of(fields))
 
-    def written(self, cursor: C | None) -> str | None:
+    def format_cursor(self, cursor: C | None) -> str | None:
         """Format *cursor* as the field `next` of a response. None means the last page."""
         if cursor is None:
             return None

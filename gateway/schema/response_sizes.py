@@ -12,13 +12,13 @@ from collections.abc import Iterable
 
 # The maximum size of a response before encoding. Once encoded, such a response still fits into the
 # message size limit of 16 MiB.
-ANSWER_BYTES_MAX = 7 << 20
+RESPONSE_BYTES_MAX = 7 << 20
 # An upper bound on each record's overhead: field names, ids, numbers and timestamps.
-AROUND_BYTES_MAX = 2 << 10
+OVERHEAD_BYTES_MAX = 2 << 10
 HEADER_BYTES_MAX = 9
 
 
-def fitting_count(sizes: Iterable[int], bytes_max: int = ANSWER_BYTES_MAX) -> int:
+def fitting_count(sizes: Iterable[int], bytes_max: int = RESPONSE_BYTES_MAX) -> int:
     """Count how many *sizes*, taken in order, fit into *bytes_max*. The first always counts."""
     count = total = 0
     for size in sizes:

@@ -52,7 +52,7 @@ def name_of(response: Any) -> str:
     """The name of a response type in `/openapi.json`: its name in `quorate.types`."""
     if is_typeddict(response):
         return str(response.__name__)
-    return next(each.name for each in get_args(response) if isinstance(each, Named))
+    return next(note.name for note in get_args(response) if isinstance(note, Named))
 
 
 def reference_to(response: Any) -> Schema:
@@ -74,7 +74,7 @@ def schema_of(response: Any, named: Collection[Any] = ()) -> Schema:
     if origin in (Union, UnionType):
         if all(map(is_typeddict, arguments)):
             return _object(arguments, named)
-        return {"anyOf": [_inner(each, named) for each in arguments]}
+        return {"anyOf": [_inner(option, named) for option in arguments]}
     if origin is Literal:
         return {"const": True} if arguments == (True,) else {"type": "string", "enum": [*arguments]}
     if origin in (list, Sequence):
@@ -93,11 +93,11 @@ def _inner(type_: Any, named: Collection[Any]) -> Schema:
 
 
 def _annotated(schema: Schema, annotations: Iterable[object]) -> Schema:
-    for each in annotations:
-        if isinstance(each, Keywords):
-            schema = {**schema, **each.keywords}
-        elif isinstance(each, str):
-            schema = {**schema, "description": each}
+    for annotation in annotations:
+        if isinstance(annotation, Keywords):
+            schema = {**schema, **annotation.keywords}
+        elif isinstance(annotation, str):
+            schema = {**schema, "description": annotation}
     return schema
 
 

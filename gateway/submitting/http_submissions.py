@@ -50,7 +50,7 @@ class _Sender(Struct):
     connection: ShortcutConnection
     permit: Permit | None
     token: str | None
-    written_in: Format
+    body_format: Format
     accepted: Format  # The format of the responses.
     is_minimal: bool
     last_lines: str  # The last headers of a response with a task.
@@ -72,11 +72,11 @@ class HttpSubmissions:
         connection, preferences = request.protocol, listed(request.headers, "prefer")
         if preferences not in ("", MINIMAL) or not isinstance(connection, ShortcutConnection):
             return
-        written_in, accepted = formats_of(request)
+        body_format, accepted = formats_of(request)
         applied = {"Preference-Applied": MINIMAL} if preferences else {}
         lines = header_lines({**applied, "Content-Type": accepted})
         token = None if permit is None else request.headers["Authorization"]
-        sender = _Sender(connection, permit, token, written_in, accepted, bool(preferences), lines)
+        sender = _Sender(connection, permit, token, body_format, accepted, bool(preferences), lines)
         connection.open_shortcut(request, partial(self._take, sender))
 
     async def wait_idle(self) -> None:
@@ -97,28 +97,28 @@ class HttpSubmissions:
         first_sender, _, _ = group.requests[0]  # All requests of a group have the same token.
         if first_sender.permit is not None:
             set_permit(first_sender.permit)
-        senders, submissions = _decoded(group)
+        senders, submissions = _decode_bodies(group)
         headers = await submit_groups.commit(self._service, submissions, ROUTE.roles)
         if len(running) > 1:
             await time_slices.next_step()
-        await self._answer(group, zip(senders, submissions, strict=True), headers)
+        await self._respond_all(group, zip(senders, submissions, strict=True), headers)
 
-    async def _answer(
+    async def _respond_all(
         self, group: _Group, results: Iterable[tuple[_Sender, Grouped]], headers: Mapping[str, str]
     ) -> None:
         index = int(headers.get(INDEX, 0))
         added = NewTaskResponses(self._service.replica.machine)
         response_to = partial(self._response, index, header_lines(headers), added)
         responses, duplicates = [], []
-        for sender, each in results:
-            if each.result is None:
+        for sender, submission in results:
+            if submission.result is None:
                 sender.connection.decline()
-            elif isinstance(each.result, Problem):
-                responses.append(self._refusal(sender, each.result))
-            elif each.result.is_duplicate:  # Its task may have to be read from the disk.
-                duplicates.append(response_to(sender, each.result, None))
+            elif isinstance(submission.result, Problem):
+                responses.append(self._refusal(sender, submission.result))
+            elif submission.result.is_duplicate:  # Its task may have to be read from the disk.
+                duplicates.append(response_to(sender, submission.result, None))
             else:
-                responses.append(await response_to(sender, each.result, each.task))
+                responses.append(await response_to(sender, submission.result, submission.task))
         # A system call after each response would empty the processor's caches each time.
         self._send(group, responses)
         if duplicates:
@@ -134,11 +134,11 @@ class HttpSubmissions:
         new: NewTask | None,
     ) -> Response:
         try:
-            shown = None if sender.is_minimal or new is None else added.shown(new)
-            if shown is None and not sender.is_minimal:
+            task = None if sender.is_minimal or new is None else added.serialize(new)
+            if task is None and not sender.is_minimal:
                 view = await self._service.task_after(index, submitted.task_id)
-                shown = serialize_task(view) if view else None
-            body = await serialize(routes.with_receipt(submitted, shown), sender.accepted)
+                task = serialize_task(view) if view else None
+            body = await serialize(routes.with_receipt(submitted, task), sender.accepted)
         except Exception as error:  # noqa: BLE001 - The client needs a response to every request.
             return self._refusal(sender, problems.of_failure(error, "POST /tasks", _log))
         lines = f"{lines}Location: /tasks/{submitted.task_id}\r\n{sender.last_lines}"
@@ -158,17 +158,17 @@ class HttpSubmissions:
             service.measures.request(ROUTE.method, ROUTE.path, status, seconds)
 
 
-def _decoded(group: _Group) -> tuple[list[_Sender], list[Grouped]]:
+def _decode_bodies(group: _Group) -> tuple[list[_Sender], list[Grouped]]:
     """Decode the bodies. Requests with an invalid token or body are left to the usual handler."""
     senders, submissions = [], []
     for sender, headers, content in group.requests:
         try:
             if sender.permit is not None:
                 sender.permit.renew()
-            body = decode(content, sender.written_in, stored="data")
+            body = decode(content, sender.body_format, stored="data")
         except (Problem, Undecodable):
             sender.connection.decline()
         else:
             senders.append(sender)
-            submissions.append(Grouped(body, headers, sender.written_in))
+            submissions.append(Grouped(body, headers, sender.body_format))
     return senders, submissions

@@ -18,7 +18,7 @@ class NewTaskResponses:
         self._machine = machine
         self._models: dict[object, tuple[TaskView, types.Task]] = {}  # By `likeness`.
 
-    def shown(self, new: NewTask) -> types.Task | None:
+    def serialize(self, new: NewTask) -> types.Task | None:
         """The task that was added for *new*, if it is in memory and visible to the caller."""
         key = likeness(self._machine.state, new)
         if (model := self._models.get(key)) is not None:
@@ -30,7 +30,7 @@ class NewTaskResponses:
         caller = current_caller()
         if view is None or not (caller is None or caller.may_use(view.queue)):
             return None
-        shown = serialize_task(view)
+        task = serialize_task(view)
         if key is not None:
-            self._models[key] = view, shown.copy()
-        return shown
+            self._models[key] = view, task.copy()
+        return task

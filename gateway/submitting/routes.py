@@ -76,14 +76,14 @@ _PREFER: Schema = {
 def _task_of(body: Body) -> NewTask:
     headers, service = body.call.headers, body.call.service
     return submissions.new_task(
-        body.value, headers, service.defaults, body.written_in, rules=service.rules
+        body.value, headers, service.defaults, body.format, rules=service.rules
     )
 
 
 def _tasks_of(body: Body) -> tuple[NewTask, ...]:
     headers, service = body.call.headers, body.call.service
     return submissions.new_tasks(
-        body.value, headers, service.defaults, body.written_in, rules=service.rules
+        body.value, headers, service.defaults, body.format, rules=service.rules
     )
 
 
@@ -91,17 +91,17 @@ def _traced(handler: Handler) -> Handler:
     """Record a span for each call of *handler*, which commits submissions."""
 
     @functools.wraps(handler)
-    def answer(call: Call) -> Awaitable[Reply[Any]]:
+    def handle(call: Call) -> Awaitable[Reply[Any]]:
         spans = active()
-        return handler(call) if spans is None else _recorded(spans, handler, call)
+        return handler(call) if spans is None else _run_in_span(spans, handler, call)
 
-    return answer
+    return handle
 
 
-async def _recorded(spans: Spans, handler: Handler, call: Call) -> Reply[Any]:
-    given = trace_context.read(call.headers, trace_context.TRACESTATE_FROM)
-    trace, commit = spans.begin_commit(given, call.service.node_id)
-    if given is None and trace is not None:
+async def _run_in_span(spans: Spans, handler: Handler, call: Call) -> Reply[Any]:
+    parent = trace_context.read(call.headers, trace_context.TRACESTATE_FROM)
+    trace, commit = spans.begin_commit(parent, call.service.node_id)
+    if parent is None and trace is not None:
         call.headers = headers = CIMultiDict(call.headers)
         headers.update(trace_context.carrier(trace))
     if commit is None:
@@ -132,7 +132,7 @@ async def submit(call: Call, new: NewTask) -> Reply[types.SubmittedTask]:
     The status is 201 for a new task. It is 200 if the same body was already submitted with this id
     or idempotency key.
     """
-    committed = await _submitted(call.service, (new,))
+    committed = await _commit_tasks(call.service, (new,))
     submitted = committed.reply.tasks[0]
     return await submitted_reply(call, submitted, committed.index, write_headers(committed))
 
@@ -152,16 +152,16 @@ async def submit(call: Call, new: NewTask) -> Reply[types.SubmittedTask]:
 async def submit_batch(call: Call, tasks: tuple[NewTask, ...]) -> Reply[types.TaskIds]:
     """Submit up to 1,000 tasks; either all are accepted or none."""
     try:
-        committed = await _submitted(call.service, tasks)
+        committed = await _commit_tasks(call.service, tasks)
     except Problem as problem:
         if (resolved := await _without_aliases(call.service, tasks, problem)) == tasks:
             raise
-        committed = await _submitted(call.service, resolved)
+        committed = await _commit_tasks(call.service, resolved)
     task_ids = [submitted.task_id for submitted in committed.reply.tasks]
-    answer: types.TaskIds = {"task_ids": task_ids, "count": len(task_ids)}
-    if places := [place for place, each in enumerate(committed.reply.tasks) if each.is_duplicate]:
-        answer["duplicates"] = places
-    return Reply(answer, 201, write_headers(committed))
+    response: types.TaskIds = {"task_ids": task_ids, "count": len(task_ids)}
+    if places := [place for place, task in enumerate(committed.reply.tasks) if task.is_duplicate]:
+        response["duplicates"] = places
+    return Reply(response, 201, write_headers(committed))
 
 
 async def submitted_reply(
@@ -181,15 +181,15 @@ async def submitted_reply(
 def with_receipt(submitted: SubmittedTask, task: types.Task | None = None) -> types.SubmittedTask:
     """Add the fields of a submission's response to *task*, or else to just its id and status."""
     task_id, status, is_duplicate = submitted
-    shown: Any = task or {"id": task_id, "status": status or GONE}
-    shown["success"], shown["task_id"] = True, task_id
+    fields: Any = task or {"id": task_id, "status": status or GONE}
+    fields["success"], fields["task_id"] = True, task_id
     if is_duplicate:
-        shown["duplicate"] = True
-    receipt: types.SubmittedTask = shown
+        fields["duplicate"] = True
+    receipt: types.SubmittedTask = fields
     return receipt
 
 
-async def _submitted(service: Service, tasks: tuple[NewTask, ...]) -> Committed[Submitted]:
+async def _commit_tasks(service: Service, tasks: tuple[NewTask, ...]) -> Committed[Submitted]:
     """Submit the tasks. Equal data in another encoding counts as the same data."""
     if needed := rules_needed(tasks, service.rules):
         await service.check_rules(*needed)
@@ -198,10 +198,10 @@ async def _submitted(service: Service, tasks: tuple[NewTask, ...]) -> Committed[
     except Problem as problem:
         if problem.code != Refusal.ID_CONFLICT:
             raise
-        as_known = await _as_known(service, tasks)
-        if as_known == tasks:
+        reencoded = await _in_first_encoding(service, tasks)
+        if reencoded == tasks:
             raise
-    return await service.propose(Submit(as_known))
+    return await service.propose(Submit(reencoded))
 
 
 async def _without_aliases(
@@ -216,9 +216,9 @@ async def _without_aliases(
     if problem.code != "invalid" or others or new.idempotency is None or new.extras is None:
         return tasks
     ids = []
-    for given in new.extras.depends_on:
-        merged = (await service.read(GetMerged(given), STALE)).value
-        ids.append(given if merged is None else merged.task_id)
+    for task_id in new.extras.depends_on:
+        merged = (await service.read(GetMerged(task_id), STALE)).value
+        ids.append(task_id if merged is None else merged.task_id)
     return (new._replace(extras=new.extras._replace(depends_on=tuple(ids))),)
 
 
@@ -229,7 +229,7 @@ class _Data(NamedTuple):
     content_type: str
 
 
-async def _as_known(service: Service, tasks: tuple[NewTask, ...]) -> tuple[NewTask, ...]:
+async def _in_first_encoding(service: Service, tasks: tuple[NewTask, ...]) -> tuple[NewTask, ...]:
     """Return *tasks*, giving each resubmitted task the payload bytes of its first submission.
 
     The state machine compares bytes, but JSON and msgpack write the same data differently. So a
@@ -243,18 +243,18 @@ async def _as_known(service: Service, tasks: tuple[NewTask, ...]) -> tuple[NewTa
         if new.spec.is_large:
             repeated.append(new)
             continue
-        own = _Data(new.payload, new.spec.content_type)
+        sent = _Data(new.payload, new.spec.content_type)
         if new.id not in first:
             view = (await service.read(GetTask(new.id), STALE)).value
-            first[new.id] = own if view is None else _Data(view.payload, view.content_type)
+            first[new.id] = sent if view is None else _Data(view.payload, view.content_type)
         data = first[new.id]
-        if data != own and not await run_on_thread(_are_equal, data, own):
+        if data != sent and not await run_on_thread(_are_equal, data, sent):
             if new.idempotency is None:  # A known key makes the cluster ignore the id.
                 return tasks
             del first[new.id]
-            data = own
+            data = sent
         spec = new.spec._replace(content_type=data.content_type)
-        repeated.append(new if data == own else new._replace(payload=data.payload, spec=spec))
+        repeated.append(new if data == sent else new._replace(payload=data.payload, spec=spec))
     return tuple(repeated)
 
 

@@ -88,8 +88,10 @@ TEMPLATES_MAX = 1_024
 TEMPLATE_BYTES_MAX = 1_024  # A template is not cached if its packed fields exceed this size.
 
 # The checks of the options that each submission validates for itself.
-_OWN_CHECKS = {name: each.check.read for name, each in OPTIONS.items() if not each.is_shared}
-_OWN_CHECKS[UPLOAD.name] = UPLOAD.check.read
+_UNSHARED_CHECKS = {
+    name: option.check.read for name, option in OPTIONS.items() if not option.is_shared
+}
+_UNSHARED_CHECKS[UPLOAD.name] = UPLOAD.check.read
 _FIELDS_MAX = len(SUBMISSION.fields)
 _LEFT_OUT = TaskSpec._fields.index("left_out")
 _TRACEPARENT = Extras._fields.index("traceparent")
@@ -101,65 +103,74 @@ _new = tuple.__new__  # Creates a NamedTuple three times as fast as its construc
 class _Template:
     """What submissions have in common if they differ only in the values of unshared options."""
 
-    __slots__ = ("in_extras", "in_spec", "is_plain", "spec", "written_in")
+    __slots__ = ("body_format", "in_extras", "in_spec", "is_plain", "spec")
 
     def __init__(
-        self, fields: FieldValues, defaults: SubmitDefaults, written_in: Format, rules: int
+        self, fields: FieldValues, defaults: SubmitDefaults, body_format: Format, rules: int
     ) -> None:
-        self.spec = _spec_of(fields, defaults, written_in, rules)
+        self.spec = _spec_of(fields, defaults, body_format, rules)
         if fields.has(UPLOAD):
             if rules < LARGE_FROM:
                 raise upgrade_pending("uploads")
             self.spec = self.spec._replace(is_large=True)
-        self.written_in = written_in
-        own = [
+        self.body_format = body_format
+        unshared = [
             OPTIONS[name]
             for name in fields.values
-            if name in _OWN_CHECKS and name not in ("id", UPLOAD.name)
+            if name in _UNSHARED_CHECKS and name not in ("id", UPLOAD.name)
         ]
-        own = [each for each in own if _is_kept(each, rules)]
+        unshared = [option for option in unshared if _is_kept(option, rules)]
         if "tenant" in fields.values:  # `origin_tenant` applies only without a `tenant`.
-            own = [each for each in own if each.name != "origin_tenant"]
-        self.is_plain = not own  # Then `task` has no options to fill in.
+            unshared = [option for option in unshared if option.name != "origin_tenant"]
+        self.is_plain = not unshared  # Then `task` has no options to fill in.
         # The names of the unshared options that each record stores, with their indexes in it.
-        self.in_spec = [(each.name, each.place) for each in own if each.record is TaskSpec]
-        self.in_extras = [(each.name, each.place) for each in own if each.record is Extras]
+        self.in_spec = [
+            (option.name, option.place) for option in unshared if option.record is TaskSpec
+        ]
+        self.in_extras = [
+            (option.name, option.place) for option in unshared if option.record is Extras
+        ]
 
     def task(
-        self, own: dict[str, Any], data: object, key: str | None, trace: str | None, by: str | None
+        self,
+        unshared: dict[str, Any],
+        data: object,
+        key: str | None,
+        trace: str | None,
+        by: str | None,
     ) -> NewTask:
         """Build a task. The caller must check the size of the payload.
 
-        *own* has the validated unshared options. *key* and *trace* are from headers.
+        *unshared* has the validated unshared options. *key* and *trace* are from headers.
         """
-        task_id = own.get("id") or new_id()
-        payload = encode(data, self.written_in)
+        task_id = unshared.get("id") or new_id()
+        payload = encode(data, self.body_format)
         spec = self.spec
         if spec.is_large:
             check_null(DATA.name, data)
-            payload = own[UPLOAD.name]
+            payload = unshared[UPLOAD.name]
             _, data = read_ticket(payload)  # Its digest stands for the data in comparisons.
         if self.is_plain and key is None and trace is None and by is None:
             return _new(NewTask, (task_id, payload, spec, 0, None, None, None))
         for name, place in self.in_spec:
-            spec = _with_value(spec, place, own[name])
+            spec = _with_value(spec, place, unshared[name])
         extras = None
         if self.in_extras or trace is not None or by is not None:
-            if "unique" in own:
-                own = own | {"unique": _unique_of(own, spec.type, data)}
+            if "unique" in unshared:
+                unshared = unshared | {"unique": _unique_of(unshared, spec.type, data)}
             values: list[Any] = [*NO_EXTRAS]
             values[_TRACEPARENT], values[_SUBMITTED_BY] = trace, by
             for name, place in self.in_extras:
-                values[place] = own[name]
+                values[place] = unshared[name]
             extras = _new(Extras, values)
             if extras == NO_EXTRAS:
                 extras = None
-        delay_ms, run_at_ms = own.get("delay", 0), own.get("run_at")
+        delay_ms, run_at_ms = unshared.get("delay", 0), unshared.get("run_at")
         new = _new(NewTask, (task_id, payload, spec, delay_ms, run_at_ms, extras, None))
-        key = own.get("idempotency_key", key)
-        if "debounce" in own:
-            return _debounced(new, own, key, data)
-        return new if key is None else _keyed(new, key, data)
+        key = unshared.get("idempotency_key", key)
+        if "debounce" in unshared:
+            return _with_debounce(new, unshared, key, data)
+        return new if key is None else _with_key(new, key, data)
 
 
 # The cached templates. The cache key consists of the msgpack-encoded fields and all other inputs of
@@ -171,7 +182,7 @@ def new_task(
     body: object,
     headers: Mapping[str, str],
     defaults: SubmitDefaults,
-    written_in: Format,
+    body_format: Format,
     *,
     rules: int = 0,
     trace: str | None = None,
@@ -188,7 +199,7 @@ def new_task(
     key = _key_of(body, headers[HEADER], rules) if HEADER in headers else None
     if trace is None and "traceparent" in headers:
         trace = trace_context.read(headers, rules)
-    new = _read(body, key, trace, by, defaults, written_in, rules)
+    new = _read(body, key, trace, by, defaults, body_format, rules)
     if new is None:
         raise invalid([FieldError(*error) for error in SUBMISSION.read(body).errors])
     bounded(new.payload, "data")
@@ -199,7 +210,7 @@ def new_tasks(
     body: object,
     headers: Mapping[str, str],
     defaults: SubmitDefaults,
-    written_in: Format,
+    body_format: Format,
     *,
     rules: int = 0,
 ) -> tuple[NewTask, ...]:
@@ -213,14 +224,14 @@ def new_tasks(
         batch.refuse(HEADER, "cannot be used with a batch: give each task its own idempotency_key")
     problems.raise_errors(batch)
     items = enumerate(batch[TASKS])
-    return listed_tasks(items, headers, defaults, written_in, rules=rules, path="tasks[{}]")
+    return listed_tasks(items, headers, defaults, body_format, rules=rules, path="tasks[{}]")
 
 
 def listed_tasks(
     items: Iterable[tuple[int, object]],
     headers: Mapping[str, str],
     defaults: SubmitDefaults,
-    written_in: Format,
+    body_format: Format,
     *,
     rules: int,
     path: str,
@@ -234,7 +245,7 @@ def listed_tasks(
     tasks: list[NewTask] = []
     errors: list[FieldError] = []
     for place, item in items:
-        new = _read(item, None, trace, None, defaults, written_in, rules)
+        new = _read(item, None, trace, None, defaults, body_format, rules)
         if new is None:
             for name, message in SUBMISSION.read(item).errors:
                 suffix = f".{name}" if name else ""
@@ -255,19 +266,19 @@ def listed_tasks(
 
 
 def scheduled_task(
-    fields: FieldValues, defaults: SubmitDefaults, written_in: Format, rules: int, *, where: str
+    fields: FieldValues, defaults: SubmitDefaults, body_format: Format, rules: int, *, where: str
 ) -> NewTask:
     """Build a schedule's task from the fields in *fields*. *where* is their path in the body."""
-    template = _Template(fields, defaults, written_in, rules)
+    template = _Template(fields, defaults, body_format, rules)
     new = template.task(fields.values, fields[DATA], None, None, None)
     bounded(new.payload, where + "data")
     return new
 
 
-def check_null(member: str, value: object) -> None:
+def check_null(field: str, value: object) -> None:
     """Raise a 422 problem if a body with `upload` has the *value* as well."""
     if plain(value) is not None:
-        raise invalid([FieldError(member, f"must be null if {UPLOAD.name} is given")])
+        raise invalid([FieldError(field, f"must be null if {UPLOAD.name} is given")])
 
 
 def bounded(payload: bytes, field: str, *, bytes_max: int = PAYLOAD_BYTES_MAX) -> bytes:
@@ -284,7 +295,7 @@ def bounded(payload: bytes, field: str, *, bytes_max: int = PAYLOAD_BYTES_MAX) -
 def type_options_of(type_: str, fields: FieldValues, defaults: SubmitDefaults) -> TypeOptions:
     """Build the default options for tasks of one type. The caller checks the cluster's version."""
     values = {
-        OPTIONS[name].attribute: _completed(name, value, defaults)
+        OPTIONS[name].attribute: _with_defaults(name, value, defaults)
         for name, value in fields.values.items()
         if name != BATCHING.name
     }
@@ -302,7 +313,7 @@ def _read(
     trace: str | None,
     by: str | None,
     defaults: SubmitDefaults,
-    written_in: Format,
+    body_format: Format,
     rules: int,
 ) -> NewTask | None:
     """Return the task of a submission, or None if the submission is invalid.
@@ -317,43 +328,43 @@ def _read(
     data = shared.pop("data", None)
     if None in shared.values():
         shared = SUBMISSION.without_nulls(shared)
-    own = {}
+    unshared = {}
     try:
         for name in shared:
-            if name in _OWN_CHECKS:
-                own[name] = _OWN_CHECKS[name](body[name])
+            if name in _UNSHARED_CHECKS:
+                unshared[name] = _UNSHARED_CHECKS[name](body[name])
                 shared[name] = None
     except Invalid:
         return None
-    if "debounce" in own and is_wait_too_short(own):
+    if "debounce" in unshared and is_wait_too_short(unshared):
         return None
     packed = pack(shared)
-    template = _templates.get((packed, defaults, written_in, rules))
+    template = _templates.get((packed, defaults, body_format, rules))
     if template is None:
         fields = SUBMISSION.read(body)
         if fields.errors:
             return None
-        template = _Template(fields, defaults, written_in, rules)
+        template = _Template(fields, defaults, body_format, rules)
         if len(_templates) >= TEMPLATES_MAX:
             _templates.clear()
         if len(packed) <= TEMPLATE_BYTES_MAX:
-            _templates[packed, defaults, written_in, rules] = template
-    new = template.task(own, data, key, trace, by)
+            _templates[packed, defaults, body_format, rules] = template
+    new = template.task(unshared, data, key, trace, by)
     if new.idempotency is None or new.spec.implicit is None:
         return new
     key, digest = new.idempotency
-    digest += _chosen_digest(new, shared.keys(), own, data)
+    digest += _chosen_digest(new, shared.keys(), unshared, data)
     return new._replace(idempotency=Idempotency(key, digest))
 
 
 def _chosen_digest(
-    new: NewTask, given: Iterable[str], own: Mapping[str, Any], data: object
+    new: NewTask, names: Iterable[str], unshared: Mapping[str, Any], data: object
 ) -> bytes:
     """A digest of the task without its implicit options."""
     ignored = _NEVER_COMPARED.union(new.spec.implicit or ()) - _ALWAYS_COMPARED
     chosen = {
-        name: own[name] if name in own else OPTIONS[name].stored_in(new.spec, NO_EXTRAS)
-        for name in given
+        name: unshared[name] if name in unshared else OPTIONS[name].stored_in(new.spec, NO_EXTRAS)
+        for name in names
         if name in OPTIONS and ("run_at" if name == "delay" else name) not in ignored
     }
     meta = [entry for entry in chosen.pop("meta", ()) if f"meta.{entry[0]}" not in ignored]
@@ -362,10 +373,10 @@ def _chosen_digest(
 
 
 def _spec_of(
-    fields: FieldValues, defaults: SubmitDefaults, written_in: Format, rules: int
+    fields: FieldValues, defaults: SubmitDefaults, body_format: Format, rules: int
 ) -> TaskSpec:
     """The record of the shared options in *fields*, with defaults filled in."""
-    values: list[Any] = [*TaskSpec(fields[TYPE], written_in.value)]
+    values: list[Any] = [*TaskSpec(fields[TYPE], body_format.value)]
     policy: list[Any] = [*Policy(defaults.max_attempts, defaults.backoff)]
     left_out = _type_bits(rules)
     for name, value in fields.values.items():
@@ -373,7 +384,7 @@ def _spec_of(
             left_out &= ~option.bit
             if option.is_shared and _is_kept(option, rules):
                 record = policy if option.record is Policy else values
-                record[option.place] = _completed(name, value, defaults)
+                record[option.place] = _with_defaults(name, value, defaults)
     values[POLICY], values[_LEFT_OUT] = _new(Policy, policy), left_out
     return _new(TaskSpec, values)
 
@@ -386,10 +397,10 @@ def _is_kept(option: Option[Any], rules: int) -> bool:
 @cache
 def _type_bits(rules: int) -> int:
     """The bits of all options that a task type can set under this state machine version."""
-    return sum(each.bit for each in OF_TYPE if rules >= max(each.since, OPTIONS_KEPT_FROM))
+    return sum(option.bit for option in OF_TYPE if rules >= max(option.since, OPTIONS_KEPT_FROM))
 
 
-def _completed(name: str, value: Any, defaults: SubmitDefaults) -> Any:
+def _with_defaults(name: str, value: Any, defaults: SubmitDefaults) -> Any:
     """An option's value, with the node's defaults for the fields that it omits."""
     return defaults.backoff._replace(**value) if name == "backoff" else value
 
@@ -418,7 +429,7 @@ def _key_of(body: object, header: str, rules: int) -> str:
     return key
 
 
-def _keyed(new: NewTask, key: str, data: object) -> NewTask:
+def _with_key(new: NewTask, key: str, data: object) -> NewTask:
     """Add *key* and a digest of the task to *new*. The digest ignores its id and its source."""
     extras = with_origin_tenant(new.extras or NO_EXTRAS, None)
     type_, _content_type, *rest = spec_as_submitted(new.spec)
@@ -432,26 +443,30 @@ def _keyed(new: NewTask, key: str, data: object) -> NewTask:
     return _new(NewTask, (*new[:-1], Idempotency(key, _digest(body))))
 
 
-def _debounced(new: NewTask, own: Mapping[str, Any], key: str | None, data: object) -> NewTask:
+def _with_debounce(
+    new: NewTask, unshared: Mapping[str, Any], key: str | None, data: object
+) -> NewTask:
     """Complete the option `debounce`. *key* is the idempotency key."""
-    options = Debounce(own["debounce"], own.get("debounce_max"), own.get("debounce_version"))
-    ordering_key = debounce.ordering_key(new.spec.type, own, data)
+    options = Debounce(
+        unshared["debounce"], unshared.get("debounce_max"), unshared.get("debounce_version")
+    )
+    ordering_key = debounce.ordering_key(new.spec.type, unshared, data)
     extras = (new.extras or NO_EXTRAS)._replace(key=ordering_key, debounce=options)
-    made_us = own.get("debounce_at")
-    if key is None and "id" in own and made_us is None and options.version is None:
+    made_us = unshared.get("debounce_at")
+    if key is None and "id" in unshared and made_us is None and options.version is None:
         key = debounce.KEY_PREFIX + new.id  # Nothing else would tell a repetition from a change.
     if key is not None:  # A repeated call sends a later time, and may have another origin.
-        shared_key = debounce.ordering_key(new.spec.type, {**own, "origin_tenant": None}, data)
-        new = _keyed(new._replace(extras=extras._replace(key=shared_key)), key, data)
+        shared_key = debounce.ordering_key(new.spec.type, {**unshared, "origin_tenant": None}, data)
+        new = _with_key(new._replace(extras=extras._replace(key=shared_key)), key, data)
     extras = extras._replace(debounce=options._replace(made_us=made_us))
     return new._replace(delay_ms=options.wait_ms, extras=extras)
 
 
-def _unique_of(own: Mapping[str, Any], type_: str, data: object) -> Unique:
+def _unique_of(unshared: Mapping[str, Any], type_: str, data: object) -> Unique:
     """Complete the option `unique` of a submission. Equal tasks get the same digest."""
-    among, period_ms = own["unique"]
-    if "unique_key" in own:
-        return Unique(_digest(own["unique_key"]), among, period_ms, in_queue=False)
+    among, period_ms = unshared["unique"]
+    if "unique_key" in unshared:
+        return Unique(_digest(unshared["unique_key"]), among, period_ms, in_queue=False)
     # The digest leaves out the queue, because the default options of the task's type may still
     # change it. The state machine compares the queues itself.
     return Unique(_digest([type_, plain(data)]), among, period_ms)

@@ -49,7 +49,7 @@ class Grouped(Struct):
 
     body: object
     headers: Mapping[str, str]
-    written_in: Format
+    body_format: Format
     # If it stays None, the submission has had no effect, and must be run on its own.
     result: SubmittedTask | Problem | None = None
     task: NewTask | None = None  # What the body describes, if it is valid.
@@ -65,8 +65,8 @@ async def submit(service: Service, calls: Sequence[Called], roles: Roles) -> lis
     group = [Grouped(call.members, _headers_of(call.extras), _MSGPACK) for call in calls]
     index = int((await commit(service, group, roles)).get(INDEX, 0))
     outcomes: list[Outcome] = []
-    for call, each in zip(calls, group, strict=True):
-        if isinstance(result := each.result, SubmittedTask):
+    for call, item in zip(calls, group, strict=True):
+        if isinstance(result := item.result, SubmittedTask):
             status = 200 if result.is_duplicate else 201
             outcomes.append(packed_reply(call.number, status, pack(with_receipt(result)), index))
         else:
@@ -89,14 +89,14 @@ async def commit(service: Service, group: Sequence[Grouped], roles: Roles) -> di
         pass  # The refusal may concern only one task, such as one for a forbidden queue.
     except Exception as error:  # noqa: BLE001 - The caller needs a reply to every call.
         failure = problems.of_failure(error, "call 'submit'", _log).with_traceback(None)
-        for each in group:
-            each.result = each.result or failure
-    for each, span in recorded:
-        if isinstance(each.result, SubmittedTask):
-            span.describe(with_receipt(each.result), headers[INDEX])
+        for item in group:
+            item.result = item.result or failure
+    for item, span in recorded:
+        if isinstance(item.result, SubmittedTask):
+            span.describe(with_receipt(item.result), headers[INDEX])
             span.end(None)
-        elif each.result is not None:
-            span.end(each.result)
+        elif item.result is not None:
+            span.end(item.result)
     return headers
 
 
@@ -114,22 +114,22 @@ def _read(
     defaults, rules, spans, caller = service.defaults, service.rules, active(), current_caller()
     by = None if caller is None else caller.name
     valid, tasks = [], []
-    for each in group:
-        headers = each.headers
+    for item in group:
+        headers = item.headers
         trace = trace_context.read(headers, rules) if "traceparent" in headers else None
         if spans is not None:
             trace, span = spans.begin_commit(trace, service.node_id)
             if span is not None:
-                recorded.append((each, span))
+                recorded.append((item, span))
         try:
-            new = each.task = submissions.new_task(
-                each.body, headers, defaults, each.written_in, rules=rules, trace=trace, by=by
+            new = item.task = submissions.new_task(
+                item.body, headers, defaults, item.body_format, rules=rules, trace=trace, by=by
             )
         except Problem as problem:
-            each.result = problem.with_traceback(None)
+            item.result = problem.with_traceback(None)
             continue
         if rules >= ALL_OPTIONS_FROM or not rules_needed((new,), rules):
-            valid.append(each)
+            valid.append(item)
             tasks.append(new)
     return valid, tasks
 
@@ -139,10 +139,10 @@ async def _propose(service: Service, valid: list[Grouped], tasks: list[NewTask])
         return {}
     committed = await service.propose(SubmitEach(tuple(tasks)))
     headers = write_headers(committed)
-    for each, reply in zip(valid, committed.reply, strict=True):
+    for item, reply in zip(valid, committed.reply, strict=True):
         if not isinstance(reply, Refused):
-            each.result = reply
+            item.result = reply
         # `routes.submit` checks whether that task has the same data in another encoding.
         elif reply.refusal is not Refusal.ID_CONFLICT:
-            each.result = problems.of_refusal(reply, headers)
+            item.result = problems.of_refusal(reply, headers)
     return headers

@@ -6,7 +6,7 @@ from typing import Any
 
 from quorate.gateway.pages.catalogue import STREAMS
 from quorate.gateway.resources.catalogue import CALLS
-from quorate.gateway.resources.task_filters import MEMBERS
+from quorate.gateway.resources.task_filters import BODY_FIELDS
 from quorate.gateway.routing.resource import CALL
 from quorate.gateway.schema.problems import PROBLEM_TYPES
 from quorate.gateway.server.submit_defaults import SubmitDefaults
@@ -20,7 +20,7 @@ from quorate.protocol.validation.task_options import (
 from scripts.manual.reference.markup import escaped, names, number, table
 
 OF_MOST_READS = ("consistency", "min_index")
-FILTERS = [field.name for field in MEMBERS]
+FILTERS = [field.name for field in BODY_FIELDS]
 UNITS = {"maxLength": "characters", "maxItems": "items", "maxProperties": "entries"}
 
 

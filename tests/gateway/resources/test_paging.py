@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.gateway.resources import searches
-from quorate.gateway.resources.searches import LIMIT_SMALL, page
+from quorate.gateway.resources.searches import LIMIT_SMALL, read_page
 from quorate.gateway.schema.queries import FRESH, Reading
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.submit_defaults import SubmitDefaults
@@ -38,11 +38,11 @@ def limited(query: ListTasks) -> Callable[[int], ListTasks]:
 async def test_a_large_page_that_waits_holds_up_no_other(service: Service) -> None:
     far = Reading(Consistency.STALE, 1 << 60)
     ask = limited(ListTasks(limit=1_000))
-    waiting = asyncio.create_task(page(service, ask, 1_000, far))
+    waiting = asyncio.create_task(read_page(service, ask, 1_000, far))
     await asyncio.sleep(0)
 
     async with asyncio.timeout(2):
-        await page(service, ask, 1_000, FRESH)
+        await read_page(service, ask, 1_000, FRESH)
 
     waiting.cancel()
     await asyncio.gather(waiting, return_exceptions=True)
@@ -60,7 +60,7 @@ async def most_at_once(service: Service, limit: int) -> int:
 
     async def one() -> None:
         nonlocal made
-        await page(service, ask, limit, FRESH)
+        await read_page(service, ask, limit, FRESH)
         made -= 1
 
     await asyncio.gather(*(one() for _ in range(20)))
@@ -76,7 +76,7 @@ async def test_large_pages_are_made_one_after_the_other(service: Service) -> Non
 async def test_a_page_of_large_tasks_ends_early_and_its_cursor_goes_on(
     service: Service, queue: str, monkeypatch: pytest.MonkeyPatch, payload: bytes, note: str
 ) -> None:
-    monkeypatch.setattr(searches, "ANSWER_BYTES_MAX", 10_000)
+    monkeypatch.setattr(searches, "RESPONSE_BYTES_MAX", 10_000)
     meta = (("note", note),)
     tasks = tuple(NewTask.of(new_id(), "a", payload, "", queue=queue, meta=meta) for _ in range(5))
     await service.propose(Submit(tasks))
@@ -84,7 +84,7 @@ async def test_a_page_of_large_tasks_ends_early_and_its_cursor_goes_on(
     sizes, cursor, is_more = [], None, True
     while is_more:
         query = ListTasks(TaskFilter(queue=queue), cursor=cursor)
-        found = (await page(service, limited(query), 100, FRESH)).value
+        found = (await read_page(service, limited(query), 100, FRESH)).value
         sizes.append(len(found.tasks))
         cursor = found.next
         is_more = cursor is not None

@@ -342,7 +342,7 @@ def test_a_read_is_linearizable_unless_it_says_otherwise() -> None:
 
 
 def test_a_cursor_reads_back() -> None:
-    of_tasks, of_workers = (each.PAGING.written(123_456) for each in (searches, workers))
+    of_tasks, of_workers = (each.PAGING.format_cursor(123_456) for each in (searches, workers))
     assert of_tasks is not None
     assert of_workers is not None
 

@@ -12,7 +12,7 @@ from quorate.cluster.state_machine.new_task import Extras, Policy, TaskSpec
 from quorate.cluster.state_machine.searches.queries import TaskView
 from quorate.gateway.delivery.leases import leases_fitting, serialize_lease
 from quorate.gateway.responses.tasks import serialize_task, tasks_fitting
-from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX
+from quorate.gateway.schema.response_sizes import RESPONSE_BYTES_MAX
 from quorate.protocol.wire.encoding import Format, decode_stored, encode
 from quorate.protocol.wire.frames import FRAME_BYTES_MAX
 from quorate.protocol.wire.ids import new_id
@@ -138,7 +138,7 @@ def test_whatever_it_holds_a_lease_takes_no_more_than_was_reckoned(
 
 
 def test_what_an_answer_may_have_goes_into_a_frame_at_the_worst() -> None:
-    assert ANSWER_BYTES_MAX * 9 // 4 < FRAME_BYTES_MAX
+    assert RESPONSE_BYTES_MAX * 9 // 4 < FRAME_BYTES_MAX
 
 
 def test_one_always_fits() -> None:
