@@ -40,9 +40,11 @@ PLANTED: dict[str, Planted] = {}
 
 
 def planted(name: str, removes: str, *, profile: str | None = None) -> Callable[[Patch], Patch]:
-    """Return a decorator that adds a patch function to the catalogue of planted bugs."""
+    """Return a decorator that adds a patch function to the catalogue, under a new *name*."""
 
     def enter(patch: Patch) -> Patch:
+        if name in PLANTED:
+            raise ValueError(f"two planted bugs have the name {name!r}")
         PLANTED[name] = Planted(name, removes, patch, profile)
         return patch
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate.chaos.simulation.bugs.catalogue import bugs
+from quorate.chaos.simulation.bugs.patching import planted
 from quorate.chaos.simulation.campaign import seeds_until_caught
 from quorate.chaos.simulation.plan import ORDINARY, draw
 from quorate.chaos.simulation.profiles.catalogue import PROFILES
@@ -19,6 +20,15 @@ def test_a_planted_bug_is_caught(bug: str) -> None:
     caught = seeds_until_caught(bug, first_seed=0, seeds_max=SEEDS_MAX)
 
     assert caught["seeds"] is not None
+
+
+def test_a_second_bug_with_the_same_name_is_refused() -> None:
+    first = bugs()["gaps-hidden"]
+
+    with pytest.raises(ValueError, match="gaps-hidden"):
+        planted("gaps-hidden", removes="another rule")(lambda _stack: None)
+
+    assert bugs()["gaps-hidden"] is first
 
 
 def test_a_bug_is_looked_for_under_a_theme_that_exists() -> None:

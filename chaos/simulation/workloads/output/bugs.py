@@ -32,8 +32,8 @@ def _batches_stored_twice(stack: ExitStack) -> None:
     _change_offsets(stack, max)
 
 
-@planted("gaps-hidden", removes="values that never came count as dropped", profile=PROFILE)
-def _gaps_hidden(stack: ExitStack) -> None:
+@planted("output-gaps-hidden", removes="values that never came count as dropped", profile=PROFILE)
+def _output_gaps_hidden(stack: ExitStack) -> None:
     _change_offsets(stack, min)
 
 
