@@ -21,13 +21,13 @@ from quorate.worker.runs.large_values import LargeValues
 from quorate.worker.runs.traces import span_of_item
 from quorate.worker.session.actions import Object
 
-# The fields of a lease that make one of `Rows`.
+# The fields of a lease that make up one row of `Rows`.
 _ITEM_FIELDS = ("id", "attempt", "lease_token", "tenant", "key", "parent", "meta")
 _ROW_FIELDS = ("data", "argument", "max_attempts", *_ITEM_FIELDS)
 
 
 class BatchRun:
-    """One call of a batch handler. *new_run* makes the run for a lease that stands for all."""
+    """One call of a batch handler. *new_run* creates its run from the merged lease of all items."""
 
     def __init__(
         self,
@@ -37,7 +37,7 @@ class BatchRun:
         large: LargeValues,
     ) -> None:
         self._leases = {lease["lease_token"]: lease for lease in leases}  # Those without outcome.
-        # These outcomes wait for the call, because the cluster takes any outcome for its end.
+        # Held back until the call ends, because the cluster treats any outcome as the batch's end.
         self._left_out: dict[int, Outcome] = {}
         self._cancelled = {lease["lease_token"] for lease in leases if lease["cancel_requested"]}
         self._active_tokens = set(self._leases) - self._cancelled  # Neither stopped nor left out.
@@ -50,7 +50,7 @@ class BatchRun:
         self._work.add_done_callback(self._on_end)
 
     def stop(self, token: int, reason: StopReason) -> None:
-        """Note that an item should stop. The handler is stopped only with the last one."""
+        """Mark an item as stopped. The handler itself is stopped once all its items are."""
         self._active_tokens.discard(token)
         if reason == "cancelled":
             self._cancelled.add(token)
@@ -72,7 +72,7 @@ class BatchRun:
         """Ignore what middleware reports, because it belongs to no item."""
 
     def on_outcome(self, token: int, outcome: Outcome) -> None:  # noqa: ARG002 - There is one run.
-        """The handler has ended."""
+        """Receive the outcome of the run, which `_serve` splits into those of the items."""
         self._run = None
         if not self._ended.done():
             self._ended.set_result(outcome)
@@ -131,7 +131,7 @@ class BatchRun:
 
 
 def _merge_leases(leases: Sequence[Object]) -> Object:
-    """The lease of the first item, with the data of all, and without what they do not share."""
+    """The first item's lease with the data of all items. Fields that may differ are cleared."""
     first = leases[0]
     rows = Rows([list(map(lease.get, _ROW_FIELDS)) for lease in leases])
     merged = {**first, "data": rows, "argument": ALL_ARGUMENTS}
@@ -149,7 +149,7 @@ def _merge_leases(leases: Sequence[Object]) -> Object:
 
 
 def _split_outcome(outcome: Outcome, leases: Sequence[Object]) -> list[Outcome]:
-    """The outcome of each item, from that of the run."""
+    """Derive each item's outcome from the run's, whose result is a list of `PlainOutcome`."""
     if isinstance(outcome, Completed):
         return [
             Completed(*plain) if isinstance(plain, list) else judge_start(lease, Failed(**plain))

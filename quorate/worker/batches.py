@@ -75,19 +75,12 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
         """The annotated types of one item, and of its result as `return`."""
         if not self._evaluated:
             name = self.parameters[0].name
-            of_lists = annotations_of(self.name, self.function, self.parameters)
-            item = self._element_type(of_lists[name].declared, name)
-            result = _without_exceptions(
-                self._element_type(of_lists["return"].declared, "its result")
-            )
-            self._evaluated.update(
-                {
-                    name: Annotation(item, owner=f"an item of {self.name!r}"),
-                    "return": Annotation(
-                        result, owner=f"a result of {self.name!r}", is_result=True
-                    ),
-                }
-            )
+            lists = annotations_of(self.name, self.function, self.parameters)
+            item = self._item_type(lists[name].declared, name)
+            result = _without_exceptions(self._item_type(lists["return"].declared, "its result"))
+            of_item = Annotation(item, owner=f"an item of {self.name!r}")
+            of_result = Annotation(result, owner=f"a result of {self.name!r}", is_result=True)
+            self._evaluated.update({name: of_item, "return": of_result})
         return self._evaluated
 
     @cached_property
@@ -100,7 +93,7 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
         return of_annotation(self.returns)
 
     def _serialize_argument(self, name: str, value: Any) -> Any:
-        # `Annotation` lets any value pass for one of JSON's types.
+        # `Annotation` does not check values whose hint is a JSON type, so it would accept a list.
         hint = self.annotations[name].hint
         if isinstance(value, list) and (get_origin(hint) or hint) in (str, int, float, bool, dict):
             raise TypeError(f"a task of {self.name} takes one item, not a list: submit each item")
@@ -116,15 +109,15 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
             super().check(arguments)
 
     def call(self, context: Context, arguments: dict[str, Any]) -> Any:
-        """Call the function with those of `Rows` that fit, and give a `PlainOutcome` for each row.
+        """Call the function with the valid rows of `Rows`. Return a `PlainOutcome` for each row.
 
         Replays and tests of workflows pass a single item instead, and get its result.
         """
         name = self.parameters[0].name
         if _ROWS not in arguments:
-            context.items = (BatchItem(*[getattr(context, name_) for name_ in BatchItem._fields]),)
+            context.items = (BatchItem(*[getattr(context, field) for field in BatchItem._fields]),)
             return self._call_with(context, [self.read(arguments)[name]], self._single_result)
-        row_failures: list[PlainOutcome | None] = []
+        row_failures: list[PlainOutcome | None] = []  # None for each valid row.
         values, items, attempt_limits = [], [], []
         for data, argument, attempts_max, *fields in arguments[_ROWS]:
             item = BatchItem(*fields)
@@ -138,9 +131,8 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
                 attempt_limits.append(attempts_max)
         context.items, context._source = tuple(items), _NO_STEPS
         context.on_emit = context.on_progress = context.on_checkpoint = _refuse
-        return self._call_with(
-            context, values, partial(self._outcomes, items, attempt_limits, row_failures)
-        )
+        finish = partial(self._outcomes, items, attempt_limits, row_failures)
+        return self._call_with(context, values, finish)
 
     def _call_with(
         self, context: Context, values: list[Any], finish: Callable[[Sequence[Any]], Any]
@@ -148,7 +140,8 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
         """Call the function, and pass its results to *finish*. If it is async, so is this."""
         if self.returns.is_encrypted:
             self._prepare_encryption()
-        count, context_args = len(values), (context,) if self.has_context else ()
+        count = len(values)
+        context_args = (context,) if self.has_context else ()
         args, kwargs = self.reading.as_call({self.parameters[0].name: values})
         returned: Any = self.function(*context_args, *args, **kwargs) if count else []
 
@@ -171,11 +164,9 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
     def _single_result(self, results: Sequence[Any]) -> Any:
         if isinstance(results[0], BaseException):
             raise results[0]
-        return (
-            self._encrypted(results[0])
-            if self.returns.is_encrypted
-            else self.returns.result_form(results[0])
-        )
+        if self.returns.is_encrypted:
+            return self._encrypted(results[0])
+        return self.returns.result_form(results[0])
 
     def _outcomes(
         self,
@@ -212,7 +203,7 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
             log_failure(log, what, failed.error, None, is_final=is_final)
         return asdict(failed)
 
-    def _element_type(self, hint: Any, what: str) -> Any:
+    def _item_type(self, hint: Any, what: str) -> Any:
         """The type of the elements of a list of the type *hint*."""
         if hint in (*_UNTYPED, None, NoneType) or isinstance(hint, str):
             return hint
@@ -226,9 +217,7 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
 
 def _without_exceptions(hint: Any) -> Any:
     kinds = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
-    kept = [
-        kind for kind in kinds if not (inspect.isclass(kind) and issubclass(kind, BaseException))
-    ]
+    kept = [t for t in kinds if not (inspect.isclass(t) and issubclass(t, BaseException))]
     return hint if len(kept) == len(kinds) else Union[tuple(kept) or None]  # noqa: UP007 - A value.
 
 
@@ -237,13 +226,15 @@ def _refuse(_value: object) -> NoReturn:
 
 
 class _NoSteps:
+    """The `WorkflowSource` of a batch's context, which refuses all steps."""
+
     is_resumed = sorts_sets = False
 
     def open_workflow(self, context: Context) -> NoReturn:
         _refuse(context)
 
     def warn(self, text: str) -> None:
-        """A batch is no task."""
+        """Drop the warning, because a batch has no single task to attach it to."""
 
 
 _NO_STEPS = _NoSteps()
@@ -332,7 +323,7 @@ def batch_task(
         raise TypeError("@batch_task needs parentheses: write @batch_task(size=100)")
     batch_options = ("size", "wait", "per_tenant", "process", "former_names", "require_encryption")
     check_options("@batch_task", options, batch_options)
-    batching = _checked_batching(size, in_seconds(wait), per_tenant, in_seconds(options.get("ttl")))
+    batching = _batching_of(size, in_seconds(wait), per_tenant, in_seconds(options.get("ttl")))
 
     def decorate(function: Callable[..., Any]) -> Any:
         type_ = default_name(function) if name is None else name
@@ -357,16 +348,14 @@ def batch_task(
             (signature.return_annotation, "its result"),
         ):
             if inspect.isclass(hint):  # Other annotations are checked when they are evaluated.
-                handler._element_type(hint, what)
+                handler._item_type(hint, what)
         handler.batching = batching
         return handler
 
     return decorate
 
 
-def _checked_batching(
-    size: object, wait: object, per_tenant: object, ttl: object
-) -> dict[str, Any]:
+def _batching_of(size: object, wait: object, per_tenant: object, ttl: object) -> dict[str, Any]:
     if type(size) is not int or not 1 <= size <= BATCH_SIZE_MAX:
         raise ValueError(f"size must be an integer from 1 to {BATCH_SIZE_MAX:,}, not {size!r}")
     if not isinstance(wait, int | float) or not 0 <= wait <= BATCH_WAIT_SECONDS_MAX:

@@ -23,12 +23,7 @@ def process(_context: Context, data: Any) -> dict[str, Any]:
     Data that is not a string is first converted to JSON.
     """
     text = data if isinstance(data, str) else json.dumps(data, ensure_ascii=False)
-    return {
-        "processed": data,
-        "length": len(text),
-        "uppercase": text.upper(),
-        "timestamp": _now(),
-    }
+    return {"processed": data, "length": len(text), "uppercase": text.upper(), "timestamp": _now()}
 
 
 @task("calculate")

@@ -16,7 +16,7 @@ from quorate.cluster.errors import NoQuorum, QuorateError, UnsupportedVersion
 from quorate.protocol import types
 
 POLL_SECONDS = 0.5
-PATIENCE_SECONDS = 30.0  # For this long, the cluster may be unreachable.
+PATIENCE_SECONDS = 30.0  # How long the cluster may be unreachable.
 _LABELS = {"behind_key": "behind a key", "over_limit": "over a limit"}
 _OLD_NODE_CODES = ("not_found", "upgrade_pending")
 
@@ -28,7 +28,7 @@ async def until_done(
     worker_id: Callable[[], str | None],
     is_idle: Callable[[], bool],
 ) -> str:
-    """Wait until the worker is idle and none of its tasks is due. Return what remains, in words.
+    """Wait until the worker is idle and none of its tasks is due. Return a summary of the rest.
 
     *worker_id* returns None while the worker is not registered.
 
@@ -53,7 +53,7 @@ async def _fetch_work(client: Client, worker_id: str | None) -> types.WorkerWork
         if worker_id is None:
             await client.call("readyz")  # The worker itself would try to connect for ever.
             return None
-        answer: types.WorkerWork = await client.call("worker_work", {"id": worker_id})
+        work: types.WorkerWork = await client.call("worker_work", {"id": worker_id})
     except WorkerUnknown:  # It is about to register again.
         return None
     except NoQuorum as error:
@@ -64,7 +64,7 @@ async def _fetch_work(client: Client, worker_id: str | None) -> types.WorkerWork
         raise UnsupportedVersion(
             "burst mode needs nodes that are newer than Quorate 0.7: upgrade the nodes"
         ) from None
-    return answer
+    return work
 
 
 def _format_counts(counts: Mapping[str, object]) -> str:

@@ -17,16 +17,7 @@ from contextvars import ContextVar
 from dataclasses import InitVar, dataclass, field
 from datetime import datetime, timedelta
 from functools import partial
-from typing import (
-    TYPE_CHECKING,
-    Any,
-    Literal,
-    NoReturn,
-    ParamSpec,
-    Protocol,
-    TypeVar,
-    overload,
-)
+from typing import TYPE_CHECKING, Any, Literal, NoReturn, ParamSpec, Protocol, TypeVar, overload
 
 from quorate.client.current_run import current_run, log_fields
 from quorate.client.signals import Signal, hint_of
@@ -57,10 +48,10 @@ T6 = TypeVar("T6")
 StopReason = Literal["cancelled", "timeout", "lease lost", "shutdown", "suspended", "failed"]
 SleepTime = float | timedelta | datetime
 
-SECRETS_FIELD = "_quorate_secrets"  # Of a log record. The worker removes it before any handler.
+SECRETS_FIELD = "_quorate_secrets"  # A log record's field; no log handler ever sees it.
 
 log = logging.getLogger("quorate.task")
-# The context with which a test has called a handler. It is no run, so nothing derives from it.
+# The context that a test has passed to a handler. Unlike `current_run`, only `current` reads it.
 _test_context: ContextVar[Context | None] = ContextVar("quorate.of_test", default=None)
 
 
@@ -80,7 +71,7 @@ class TaskLog(logging.LoggerAdapter[logging.Logger]):
     def isEnabledFor(self, level: int) -> bool:  # noqa: N802 - Python's name.
         if self.context is not None and self.context.is_replaying:
             error = compensation.current().error
-            if not isinstance(error, Exception) or is_saved(error):  # Any other one may be new.
+            if not isinstance(error, Exception) or is_saved(error):  # Other errors may be new.
                 return False
         return super().isEnabledFor(level)
 
@@ -104,7 +95,7 @@ class WorkflowSource(Protocol):
 
     @property
     def is_resumed(self) -> bool:
-        """Whether the handler is running, and an earlier run has come to a step."""
+        """Whether the handler is running, and an earlier run has reached a step."""
 
     @property
     def sorts_sets(self) -> bool:
@@ -149,7 +140,9 @@ class Cancellation:
 
     def clear(self) -> None:
         """Let the handler go on, so that it can undo its steps."""
-        self.reason, self.was_noticed, self._event = None, False, None
+        self.reason = None
+        self.was_noticed = False
+        self._event = None
 
     def is_set(self) -> bool:
         """Whether the handler was asked to stop."""
@@ -218,7 +211,7 @@ class Context:
         on_emit: the same for `emit`.
     """
 
-    # A worker sets each field itself, without the constructor: see `_context_of` in `executor.py`.
+    # A worker sets each field itself, without the constructor: see `runs/contexts.py`.
     task_id: str = ""
     type: str = ""
     queue: str = "default"
@@ -377,7 +370,10 @@ class Context:
             TypeError, ValueError, OverflowError: the value cannot be serialized, or exceeds 1 MiB.
         """
         value = self._prepare_report("output", value)
-        (engine.emit if (engine := self._engine) else self.on_emit)(value)
+        if engine := self._engine:
+            engine.emit(value)
+        else:
+            self.on_emit(value)
 
     def checkpoint(self, value: Any) -> None:
         """Save *value* for the task's next attempt, in case this one does not finish.
@@ -605,7 +601,7 @@ class Context:
 
     @property
     def _engine(self) -> Engine | None:
-        """That of a run in a worker, once it has used a step."""
+        """The step engine. Only a run in a worker has one, once it has used a step."""
         workflow = self._workflow
         return None if workflow is None else workflow.engine
 
@@ -637,7 +633,7 @@ class Context:
 
 def as_current(context: Context, call: Callable[[], Any]) -> Any:
     """Call a handler so that `Context.current` finds a test's *context*, also while it awaits."""
-    if context._secrets is not None:  # It is that of a run.
+    if context._secrets is not None:  # Only the context of a real run has secrets.
         return call()
     token = _test_context.set(context)
     try:
@@ -653,9 +649,7 @@ async def _awaited_as_current(context: Context, work: Awaitable[Any]) -> Any:
     try:
         return await work
     finally:
-        _test_context.set(
-            outer
-        )  # `reset` would fail if the garbage collector closes the coroutine.
+        _test_context.set(outer)  # `reset` fails if the garbage collector closes the coroutine.
 
 
 def _show_public_arguments() -> None:

@@ -101,7 +101,7 @@ def log_failure(
 ) -> None:
     """Log *what* has failed, with the traceback of *error* or else with its *text*.
 
-    Unless it *is_final*, it is a warning, and has the traceback only at the level DEBUG.
+    A failure that is not final is a warning, which has the traceback only at the level DEBUG.
     """
     level = logging.ERROR if is_final else logging.WARNING
     if error is None or not (is_final or logger.isEnabledFor(logging.DEBUG)):
@@ -134,8 +134,8 @@ def _traceback(error: BaseException) -> str:
 def _parts(error: BaseException, frames: TracebackType | None, frames_max: int) -> list[str]:
     """The formatted traceback, with only the innermost *frames_max* frames of each exception."""
     try:
-        told = traceback.TracebackException(type(error), error, frames, limit=-frames_max)
-        return list(told.format())
+        summary = traceback.TracebackException(type(error), error, frames, limit=-frames_max)
+        return list(summary.format())
     except Exception:  # noqa: BLE001 - The exception's attributes may be broken too.
         message = f"{type(error).__name__}: {message_of(error)}\n"
     try:

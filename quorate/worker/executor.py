@@ -22,11 +22,7 @@ from quorate.client.current_run import current_run
 from quorate.client.middleware import Middleware, entered
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.conversion.scrubbing import RunSecrets, run_secrets
-from quorate.worker.context import (
-    Context,
-    NotStarted,
-    StopReason,
-)
+from quorate.worker.context import Context, NotStarted, StopReason
 from quorate.worker.exceptions import log_failure
 from quorate.worker.handler import Handler
 from quorate.worker.outcomes import (
@@ -82,12 +78,12 @@ class HandlerRun:
     handler on a thread, it only sets `is_cancelled`.
     """
 
-    # Defaults of the class, because few runs change them.
+    # These are class-level defaults, because few runs change them.
     _is_stopped = False
-    _link: RunLink | None = None
+    _link: RunLink | None = None  # Connects the run's steps to the worker. Created on demand.
     _thread: HandlerThread | None = None
     _activity: Activity | None = None
-    _kill_timer: asyncio.TimerHandle | None = None
+    _kill_timer: asyncio.TimerHandle | None = None  # For the process of a cancelled workflow.
     _is_killed = False
     _warning: Future[None] | None = None  # The call that gives the task its warnings.
 
@@ -146,13 +142,14 @@ class HandlerRun:
         if handler.in_process or handler.is_async:
             work = on_loop(enter, self._call, context)
             self._track(self._loop.create_task(work, context=self._variables))
-            # Even a handler without a context may come to steps, through `Context.current`.
+            # Even a handler without a context may use steps, through `Context.current`.
             if self._steps is not None and not handler.in_process:
                 uses = self._lease.get("steps") or self._steps.shared.uses_steps.get(handler.name)
                 if uses is not False:
                     self._watch(expects_steps=bool(uses))
         else:
-            self._start_on_thread(partial(on_thread, enter, self._call_with_steps, context))
+            call = partial(with_steps, self._call, context)
+            self._start_on_thread(partial(on_thread, enter, call, context))
 
     def _start_on_thread(self, work: Callable[[], Any]) -> None:
         context, threads = self.context, self._threads
@@ -190,7 +187,7 @@ class HandlerRun:
         return True
 
     def _release_thread(self, thread: HandlerThread, work: asyncio.Future[Any]) -> None:
-        """A run that has raised or was stopped may have left anything half done on its thread."""
+        """Reuse the thread only if the run has completed: others may leave work half done on it."""
         self._thread = None
         is_clean = thread.is_as_new and not self._is_stopped and type(work.result()) is Completed
         if is_clean and self._threads is not None:
@@ -219,7 +216,7 @@ class HandlerRun:
 
     @property
     def is_resumed(self) -> bool:
-        """Whether the handler is running here, and an earlier run has come to a step."""
+        """Whether the handler is running here, and an earlier run has reached a step."""
         has_called = self._variables_of_call is not None and not self._handler.in_process
         return has_called and is_resumed(self._lease.get("steps"))
 
@@ -243,16 +240,12 @@ class HandlerRun:
             self._stop(reason)
             return
         self._get_link().cancel()
-        is_new_request = self._kill_timer is None and not self._lease.get("cancel_requested")
-        if (
-            self._handler.in_process
-            and is_new_request
-            and rules_of(self._lease).protects_compensations
-        ):
+        is_new = self._kill_timer is None and not self._lease.get("cancel_requested")
+        if self._handler.in_process and is_new and rules_of(self._lease).protects_compensations:
             self._kill_timer = self._loop.call_later(KILL_SECONDS, self._kill_unless_spared)
 
     def _kill_unless_spared(self) -> None:
-        """Kill a process that hangs. The task's next run compensates."""
+        """Kill a cancelled workflow's process that hangs. The task's next run compensates."""
         if not self._is_stopped and "spare" not in self._get_link().reports:
             self._is_killed = True
             self._stop("cancelled")
@@ -342,7 +335,7 @@ class HandlerRun:
         return self._handler.call(self.context, arguments)
 
     def _arguments(self) -> dict[str, Any]:
-        """Assign the data to the parameters. If that is in doubt, the task gets a warning."""
+        """Assign the data to the parameters. If that is ambiguous, the task gets a warning."""
         texts: list[str] = []
         doubts.set(texts)
         # Older nodes do not send `argument`.
@@ -359,9 +352,6 @@ class HandlerRun:
             # In the run's context, the call would count as a branch of a workflow.
             outside = contextvars.Context()
             self._warning = outside.run(asyncio.run_coroutine_threadsafe, sending, self._loop)
-
-    def _call_with_steps(self) -> Any:
-        return with_steps(self._call, self.context)
 
     def _in_process(self, arguments: dict[str, Any]) -> Awaitable[Any]:
         return self._processes.run(
@@ -463,7 +453,8 @@ class HandlerRun:
     def _failure(self, error: BaseException) -> Failed:
         if isinstance(error, asyncio.CancelledError) and self.context.cancelled.reason:
             return STOPPED  # A handler on a thread has raised it.
-        variables, advises = self.variables_for_logs(), self.context.parent is None
+        variables = self.variables_for_logs()
+        advises = self.context.parent is None
         failed = judge_start(self._lease, variables.run(failure, error, advises=advises))
         failed = self._with_cause(failed, error)
         variables.run(self._log, failed, error)
@@ -521,7 +512,7 @@ class HandlerRun:
             log_failure(log, what, failed.error, raised, is_final=retried is None)
 
     def _describe_retried(self, task: str, failed: Failed) -> str | None:
-        """What has failed, if that has another attempt."""
+        """Describe a failure that will be retried. Returns None if it may be final."""
         context, cause = self.context, failed.cause or {}
         if size := self._lease.get("batch_size"):
             return f"a batch of {size} tasks of type {context.type} failed, and will be split"
@@ -566,7 +557,7 @@ class _EndedRun:
         raise asyncio.CancelledError(f"the run of task {context.task_id} has ended")
 
     def warn(self, text: str) -> None:
-        """The lease has ended."""
+        """Drop the warning, because the lease has ended."""
 
 
 ENDED = _EndedRun()

@@ -34,12 +34,7 @@ from quorate.client.submissions import (
 )
 from quorate.cluster.errors import EncryptionError
 from quorate.conversion.annotations import Annotation, Misfit, signature_of
-from quorate.conversion.encryption.envelopes import (
-    ARGUMENT,
-    has_envelope,
-    is_marked,
-    unmarked,
-)
+from quorate.conversion.encryption.envelopes import ARGUMENT, has_envelope, is_marked, unmarked
 from quorate.conversion.encryption.keys import first_key
 from quorate.conversion.reports import UNDECLARED, Report, ReportTypes
 from quorate.conversion.results import ANYTHING, ResultType, of_function
@@ -148,17 +143,16 @@ class Handler(ManyItems[R], Generic[P, R]):
             write=self._serialize_argument,
             wrapper=wrapper_signature(self.function),
         )
-        self.reading = read(has_context=self.has_context)  # It holds where no call decides.
+        self.reading = read(has_context=self.has_context)  # The default, if no call decides.
         self.parameters = self.reading.parameters
         # The parameter that gets the context or data, and the reading in which it gets data.
         self.open_parameter = next(iter(signature.parameters)) if first == "open" else None
         self.widest = read(has_context=False) if first == "open" else self.reading
         self._binding: Reading | TwoReadings = self.reading
         if first in ("open", "data now"):
-            released = read(has_context=True)
             self._binding = TwoReadings(
                 self.name,
-                released=released,
+                released=read(has_context=True),
                 whole=self.widest,
                 is_open=first == "open",
                 advice=advice_for_decorated(self.function),
@@ -175,7 +169,7 @@ class Handler(ManyItems[R], Generic[P, R]):
         return as_current(args[0], partial(self.function, *args, **kwargs))
 
     def _report_through(self, context: Context) -> None:
-        """A test's context gets the handler's types. That of another handler keeps its own."""
+        """Give a test's context this handler's report types. A calling handler's types stay."""
         if context._secrets is None and context._reports is UNDECLARED:
             context._reports = self.reports
         elif kinds := self.reports.not_encrypted_by(context._reports):
@@ -184,7 +178,7 @@ class Handler(ManyItems[R], Generic[P, R]):
                 f" it is not: declare {kinds[0]}=… there too, or run it as a child"
             )
 
-    if not TYPE_CHECKING:  # Type checkers would take any name for granted.
+    if not TYPE_CHECKING:  # With it, type checkers would accept any attribute.
         __getattr__ = explain_missing
 
     def __repr__(self) -> str:
@@ -299,7 +293,7 @@ class Handler(ManyItems[R], Generic[P, R]):
 
     @property
     def object_parameter(self) -> str | None:
-        """The parameter that may get a whole object whose members name no parameter."""
+        """The parameter that may get a whole object whose keys name no parameter."""
         return self.reading.object_parameter
 
     @cached_property
@@ -320,12 +314,10 @@ class Handler(ManyItems[R], Generic[P, R]):
         imported when `@task` runs.
         """
         if not self._evaluated:
-            annotations = annotations_for(self.name, self.function, self.widest.declared)
+            by_name = annotations_for(self.name, self.function, self.widest.declared)
             if self._ignores_result:
-                annotations["return"] = Annotation(
-                    NoneType, owner="an ignored result", is_result=True
-                )
-            self._evaluated.update(annotations)
+                by_name["return"] = Annotation(NoneType, owner="an ignored result", is_result=True)
+            self._evaluated.update(by_name)
         return self._evaluated
 
     @cached_property

@@ -41,7 +41,7 @@ def kept_with_size(value: Any, bytes_max: int = PAYLOAD_BYTES_MAX) -> tuple[Any,
         return value, 0
     try:
         packed = msgpack.packb(value, default=simplified)
-        # The message to the cluster nests the value one level deeper, so leave room for that level.
+        # The message to the cluster nests the value one level deeper, so `around` allows for that.
         if len(packed) <= bytes_max:
             try:
                 return decode(packed, Format.MSGPACK, around=-1), len(packed)
@@ -57,9 +57,9 @@ def kept_with_size(value: Any, bytes_max: int = PAYLOAD_BYTES_MAX) -> tuple[Any,
 def kept_result(
     result: Any, returns: Annotation, bytes_max: int, owner: str | None = None
 ) -> tuple[Any, int]:
-    """Like `kept_with_size`, in the form from which the annotation brings *result* back.
+    """Like `kept_with_size`, but in a form that the annotation *returns* can read back.
 
-    If it cannot, a warning names the *owner*. An encrypted result has got its form before.
+    If that form is lossy, a warning names the *owner*. An encrypted result is already converted.
     """
     kind = type(result)
     is_checked = result is None or kind in returns.exact_types or returns.is_encrypted

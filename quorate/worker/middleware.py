@@ -152,7 +152,10 @@ class _Around:
             return
         frames = None if error is None else error.__traceback__
         try:
-            next(self._generator) if error is None else self._generator.throw(error)
+            if error is None:
+                next(self._generator)
+            else:
+                self._generator.throw(error)
         except StopIteration:
             return
         except BaseException as raised:

@@ -1,6 +1,6 @@
-"""Explains the methods with which other task queues submit. It must not make them work.
+"""Error messages for users who call another task queue's methods, such as Celery's `delay`.
 
-Their options and handles differ from ours, so an alias would only move the error.
+These must not become aliases: their options and handles differ, so the error would only come later.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ _IS_UNLISTED = "_quorate_is_unlisted"
 
 
 class OutcomeOptions:
-    """Those of the task type *name*."""
+    """Applies `retry_on` and `ignore_result` to the calls of the handler *name*."""
 
     def __init__(self, name: str, retry_on: RetryOn | None, *, ignores_result: bool) -> None:
         classes: Any = BaseException if retry_on is None else retry_on
@@ -60,7 +60,7 @@ class OutcomeOptions:
         return None if self._ignores_result else result
 
     def _mark(self, error: BaseException, context: Context) -> None:
-        """A run that is being stopped may raise anything while it cleans up."""
+        """Mark an error that `retry_on` does not list. A stopped run may raise any in cleanup."""
         vars(error)[_IS_UNLISTED] = context.cancelled.reason is None and not self._is_listed(error)
 
     def _is_listed(self, error: BaseException) -> bool:

@@ -58,7 +58,7 @@ class Failed:
     If *started* is false, the handler did not run because the task does not match this worker's
     code, and another worker gets the task. *interrupted* means that SIGTERM or SIGINT ended the
     handler's process or one of its child processes. *exception* describes the handler's exception,
-    if there is one. *choice* is that of the `Retry` that the handler raised, if it did.
+    if there is one. *choice* has the options of the `Retry` that the handler raised, if any.
     """
 
     error: str
@@ -117,10 +117,7 @@ def exited(error: SystemExit | KeyboardInterrupt) -> HandlerExitedError:
 
 
 class ProcessFailedError(Exception):
-    """A handler's process died, or the handler raised an exception there.
-
-    The message says which.
-    """
+    """A handler's process died, or the handler raised an error there. The message says which."""
 
     def __init__(self, message: str, *, interrupted: bool = False) -> None:
         super().__init__(message)
@@ -141,7 +138,7 @@ class UnreportableError(GiveUp):
 def failure(error: BaseException, *, advises: bool = False) -> Failed:
     """Convert *error* to a failure such as `ValueError: message`.
 
-    GiveUp and ProcessFailedError are shown without their type. If it *advises*, the text also
+    GiveUp and ProcessFailedError are shown without their type. With *advises*, the text also
     says how to retry a workflow whose failure is saved.
     """
     if isinstance(error, Retry):
@@ -157,18 +154,18 @@ def failure(error: BaseException, *, advises: bool = False) -> Failed:
         return Failed(_truncated(text), retry=False)
     # If the handler's process died, the worker itself raised *error*. Its traceback would say
     # nothing about the cause, so it is left out.
-    is_own = isinstance(error, ProcessFailedError) and not isinstance(
-        error.__cause__, RaisedInProcess
-    )
+    is_forwarded = isinstance(error.__cause__, RaisedInProcess)
+    is_crash = isinstance(error, ProcessFailedError) and not is_forwarded
     is_final = isinstance(error, GiveUp) or is_saved(error)
     text += advice_for_attribute(error)
     if is_unlisted(error) and not (is_final or is_interruption(error, is_certain=True)):
-        is_final, text = True, text[: ERROR_CHARACTERS_MAX - len(_UNLISTED)] + _UNLISTED
+        is_final = True
+        text = text[: ERROR_CHARACTERS_MAX - len(_UNLISTED)] + _UNLISTED
     return Failed(
         _truncated(text + advice_for(error) if advises and is_final else text),
         retry=not is_final,
         interrupted=is_interruption(error),
-        exception=None if is_own else describe(error),
+        exception=None if is_crash else describe(error),
     )
 
 
@@ -213,8 +210,8 @@ def unsuspended(code: object, detail: str) -> Failed:
 def is_interruption(error: BaseException, *, is_certain: bool = False) -> bool:
     """Whether *error* was raised because SIGTERM or SIGINT ended a child process.
 
-    A service manager may send the signal to all processes of the worker's service. Unless it
-    *is_certain*, an exit status counts too that programs also use for their own errors.
+    A service manager may send the signal to all processes of the worker's service. Without
+    *is_certain*, the exit status 255 counts too, although programs also use it for other errors.
     """
     chain, seen = [error], {id(error)}  # An exception may be its own cause.
     for current in chain:

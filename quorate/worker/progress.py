@@ -21,22 +21,22 @@ class Progress:
     if there is progress, the key `progress`.
     """
 
-    shown: Any = None
+    value: Any = None
     checkpoint: Any = None
 
     @classmethod
-    def read(cls, value: Any) -> Progress:
+    def read(cls, stored: Any) -> Progress:
         """Decode the value left by an earlier attempt. Only its checkpoint is used."""
-        return cls(checkpoint=value["checkpoint"]) if _has_checkpoint(value) else NO_PROGRESS
+        return cls(checkpoint=stored["checkpoint"]) if _has_checkpoint(stored) else NO_PROGRESS
 
-    def written(self) -> Any:
+    def serialize(self) -> Any:
         """Return the value that the cluster stores."""
         # Progress that looks like a checkpoint is wrapped too, so that nobody takes it for one.
-        if self.checkpoint is None and not _has_checkpoint(self.shown):
-            return self.shown
-        if self.shown is None:
+        if self.checkpoint is None and not _has_checkpoint(self.value):
+            return self.value
+        if self.value is None:
             return {"checkpoint": self.checkpoint}
-        return {"progress": self.shown, "checkpoint": self.checkpoint}
+        return {"progress": self.value, "checkpoint": self.checkpoint}
 
 
 NO_PROGRESS = Progress()

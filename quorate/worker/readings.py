@@ -1,6 +1,7 @@
 """Turns a call of a handler into a task's data, and back (docs/reference/parameters.md).
 
-It decides which parameter gets which value. It calls no handler, and leaves values to `Annotation`.
+A *reading* is one interpretation of a signature: with the context as first parameter, or without.
+This module only decides which parameter gets which value; `Annotation` converts the values.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ class Mismatch(Exception):
 class Reading:
     """One reading of a signature: the parameters that get data, with or without a context.
 
-    An only parameter gets the task's data unchanged. If there are several, the members of an object
+    An only parameter gets the task's data unchanged. If there are several, the fields of an object
     are passed by name. Other data goes to the *main* parameter, so that a new parameter with a
     default does not change its meaning.
     """
@@ -157,13 +158,14 @@ class Reading:
             return self.bind_members({argument: data})
         if argument is None and not data and type(data) in (dict, list) and self._ignores_empty:
             return {}
-        main, is_for_main = self._main, self._is_for_only if self.only else self._is_for_main
+        main = self._main
+        is_for_main = self._is_for_only if self.only else self._is_for_main
         if main is None or not is_for_main(main, data, argument):
             return self.bind_members(data)
         return self.bind_members({main: data}) if self._is_variadic else {main: data}
 
     def bind_members(self, data: Any) -> Arguments:
-        """Assign an object's members by name, as their order has no meaning. Raises `Mismatch`."""
+        """Assign an object's fields by name, as their order has no meaning. Raises `Mismatch`."""
         members = {} if data is None else data
         if not isinstance(members, dict):
             raise Mismatch(self._why_no_value(type(data).__name__))
@@ -174,7 +176,7 @@ class Reading:
 
     @cached_property
     def object_parameter(self) -> str | None:
-        """The parameter that may get a whole object whose members name no parameter."""
+        """The parameter that may get a whole object whose keys name no parameter."""
         if self._main is None or self.only:
             return self._main
         hint = self.annotation_of(self._main).hint
@@ -199,7 +201,7 @@ class Reading:
         return [each.name for each in self.declared if each.kind in kinds]
 
     def _gathered(self, members: dict[str, Any]) -> Arguments:
-        """Check the values for `*` and `**`. The latter also gets the unknown members."""
+        """Check the values for `*` and `**`. The latter also gets the unknown fields."""
         for name, kind, what in (
             (self.var_positional, (list, tuple), "a list"),
             (self.var_keyword, (dict,), "an object"),
@@ -261,7 +263,7 @@ class Reading:
         return first.default is not None and _is_single_value(type(first.default))
 
     def _is_for_only(self, only: str, data: Any, argument: str | None) -> bool:
-        """Whether the only parameter gets all of the data, and not its member or its default."""
+        """Whether the only parameter gets all of the data, not one field of it or its default."""
         if argument == ALL_ARGUMENTS:
             # The submitter's version may have had a parameter for each field of today's record.
             return bool(data) and only not in data and may_be_object(self.annotation_of(only).hint)
@@ -272,7 +274,7 @@ class Reading:
         return data is not None or bool(self._required)
 
     def _takes_whole(self, only: str, data: dict[str, Any]) -> bool:
-        """Decide for an object whose only member names the only parameter. Warn if in doubt."""
+        """Decide for an object whose only key names the only parameter. Warn if in doubt."""
         has_object = type(data[only]) is dict and not is_envelope(data[only])
         if only == self.var_keyword:
             return not has_object
@@ -309,8 +311,9 @@ class Reading:
 class TwoReadings:
     """Chooses a reading if the first parameter may get data, but got the context up to 0.5.0.
 
-    A call without a value for that parameter is sent as those releases sent it. Any other is sent
-    as an object that names the parameter, which their workers refuse.
+    In the *released* reading that parameter gets the context, and in the *whole* one it gets data.
+    A call without a value for it is sent as the old releases sent it. Any other call is sent as an
+    object that names the parameter, which their workers refuse.
     """
 
     def __init__(
@@ -329,8 +332,7 @@ class TwoReadings:
         # If so, a call that fits only with the context has probably left out an argument.
         self._looks_like_data = not _MENTIONS_CONTEXT.search(str(whole.parameters[0]))
         self._doubt = doubt(name, self._first) + advice
-        self._warns_caller = is_open
-        self._warns_worker = is_open
+        self._warns_caller = self._warns_worker = is_open  # Each is cleared by its first warning.
 
     def check_unambiguous(self, count: int) -> None:
         """Raise `TypeError` if so many positional arguments fit both readings."""
@@ -400,7 +402,7 @@ class TwoReadings:
                 each.mute_reading()
 
     def _displaced(self) -> list[Annotation]:
-        """Those that may get their neighbour's value, so that advice on its type would mislead."""
+        """Annotations that may get a neighbour's value, so that type warnings would mislead."""
         annotations = map(self._released.annotation_of, self._released.positional)
         return [each for each in annotations if not each.is_encrypted]
 
@@ -487,7 +489,7 @@ def _admits(annotation: Annotation, members: dict[str, Any]) -> bool:
 
 
 def _as_member(parameter: Parameter) -> Parameter:
-    """The parameter as a member of a task's data."""
+    """The parameter as a field of a task's data: keyword-only, and `*` and `**` are optional."""
     empty: dict[object, object] = {Parameter.VAR_POSITIONAL: [], Parameter.VAR_KEYWORD: {}}
     default = empty.get(parameter.kind, parameter.default)
     return parameter.replace(kind=Parameter.KEYWORD_ONLY, default=default)

@@ -1,4 +1,4 @@
-"""Checks the names that a handler says its task type and its steps had in earlier code."""
+"""Validates the `@task` options `former_names` and `renamed_steps`, and the names of steps."""
 
 from __future__ import annotations
 

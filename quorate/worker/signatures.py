@@ -192,7 +192,7 @@ def _check_annotations(name: str, function: Callable[..., Any]) -> None:
 
 
 def _avoids_a_word(name: str) -> bool:
-    """Whether an underscore avoids a word of Python, as in `_id`, and does not mean "unused"."""
+    """Whether the underscore only escapes a keyword or builtin, as in `_id`, not "unused"."""
     word = name[1:]
     return (
         name[0] == "_" and word.isalpha() and (keyword.iskeyword(word) or hasattr(builtins, word))

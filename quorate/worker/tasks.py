@@ -7,17 +7,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from typing import (
-    TYPE_CHECKING,
-    Any,
-    Literal,
-    ParamSpec,
-    Protocol,
-    TypeVar,
-    Unpack,
-    cast,
-    overload,
-)
+from typing import TYPE_CHECKING, Any, Literal, ParamSpec, Protocol, TypeVar, Unpack, cast, overload
 
 from quorate.client.declarations import name_of
 from quorate.client.other_options import our_options
@@ -322,7 +312,7 @@ def options_of(handlers: Mapping[str, Handler[..., Any]]) -> dict[str, dict[str,
 
 
 def check_options(owner: str, options: Mapping[str, object], own: Sequence[str]) -> None:
-    """Raise `TypeError` for options that no task type has. *own* are those of the decorator."""
+    """Raise `TypeError` for unknown options. *decorator_options* are for hints."""
     if unknown := sorted(options.keys() - TaskOptions.__annotations__.keys()):
         advice = _advice_for_options(unknown, own)
         raise TypeError(f"unknown options for {owner}: {', '.join(unknown)}{advice}")

@@ -1,4 +1,4 @@
-"""Decides when this process may send to a receiver of webhooks that is silent or asks for a rest.
+"""Paces the requests to a webhook's receiver that is slow, or asks for a pause (a *rest*).
 
 It does no I/O and reads no clock. All times are monotonic seconds.
 """
@@ -22,7 +22,7 @@ DELAY_SECONDS_MIN = 1.0
 SPREAD_SECONDS_MAX = 300
 SUSPECTS_MAX = 1_000
 
-# The clock of a test's cluster skips, and one test's receiver must not hold up the next test.
+# Tests turn pacing off: their cluster's clock skips, and one test must not hold up the next.
 is_paced: ContextVar[bool] = ContextVar("quorate.webhooks_are_paced", default=True)
 
 
@@ -30,10 +30,10 @@ class Pace:
     """What is known of one receiver. While it is in trouble, it gets one request at a time."""
 
     def __init__(self) -> None:
-        self.reason = ""  # Of the last trouble.
+        self.reason = ""  # Why the last rest began.
         self._open: list[str] = []  # The ids of the messages that are being sent.
         self._rest_until = self._last_return = self._accepted_at = -math.inf
-        self._troubled_since: float | None = None
+        self._troubled_since: float | None = None  # None while the receiver is not in trouble.
         self._troubled_at = 0.0
         # Messages that have failed slowly may be the cause themselves. They take turns, and their
         # further failures hold up only each other.
@@ -64,7 +64,7 @@ class Pace:
         return since is not None and self._troubled_at - since >= PATIENCE_SECONDS
 
     def has_accepted_lately(self, now: float) -> bool:
-        """Whether a request for a rest comes from a receiver that works, and limits its rate."""
+        """Whether the receiver works, so that its request for a rest is only a rate limit."""
         return now - self._accepted_at < PATIENCE_SECONDS
 
     def defer(self, now: float, message_id: str) -> float:

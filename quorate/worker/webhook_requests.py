@@ -20,7 +20,7 @@ from aiohttp.helpers import netrc_from_env
 from quorate.client.send_once import SentOnce
 from quorate.worker.retry import retry_after_seconds
 
-# Limits for an answer. A success that exceeds them counts as a failure, so they are generous.
+# Limits for a response. A success that exceeds them counts as a failure, so they are generous.
 HEADER_BYTES_MAX = 64 << 10
 HEADERS_MAX = 512
 
@@ -38,7 +38,7 @@ class Answer(NamedTuple):
 
 
 class Endpoint:
-    """An address with its headers. Error reports that show local variables show no attributes."""
+    """A URL with its headers. As attributes, they stay out of error reports that show locals."""
 
     def __init__(self, name: str, url: str, headers: Mapping[str, str]) -> None:
         """Raise `TypeError` or `ValueError` if an argument of the webhook *name* is invalid."""
@@ -50,7 +50,7 @@ class Endpoint:
             raise ValueError(f"the webhook {name!r} has a login in both url and headers: keep one")
 
     async def post(self, body: bytes, headers: dict[str, str], timeout_seconds: float) -> Answer:
-        """Return the answer, or why there is none. An exception would keep that of aiohttp."""
+        """Return the response, or why there is none. An exception would chain that of aiohttp."""
         try:
             async with asyncio.timeout(timeout_seconds):
                 return await self._post(body, headers)
@@ -100,7 +100,8 @@ def _with_login(url: str, other_entry: str = "") -> str:
     entry = file and (file.hosts.get(parts.hostname or "") or file.hosts.get(other_entry))
     if not entry or "@" in parts.netloc:
         return url
-    user, password = (quote(each or "", safe="") for each in (entry[0] or entry[1], entry[2]))
+    login, account, secret = entry
+    user, password = (quote(part or "", safe="") for part in (login or account, secret))
     return parts._replace(netloc=f"{user}:{password}@{parts.netloc}").geturl()
 
 

@@ -90,7 +90,7 @@ def is_webhook(handler: Handler[..., Any]) -> bool:
 
 
 class _Receiver:
-    """An address with its keys. Error reports that show local variables do not show attributes."""
+    """An endpoint and its keys. As attributes, they stay out of error reports that show locals."""
 
     def __init__(
         self,
@@ -125,7 +125,8 @@ class _Receiver:
 
     async def _post(self, pace: Pace, message_id: str, body: bytes, seconds: float) -> Answer:
         """Send the request, and tell *pace* how it ended, even if the task's timeout stops it."""
-        began, answer = time.monotonic(), Answer(0, "the receiver did not answer in time")
+        began = time.monotonic()
+        answer = Answer(0, "the receiver did not answer in time")
         try:
             with pace.sending(message_id):
                 answer = await self._endpoint.post(body, self._headers(message_id, body), seconds)
@@ -142,7 +143,7 @@ class _Receiver:
         return answer
 
     def _deferral(self, context: Context, pace: Pace) -> Retry:
-        """If waiting never used attempts, a steady stream to a dead receiver would never fail."""
+        """Retry later. If the receiver is down, use an attempt, or the task might never fail."""
         reason = f"not sent yet, because {pace.reason}"
         delay = pace.defer(time.monotonic(), context.task_id)
         if pace.is_down and not context.is_last_attempt:
@@ -165,7 +166,7 @@ class _Receiver:
         return self._next_attempt(context, reason, answer.retry_after_seconds)
 
     def _next_attempt(self, context: Context, reason: str, seconds_min: float) -> Retry:
-        """With shorter delays than those of `backoff`, a brief outage would use up all attempts."""
+        """Retry no sooner than `backoff` would, or a brief outage would use up all attempts."""
         given = self._options["backoff"]
         backoff: Any = {name: timestamps.in_seconds(each) for name, each in given.items()}
         seconds: float = backoff["initial"]

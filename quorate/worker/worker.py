@@ -210,9 +210,9 @@ TaskWorker = Worker  # Its name in Quorate 0.1.0.
 
 
 class _Runner(SessionDriver):
-    """The inside of a `Worker`. The connection, the heartbeats and the runs call its methods."""
+    """Implements `Worker`. The connection, the heartbeats and the runs call its methods."""
 
-    new_replay = Replay  # A crash test has its own.
+    new_replay = Replay  # Crash tests replace it.
 
     def __init__(
         self,
@@ -270,9 +270,7 @@ class _Runner(SessionDriver):
     def stop_by_itself(self) -> None:
         """Begin to drain. Nobody is about to kill the worker, so its loss still counts."""
         self._is_stopping.set()
-        with self._lock:
-            self._session.drain()
-            self._act()
+        self._take_no_more()
 
     async def run(self) -> None:
         """Open the resources, create the limits, and work until the session has drained."""
@@ -299,7 +297,7 @@ class _Runner(SessionDriver):
                 is_idle=lambda: session.is_idle,
             )
         except Exception as error:
-            if session.is_draining:  # It was told to end anyway.
+            if session.is_draining:  # The worker is ending anyway.
                 return
             # If the cluster can still take their results, the running tasks get all their time.
             if isinstance(error, NoQuorum) or not self._has_joined:
@@ -310,7 +308,7 @@ class _Runner(SessionDriver):
         self._take_no_more()
 
     def _take_no_more(self) -> None:
-        """Drain without a time limit, because a task may have arrived just now."""
+        """Drain. Unless `_is_stopping`, there is no time limit: a task may have just arrived."""
         with self._lock:
             self._session.drain()
             self._act()
@@ -355,7 +353,7 @@ class _Runner(SessionDriver):
         notes = dict.fromkeys(self._resources.deferred, " (at first use)")
         contents = {
             "task types": sorted(self._handlers),
-            "resources": [e.name + notes.get(e, "") for e in resources if not e.is_outbox],
+            "resources": [r.name + notes.get(r, "") for r in resources if not r.is_outbox],
             "middleware": [each.name for each in self._own_middleware],
             "outboxes": [each.name for each in resources if each.is_outbox],
         }
@@ -433,16 +431,14 @@ class _Runner(SessionDriver):
             self._changed.set()
             return len(blocked)
 
-    # Events of running tasks.
+    # The methods of `RunListener`.
 
     def on_progress(self, token: int, value: Any) -> None:
-        """A task reported progress."""
         with self._lock:
             self._session.progressed(token, value)
             self._act()
 
     def on_outcome(self, token: int, outcome: Outcome) -> None:
-        """A task has finished running."""
         if self._timed_runs is not None:
             self._timed_runs.discard(token)
         run = self._runs.pop(token, None)
@@ -468,9 +464,9 @@ class _Runner(SessionDriver):
 
         It also starts all threads, because a new one inherits its creator's priority and cores.
         """
-        return "data_bytes" in lease or not self._threads.has_idle(
-            lease["type"], lease.get("tenant")
-        )
+        if "data_bytes" in lease:
+            return True
+        return not self._threads.has_idle(lease["type"], lease.get("tenant"))
 
     def _log_end(self, run: HandlerRun, outcome: Outcome) -> None:
         seconds = self._session.leases.seconds_run(run.context.lease_token)

@@ -232,6 +232,6 @@ def test_raise_if_cancelled_raises_what_an_async_handler_gets():
 
 
 def test_progress_that_looks_like_a_checkpoint_is_not_taken_for_one():
-    written = Progress(shown={"checkpoint": 3}).written()
+    written = Progress(value={"checkpoint": 3}).serialize()
 
     assert (written["progress"], Progress.read(written).checkpoint) == ({"checkpoint": 3}, None)

@@ -76,9 +76,7 @@ def declared_in(modules: Modules) -> dict[Key, Declared]:
                     f"the {key.kind} {key.name} is declared twice: {other} and {declaration}"
                 )
             owners.setdefault(key, {})[module] = None
-        for name in (
-            schedule.name for handler in handlers[module] for schedule in handler.schedules
-        ):
+        for name in (schedule.name for h in handlers[module] for schedule in h.schedules):
             values[Key("schedule", name)] = schedules[name]
             owners.setdefault(Key("schedule", name), {})[module] = None
     return {key: Declared(values[key], tuple(owners[key])) for key in sorted(values)}
@@ -118,11 +116,9 @@ def declarations_in(objects: list[object]) -> Iterator[Declaration]:
     for name in module_names:
         candidates += getattr(sys.modules.get(name), "__dict__", {}).values()
     for handler in handlers:
-        limits = handler.options.get("limits")
-        candidates += [
-            handler.options.get("queue"),
-            *(limits if isinstance(limits, Iterable) else ()),
-        ]
+        candidates.append(handler.options.get("queue"))
+        if isinstance(limits := handler.options.get("limits"), Iterable):
+            candidates += list(limits)
     for value in chain.from_iterable(map(_contents, candidates)):
         # `isinstance` alone would evaluate lazy objects, such as Django's settings.
         if issubclass(type(value), Declaration) and isinstance(value, Declaration):

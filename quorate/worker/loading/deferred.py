@@ -24,7 +24,6 @@ class Home(NamedTuple):
 
     @classmethod
     def of(cls, handler: Handler[..., Any]) -> Home:
-        """Return the handler's home."""
         queue = handler.options.get("queue")
         return cls(handler.function.__module__, None if queue is None else name_of(queue))
 
@@ -51,13 +50,13 @@ def deferred_resources(
 
 def _served_modules(homes: Collection[Home], queues: Collection[str] | None) -> set[str]:
     """The modules of the handlers for which the worker expects tasks."""
-    served = {e.module for e in homes if queues is None or e.queue is None or e.queue in queues}
-    # Otherwise the submitters must be choosing the queue.
+    served = {name for name, queue in homes if queues is None or queue is None or queue in queues}
+    # If no handler names one of the queues, the submitters must be choosing the queue.
     return served or {home.module for home in homes}
 
 
 def _reachable_values(needed: Collection[str], values: Iterable[Any]) -> list[object]:
-    """What the *needed* modules refer to, and all that their callees and the middleware have."""
+    """What the *needed* modules refer to, and the globals of their callees and of middleware."""
     used = [value for name in needed for value in referred_to_by(name)]
     functions = [value for value in used if type(value) is FunctionType]
     functions += [value.function for value in values if issubclass(type(value), RunMiddleware)]

@@ -25,21 +25,21 @@ async def apply_encryption_rules(
         ConfigurationError: a handler cannot require encryption, or the cluster cannot.
         QuorateError: a request has failed.
     """
-    declared = {name: _rule_of(name, h) for name, h in handlers.items() if h.require_encryption}
+    rules = {name: _rule_of(name, h) for name, h in handlers.items() if h.require_encryption}
     try:
         stored = {rule["type"]: rule for rule in (await client.call("encryption_rules"))["rules"]}
     except RequestRefused as error:
         if error.code not in _WITHOUT_RULES:
             raise
-        if not declared:
+        if not rules:
             return []
         raise ConfigurationError(
-            f"require_encryption of {min(declared)} needs a cluster that is upgraded to Quorate 0.5,"
+            f"require_encryption of {min(rules)} needs a cluster that is upgraded to Quorate 0.5,"
             f" and a token for all queues: {error}"
         ) from error
     changes = []
     for name in sorted(handlers):
-        if (rule := declared.get(name)) != stored.get(name):
+        if (rule := rules.get(name)) != stored.get(name):
             if not dry_run:
                 await client.call("set_encryption_rule", rule or {"type": name, "clear": None})
             changed = "updated" if name in stored else "created"
@@ -48,7 +48,8 @@ async def apply_encryption_rules(
 
 
 def _rule_of(type_: str, handler: Handler[..., Any]) -> dict[str, Any]:
-    owner, names = f"{handler.name} has require_encryption", sorted(handler.widest.names)
+    owner = f"{handler.name} has require_encryption"
+    names = sorted(handler.widest.names)
     if not handler.takes_encrypted:
         raise ConfigurationError(f"{owner}, but none of its parameters is Encrypted")
     places = (place for name in names for place in handler.annotations[name].clear_places(name))

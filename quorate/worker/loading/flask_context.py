@@ -40,5 +40,7 @@ def note_import(module: str) -> None:
 
 def modules_that_push() -> list[str]:
     """What a handler's process must import to have the context that is active here."""
-    pushed = _pushed.get()
-    return [pushed[1]] if pushed is not None and pushed[0] is active() else []
+    if (pushed := _pushed.get()) is None:
+        return []
+    flask_g, module = pushed
+    return [module] if flask_g is active() else []

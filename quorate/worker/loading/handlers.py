@@ -22,7 +22,7 @@ from quorate.worker.resources import Deferred, Resource, offers_resource
 
 
 class Surroundings(NamedTuple):
-    """The resources and middleware of some modules, in the order of definition; their settings."""
+    """The resources and middleware of some modules, in definition order, and their declarations."""
 
     resources: list[Resource[Any] | Deferred]
     middleware: list[RunMiddleware]
@@ -45,7 +45,7 @@ def by_type(handlers: Iterable[Handler[..., Any]]) -> dict[str, Handler[..., Any
             if not _is_same(other, handler.function):
                 raise ConfigurationError(
                     f"there are two handlers for the task type {name!r}:"
-                    f" {_full_name(other)} and {_full_name(handler.function)}. Give each its own type,"
+                    f" {_label(other)} and {_label(handler.function)}. Give each its own type,"
                     ' as in @task("name") or task("name")(function)'
                 )
     return handler_by_type
@@ -76,7 +76,7 @@ def surroundings_in(
     queues: Collection[str] | None = None,
     homes: Iterable[Home] = (),
 ) -> Surroundings:
-    """Collect what these loaded modules have, and those of *handlers*.
+    """Collect the `Surroundings` of these loaded modules, and of the modules of *handlers*.
 
     Resources and middleware may also be in any module of the application that these import.
     A resource is deferred if only modules of unserved handlers have it. The worker serves those of
@@ -131,7 +131,7 @@ def objects_of(module: str | ModuleType) -> list[Any]:
 
 
 def handlers_among(values: Iterable[Any]) -> list[Handler[..., Any]]:
-    """Those of *values* that are handlers. Lazy objects are not evaluated."""
+    """The handlers among *values*. Lazy objects are not evaluated."""
     return [value for value in values if issubclass(type(value), Handler)]
 
 
@@ -178,5 +178,5 @@ def _source(function: Callable[..., Any]) -> tuple[str, int] | None:
     return code.co_filename, code.co_firstlineno
 
 
-def _full_name(function: Callable[..., Any]) -> str:
+def _label(function: Callable[..., Any]) -> str:
     return f"{function.__module__}.{getattr(function, '__qualname__', function)}"

@@ -57,30 +57,29 @@ def of_application(names: Iterable[str]) -> list[str]:
 def values_in(module_names: Iterable[str]) -> list[Any]:
     """The values at the top level of these loaded modules, each once."""
     namespaces = (getattr(sys.modules.get(name), "__dict__", {}) for name in module_names)
-    return list({id(value): value for each in namespaces for value in list(each.values())}.values())
+    by_id = {id(value): value for namespace in namespaces for value in list(namespace.values())}
+    return list(by_id.values())
 
 
 def referred_to_by(name: str) -> list[object]:
-    """The values that a module imports anywhere, or writes as attributes of modules: `db.pool`."""
+    """The values that a module imports anywhere, or uses as module attributes, like `db.pool`."""
     module = sys.modules.get(name)
     if not _is_loaded(module) or _is_quorate(module):
         return []
     places = (dotted.rpartition(".") for dotted in _imported_by(module))
-    imported = [
-        (last, _module_attribute(sys.modules.get(parent), last)) for parent, _, last in places
-    ]
+    imported = [(last, _global_of(sys.modules.get(parent), last)) for parent, _, last in places]
     namespace = dict(imported) | vars(module)
 
     def value_of(node: ast.AST) -> object:
         if isinstance(node, ast.Attribute):
-            return _module_attribute(value_of(node.value), node.attr)
+            return _global_of(value_of(node.value), node.attr)
         return namespace.get(node.id) if isinstance(node, ast.Name) else None
 
     attributes = (node for node in ast.walk(_tree_of(module)) if isinstance(node, ast.Attribute))
     return [*(value for _, value in imported), *map(value_of, attributes)]
 
 
-def _module_attribute(module: object, name: str) -> object:
+def _global_of(module: object, name: str) -> object:
     return vars(module).get(name) if _is_loaded(module) else None
 
 

@@ -17,7 +17,7 @@ from quorate.client.errors import Forbidden, LimitUnknown, RequestRefused, is_to
 from quorate.cluster.errors import QuorateError
 from quorate.logs import Rarely
 
-PATIENCE_SECONDS = 5.0  # After this time without an answer, the worker logs why it waits.
+PATIENCE_SECONDS = 5.0  # After this time without a response, the worker logs why it waits.
 PAUSE_SECONDS = 0.5
 
 log = logging.getLogger(__name__)

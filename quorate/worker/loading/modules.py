@@ -59,10 +59,8 @@ def load_modules(name: str) -> dict[str, ModuleType]:
                 error.add_note(advice)
             raise  # The module exists, but imports a missing module, which the traceback names.
         raise ConfigurationError(_not_found_message(root)) from None
-    return {
-        root: module,
-        **dict(_import_submodules(root, module, name) if is_pattern(name) else ()),
-    }
+    submodules = dict(_import_all(root, module, name)) if is_pattern(name) else {}
+    return {root: module, **submodules}
 
 
 def import_module(name: str) -> ModuleType:
@@ -79,9 +77,7 @@ def import_module(name: str) -> ModuleType:
     return module
 
 
-def _import_submodules(
-    name: str, package: ModuleType, pattern: str
-) -> Iterator[tuple[str, ModuleType]]:
+def _import_all(name: str, package: ModuleType, pattern: str) -> Iterator[tuple[str, ModuleType]]:
     for child in _children_of(package):
         full_name = f"{name}.{child}"
         # The import would replace a variable of the package that has the module's name.
@@ -98,7 +94,7 @@ def _import_submodules(
             raise
         vars(package).update(kept)
         yield full_name, module
-        yield from _import_submodules(full_name, module, pattern)
+        yield from _import_all(full_name, module, pattern)
 
 
 def _children_of(package: ModuleType) -> list[str]:

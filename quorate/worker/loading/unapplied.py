@@ -1,4 +1,4 @@
-"""Names the declarations of a worker's code that nobody has applied.
+"""Logs the declarations in a worker's code that have not been applied to the cluster.
 
 It changes nothing, because the worker may run older code than was last applied.
 """
@@ -53,35 +53,33 @@ class Declarations:
         self, handlers: Collection[Handler[..., Any]], others: Iterable[Declaration], command: str
     ) -> None:
         self._command = command
-        self._lookups = {}
+        self._checks = {}
         for item in declarations_in([*others, *handlers]):
             if isinstance(item, Limit):
-                self._lookups[f"the limit {item.name}"] = partial(_check_limit, item)
+                self._checks[f"the limit {item.name}"] = partial(_check_limit, item)
             elif item.settings:
-                self._lookups[f"the settings of the queue {item.name}"] = partial(
-                    _check_queue, item
-                )
+                name = f"the settings of the queue {item.name}"
+                self._checks[name] = partial(_check_queue, item)
         for handler in handlers:
             for plan in handler.schedules:
-                self._lookups[f"the schedule {plan.name}"] = partial(_check_schedule, handler, plan)
+                self._checks[f"the schedule {plan.name}"] = partial(_check_schedule, handler, plan)
             if handler.require_encryption:
-                self._lookups[f"require_encryption of {handler.name}"] = partial(
-                    _check_rule, handler
-                )
+                name = f"require_encryption of {handler.name}"
+                self._checks[name] = partial(_check_rule, handler)
 
     def __bool__(self) -> bool:
-        return bool(self._lookups)
+        return bool(self._checks)
 
     def log_unchecked(self) -> None:
-        """Name all that needs the command, without asking a cluster."""
-        self._log(dict.fromkeys(self._lookups, _State.UNKNOWN))
+        """Log all declarations that need the command, without asking a cluster."""
+        self._log(dict.fromkeys(self._checks, _State.UNKNOWN))
 
     async def log_unapplied(self, client: Client) -> None:
-        """Name what the cluster lacks, and what the token may not look up."""
+        """Log what the cluster lacks, and what the token may not look up."""
         states = {}
-        for name, look_up in self._lookups.items():
+        for name, check in self._checks.items():
             try:
-                states[name] = await look_up(client)
+                states[name] = await check(client)
             except QuorateError:
                 states[name] = _State.UNKNOWN
         self._log(states)
@@ -124,7 +122,7 @@ async def _compare_schedule(
     except RequestRefused as error:
         if error.code != "schedule_unknown":
             raise
-        # A token for other queues gets that answer for every schedule, but is refused here.
+        # A token for other queues gets that error for every schedule, but is refused here.
         await client.queue(queue_of(handler))
         return _State.MISSING
     is_same = times_of({**stored}) == times_of(requested(schedule.options))

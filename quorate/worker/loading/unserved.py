@@ -1,4 +1,4 @@
-"""Names the handlers that a program defines, but that a worker does not serve, each with its fix.
+"""Warns of handlers that a program defines but a worker does not serve, and suggests a fix.
 
 It only logs: a worker that began to serve them could take the tasks of other workers.
 """
@@ -23,7 +23,7 @@ log = logging.getLogger(__name__)
 
 
 def load_overlooked(names: Sequence[str]) -> list[Handler[..., Any]]:
-    """Import the modules, and return the handlers that this defines, but that they do not have.
+    """Import the modules, and return the handlers that the import creates outside their top level.
 
     Raises:
         ConfigurationError: a module was not found.
@@ -41,7 +41,7 @@ def load_overlooked(names: Sequence[str]) -> list[Handler[..., Any]]:
 def warn_of_overlooked(
     what: str, handlers: Collection[Handler[..., Any]], names: Sequence[str], *, caveat: str = ""
 ) -> None:
-    """Log *what* holds for *handlers*, and how the modules *names* can get them.
+    """Warn that the modules *names* lack *handlers*. Each warning begins with *what*.
 
     There is one warning for each fix. The handlers of installed libraries are left out. *caveat*
     precedes the advice to name more modules.
@@ -54,8 +54,8 @@ def warn_of_overlooked(
     elsewhere: dict[str, str] = {}  # The module of each type.
     hidden: dict[str, list[str]] = {}  # The types for each fix.
     for handler in handlers:
-        home, holding = handler.function.__module__, holders.get(id(handler))
-        if holding:
+        home = handler.function.__module__
+        if holding := holders.get(id(handler)):
             elsewhere[handler.name] = home if home in holding else holding[0]
         elif home in modules:
             hidden.setdefault(_fix_in_module(handler), []).append(handler.name)
@@ -113,7 +113,8 @@ def _fix_in_command(modules: Collection[str]) -> str:
 
 def _fix_in_module(handler: Handler[..., Any]) -> str:
     function = handler.function
-    home, path = function.__module__, getattr(function, "__qualname__", "<unnamed>")
+    home = function.__module__
+    path = getattr(function, "__qualname__", "<unnamed>")
     target: Any = sys.modules[home]
     for part in path.split("."):
         target = inspect.getattr_static(target, part, None)
@@ -125,8 +126,7 @@ def _fix_in_module(handler: Handler[..., Any]) -> str:
                 f"another handler has replaced it as {home}.{path}, so give each its own variable"
             )
         return f"{home}.{path} is not the handler, so write @task above its other decorators"
-    if type(function) is staticmethod or (
-        type(target) is staticmethod and target.__func__ is handler
-    ):
+    is_wrapped_as_static = type(target) is staticmethod and target.__func__ is handler
+    if type(function) is staticmethod or is_wrapped_as_static:
         return f"it is in a class, so add `{function.__name__} = {path}` at the top level of {home}"
     return f"it is in a class, so make it a function at the top level of {home}"

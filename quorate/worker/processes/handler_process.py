@@ -37,14 +37,7 @@ from quorate.worker.exceptions import message_of
 from quorate.worker.handler import Handler
 from quorate.worker.loading import flask_context
 from quorate.worker.loading.modules import import_module
-from quorate.worker.outcomes import (
-    CANCELLED,
-    Completed,
-    Outcome,
-    Suspended,
-    exited,
-    failure,
-)
+from quorate.worker.outcomes import CANCELLED, Completed, Outcome, Suspended, exited, failure
 from quorate.worker.processes.process_pool import Place, ProcessSetup
 from quorate.worker.processes.process_resources import named_by
 from quorate.worker.resources import Resource
@@ -89,10 +82,10 @@ def main(descriptor: int, process_name: str, level: str) -> None:
             for module, name, fields, arguments in messages:
                 if fields is None:
                     is_prepared = _prepare((module, name), setup, resources)
-                    _Reporter(connection, lock, None).say("ready", is_prepared)
+                    _Reporter(connection, lock, None).send("ready", is_prepared)
                     continue
                 reporter = _Reporter(connection, lock, fields["lease_token"])
-                reporter.say("begun")
+                reporter.send("begun")
                 trace = fields.pop("trace", None)
                 context = reporter.context(fields, resources, replies)
                 # Set outside the run, because its failure is described after it.
@@ -148,51 +141,46 @@ class _Reporter:
         """Create the run's context, which sends all that the handler reports to the worker."""
         scheduled_for = timestamps.as_datetime(fields.pop("scheduled_for"))
         fields["meta"] = RunMeta(fields["meta"])
-        link = ProcessLink(replies, fields.pop("lease", {}), partial(self._send, "steps"))
+        link = ProcessLink(replies, fields.pop("lease", {}), partial(self.send, "steps"))
         return Context(
             **fields,
             _source=link,
             scheduled_for=scheduled_for,
             resources=resources,
-            on_progress=lambda value: self._send("progress", value),
-            on_checkpoint=lambda value: self._send("checkpoint", value),
+            on_progress=lambda value: self.send("progress", value),
+            on_checkpoint=lambda value: self.send("checkpoint", value),
             on_emit=self._emit,
         )
 
     def keep_logs(self, _context: Context) -> None:
         """A middleware: send the lines that the run logs."""
-        keep_logs(partial(self._send, "line"))
+        keep_logs(partial(self.send, "line"))
 
     def send_variables(self, _context: Context) -> None:
-        """A middleware: send what the others have set, for the worker's log lines about the run."""
+        """A middleware: send the variables that other middleware has set, for the worker's logs."""
         for variable in portable():
             with suppress(OverflowError, TypeError, UnicodeError):  # msgpack has no such value.
-                self._send("variable", variable)
-
-    def say(self, state: str, *details: object) -> None:
-        """Say that the process is `ready` for a handler, or has `begun` a run."""
-        self._send(state, *details)
+                self.send("variable", variable)
 
     def finish(self, outcome: Outcome) -> None:
         """Send the outcome of the run."""
         if isinstance(outcome, Suspended):
-            self._send("suspended", outcome.call, outcome.fields)
-            return
-        if outcome is CANCELLED:
-            self._send("cancelled", None)
-            return
-        if isinstance(outcome, Completed):
-            self._send("completed", outcome.result)
-            return
-        kind = "failed" if outcome.started else "not_started"
-        details = (outcome.retry, outcome.interrupted, outcome.exception, outcome.choice)
-        self._send(kind, outcome.error, *details)
+            self.send("suspended", outcome.call, outcome.fields)
+        elif outcome is CANCELLED:
+            self.send("cancelled", None)
+        elif isinstance(outcome, Completed):
+            self.send("completed", outcome.result)
+        else:
+            kind = "failed" if outcome.started else "not_started"
+            details = (outcome.retry, outcome.interrupted, outcome.exception, outcome.choice)
+            self.send(kind, outcome.error, *details)
 
     def _emit(self, item: Any) -> None:
         step, value = step_and_value(item)
-        self._send("emit", [step, emitted(value)[0]])
+        self.send("emit", [step, emitted(value)[0]])
 
-    def _send(self, *message: Any) -> None:
+    def send(self, *message: Any) -> None:
+        """Send a message, which consists of its kind and its details."""
         packed = msgpack.packb((self._token, *message), default=simplified)
         with self._lock:
             self._connection.sendall(packed)

@@ -27,7 +27,7 @@ from quorate.cluster.system.signals import cancel_alarm, set_alarm
 from quorate.worker.session import watch_board
 
 THREADS_SECONDS = 3.0  # How long a worker that has ended waits for its handlers' threads.
-_LAST_TURN_SECONDS = 0.2
+_LAST_TURN_SECONDS = 0.2  # How long the exiting thread keeps the GIL.
 
 log = logging.getLogger(__name__)
 
@@ -78,7 +78,6 @@ def note_abandoned_run() -> None:
 
 
 def kill_abandoned() -> None:
-    """Call `kill_descendants` if runs were abandoned."""
     if _has_abandoned_runs:
         kill_descendants()
 
@@ -95,11 +94,11 @@ def kill_abandoned_multiprocessing() -> None:
 def kill_descendants() -> None:
     """Kill what the handlers of a worker command have started. The process must end right after."""
     if board := watch_board.current:
-        _, *handlers = roots = board.roots(os.getpid())
+        roots = board.roots(os.getpid())  # The first is this process.
         descendants = suspend_descendants(roots, spared=board.watch.spared)
         # Keep the GIL to the end, so that no handler continues after its subprocess.
         sys.setswitchinterval(_LAST_TURN_SECONDS)
-        kill([*handlers, *descendants])
+        kill([*roots[1:], *descendants])
 
 
 def limit_wait_for_threads(end: Callable[[], None]) -> None:

@@ -1,8 +1,7 @@
 """A pool of processes for handlers made with `process=True`, started on demand and reused.
 
-To stop a handler, its process is killed together with its child processes. No task pays for the
-pool's own troubles: neither for a process that died earlier, nor for the time that one needs to
-start.
+To stop a handler, its process is killed together with its child processes. A task uses no attempt
+because a process died before its run, or was slow to start.
 """
 
 from __future__ import annotations
@@ -50,6 +49,12 @@ _FOR_STEPS = (
     "steps", "depends_on", "replay", "other_code_was_cut_off", "failed_starts", "match_steps",
     "renamed_steps", "in_process", "refusal",
 )  # fmt: skip
+# The fields of a `Context` that are sent to the process without conversion.
+_CONTEXT_FIELDS = (
+    "task_id", "type", "queue", "attempt", "max_attempts", "deliveries", "tenant", "key", "parent",
+    "lease_token", "traceparent", "tracestate", "baggage", "waited_seconds", "last_checkpoint",
+    "_is_origin", "_origin_tenant", "_first_attempt", "_created_at",
+)  # fmt: skip
 # The new process runs this code, which gives it the worker's `sys.path`. Starting it with
 # `python -m` would put the working directory first in `sys.path`.
 _BOOT = (
@@ -72,7 +77,7 @@ class ProcessSetup(TypedDict, total=False):
     replaced: list[str]  # The names of the resources that the worker replaces.
     keeps_logs: bool
     replays: bool
-    answers: int  # The descriptor of the socket for `steps/process_link.py`.
+    answers: int  # The descriptor of the socket for `steps/shells/process_link.py`.
 
 
 class Processes:
@@ -141,10 +146,8 @@ class Processes:
                 log.warning("replacing idle handler process %d: %s", process.pid, error)
                 continue
             except BaseException as error:
-                is_usable = process.is_idle and not (
-                    process.is_stuck or _is_subprocess_timeout(error)
-                )
-                if is_usable and not self._is_closed:
+                is_broken = not process.is_idle or process.is_stuck or _is_subprocess_timeout(error)
+                if not is_broken and not self._is_closed:
                     self._keep(process)
                 else:
                     await asyncio.shield(process.kill())
@@ -210,7 +213,7 @@ class Processes:
 
 
 async def _prepare(process: _Process, place: Place, timeout_seconds: float | None) -> None:
-    """Wait until *process* is ready for a handler, unless the task would pay for the wait."""
+    """Wait until *process* is ready. Raises `GivenBack` if that uses too much of the timeout."""
     if timeout_seconds is None or process.is_stuck:
         await process.prepare(place)
         return
@@ -292,7 +295,7 @@ class _Process:
         return place in self.places and not self._preparing
 
     async def prepare(self, place: Place) -> None:
-        """Let the process import the handler. If this is cancelled, a later call waits on."""
+        """Let the process import the handler. If cancelled, a later call resumes the wait."""
         self._has_begun = False
         if place not in self.places:
             self.places.add(place)
@@ -312,7 +315,6 @@ class _Process:
         output: RunOutput | None,
         link: RunLink | None,
     ) -> Any:
-        """Run a handler in the process and return its result."""
         self.is_idle = self._has_begun = False
         fields = _fields_of(context)
         if trace := carried():
@@ -357,10 +359,7 @@ class _Process:
         return status
 
     async def end(self) -> None:
-        """Close the socket so that the process exits.
-
-        Kill it if it still runs after `END_SECONDS`.
-        """
+        """Close the socket so that the process exits. Kill it after `END_SECONDS`."""
         self._writer.close()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(END_SECONDS):
@@ -401,7 +400,10 @@ class _Process:
         while True:
             for message in self._unpacker:
                 return list(message)
-            chunk = await self._read()
+            try:
+                chunk = await self._reader.read(_CHUNK_BYTES)
+            except ConnectionError:
+                chunk = b""
             if not chunk:
                 status = await self.kill()
                 if not self._has_begun:
@@ -409,12 +411,6 @@ class _Process:
                 reason = _exit_reason(status, "returned")
                 raise ProcessFailedError(reason, interrupted=is_stopped(status))
             self._unpacker.feed(chunk)
-
-    async def _read(self) -> bytes:
-        try:
-            return await self._reader.read(_CHUNK_BYTES)
-        except ConnectionError:
-            return b""
 
 
 def _result(kind: str, values: list[Any], context: Context) -> Any:
@@ -445,7 +441,8 @@ async def _pass_on(kind: str, value: Any, context: Context, output: RunOutput | 
         case "checkpoint":
             context.checkpoint(value)
         case "emit":
-            context.emit(OfStep(*value) if value[0] else value[1])
+            step, item = value
+            context.emit(OfStep(step, item) if step else item)
             if output is not None:  # The handler waits as soon as its socket is full.
                 await output.wait_while_full()
         case "variable":
@@ -459,29 +456,10 @@ async def _pass_on(kind: str, value: Any, context: Context, output: RunOutput | 
 
 
 def _fields_of(context: Context) -> dict[str, Any]:
-    return {
-        "task_id": context.task_id,
-        "type": context.type,
-        "queue": context.queue,
-        "attempt": context.attempt,
-        "max_attempts": context.max_attempts,
-        "deliveries": context.deliveries,
-        "tenant": context.tenant,
-        "key": context.key,
-        "parent": context.parent,
-        "lease_token": context.lease_token,
-        "meta": dict(context.meta),
-        "traceparent": context.traceparent,
-        "tracestate": context.tracestate,
-        "baggage": context.baggage,
-        "waited_seconds": context.waited_seconds,
-        "scheduled_for": context.scheduled_for and context.scheduled_for.isoformat(),
-        "last_checkpoint": context.last_checkpoint,
-        "_is_origin": context._is_origin,
-        "_origin_tenant": context._origin_tenant,
-        "_first_attempt": context._first_attempt,
-        "_created_at": context._created_at,
-    }
+    fields = {name: getattr(context, name) for name in _CONTEXT_FIELDS}
+    fields["meta"] = dict(context.meta)
+    fields["scheduled_for"] = context.scheduled_for and context.scheduled_for.isoformat()
+    return fields
 
 
 def _exit_reason(status: int, before: str) -> str:

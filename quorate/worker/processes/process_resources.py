@@ -50,9 +50,9 @@ def _only_for_processes(
     users: dict[Resource[Any], Handler[..., Any]] = {}
     for handler in handlers:
         named = named_by(handler)
-        if not any(e in resources.deferred or e.name in resources.replaced for e in named):
+        if not any(r in resources.deferred or r.name in resources.replaced for r in named):
             # An async resource may do background work, whose failure must stop the worker.
             users |= {each: handler for each in named if not each.is_async}
-    at_start = [e for e in resources.declared if not (e.is_outbox or e in resources.deferred)]
+    at_start = [r for r in resources.declared if not (r.is_outbox or r in resources.deferred)]
     last = set(takewhile(users.__contains__, reversed(at_start)))
     return {each: users[each] for each in at_start if each in last}

@@ -32,7 +32,7 @@ class ProgramOutput:
     def __init__(self, log: TaskLog) -> None:
         self._log = log
         self._loop = asyncio.get_running_loop()
-        self._readers: list[asyncio.Future[None]] = []  # Each is done once its pipe is.
+        self._readers: list[asyncio.Future[None]] = []  # Each is done when its pipe has been read.
         self._stdout_tail = self._stderr_tail = b""
         self._is_wanted = True
         self.result: Any = None  # Set once the standard output is closed.
@@ -112,7 +112,7 @@ class ProgramOutput:
 
 
 def _value_of(content: bytes) -> Any:
-    """JSON if it parses, else text without its last line break, else bytes. Nothing is null."""
+    """JSON if it parses, else text without its last line break, else bytes. None if empty."""
     with contextlib.suppress(Undecodable):
         return decode(content, Format.JSON)
     try:

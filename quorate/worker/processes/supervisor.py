@@ -80,7 +80,8 @@ class _Supervisor:
         return self._status
 
     async def _keep_running(self, number: int) -> None:
-        pause_seconds, is_first = PAUSE_SECONDS / 2, True
+        pause_seconds = PAUSE_SECONDS / 2
+        is_first = True
         while not self._stopping.is_set():
             try:
                 child = await self._start(number)
@@ -135,7 +136,7 @@ class _Supervisor:
 
 
 async def _wait(child: Child) -> int:
-    """A worker has no watchdog before it registers, nor while it closes its resources."""
+    """Wait, and kill a failed worker's descendants: it has no watchdog at startup or shutdown."""
     if status := await child.wait():
         kill(suspend_descendants([child.pid]))
     return status

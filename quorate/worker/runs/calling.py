@@ -83,7 +83,7 @@ async def on_loop(enter: Enter, call: Callable[[], Awaitable[Any]], context: Con
                 raise HandlerCancelledError(_NOT_STOPPED) from error
             try:
                 return completed(result, context, PAYLOAD_BYTES_MAX)
-            except UnreportableError:  # It may be large, and then takes long to copy.
+            except UnreportableError:  # A large result takes long to copy, so use a thread.
                 pass
             return await asyncio.to_thread(completed, result, context)
     except (SystemExit, KeyboardInterrupt) as error:  # Middleware has raised it.
@@ -124,7 +124,7 @@ def with_steps(call: Callable[[], Any], context: Context) -> Any:
 
 
 def _forget_cancels() -> None:
-    """Since Python 3.13, a `TaskGroup` that raises errors repeats the cancel of a suspension."""
+    """Clear pending cancels: since Python 3.13, a failing `TaskGroup` repeats a suspension's."""
     task = asyncio.current_task()
     while task is not None and task.cancelling():
         task.uncancel()

@@ -43,7 +43,7 @@ def context_of(
     resources: Mapping[Resource[Any], Any],
     output: RunOutput | None,
 ) -> Context:
-    """Set every field. The constructor takes five times as long, and each task would pay that."""
+    """Create a run's context. It bypasses the constructor, which takes five times as long."""
     context = Context.__new__(Context)
     context.task_id = lease["id"]
     context.type = lease["type"]
@@ -101,7 +101,7 @@ class Reporter:
         self.progress = NO_PROGRESS if stored is None else Progress.read(stored)
 
     def on_progress(self, value: Any) -> None:
-        self._report(shown=kept(value))
+        self._report(value=kept(value))
 
     def on_checkpoint(self, value: Any) -> None:
         self._report(checkpoint=kept_checkpoint(value))
@@ -110,7 +110,7 @@ class Reporter:
         with _PROGRESS_LOCK:  # A handler may use several threads.
             self.has_reported = True
             self.progress = replace(self.progress, **changes)
-            value = self.progress.written()
+            value = self.progress.serialize()
             with contextlib.suppress(RuntimeError):  # The event loop is closed.
                 # What the worker does next, and logs, is no part of this run.
                 self._loop.call_soon_threadsafe(

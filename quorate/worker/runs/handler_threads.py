@@ -1,9 +1,9 @@
 """The threads of plain handlers. Starting one costs more than all the rest of a short run.
 
-A thread is therefore used again, but only for the same type and tenant, and only if it is as good
-as new (`thread_state.py`). Any other thread ends, which frees what the run has left on it.
+A thread is therefore used again, but only for the same type and tenant, and only if it is *clean*:
+the run has left no state on it (`thread_state.py`). Any other thread ends, which frees that state.
 
-A thread that goes on also ends its run and starts the next, without waiting for the event loop.
+A clean thread also ends its run and starts the next, without waiting for the event loop.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ class Job(Struct):
 
     variables: contextvars.Context
     work: Callable[[], Any]
-    # Gets the result of `work` on the thread, if that is as good as new. If it returns False, or
+    # Gets the result of `work` on the thread, if the thread is clean. If it returns False, or
     # is not called, `future` gets the result or the exception.
     finish: Callable[[Any], bool]
     future: asyncio.Future[Any]
 
 
 class HandlerThread(threading.Thread):
-    """A daemon thread, which does not delay the worker's exit. It ends unless it `is_as_new`."""
+    """A daemon thread, which does not delay the worker's exit. It ends unless it is clean."""
 
     def __init__(self, *, may_be_kept: bool = False) -> None:
         """Raises `RuntimeError` if the thread cannot be started."""
@@ -51,7 +51,7 @@ class HandlerThread(threading.Thread):
         self.start()
 
     def end(self) -> None:
-        """Let the thread end once its work has returned, as good as new."""
+        """Let the thread end once its current work has returned."""
         self._jobs.put(None)
 
     def _serve(self, may_be_kept: bool) -> None:
@@ -60,7 +60,7 @@ class HandlerThread(threading.Thread):
             pass
 
     def _run_next(self, state: ThreadState | None) -> bool:
-        """Returns whether the thread goes on."""
+        """Wait for a job and run it. Returns whether the thread can take another."""
         if (job := self._jobs.get()) is None:
             return False
         loop = job.future.get_loop()
@@ -97,7 +97,7 @@ class HandlerThreads:
         self.lock = lock
         self.on_completed = on_completed
         self.is_closed = False
-        self._room = slots + SPARE_THREADS
+        self._room = slots + SPARE_THREADS  # How many more threads may become idle.
         # By type and tenant. The one that was used longest ago comes first.
         self._idle: dict[tuple[str, str | None], list[HandlerThread]] = {}
 
@@ -113,7 +113,7 @@ class HandlerThreads:
             return self._remove(key, threads) if threads else HandlerThread(may_be_kept=True)
 
     def keep(self, thread: HandlerThread, context: Context) -> None:
-        """Take back the thread on which the run of *context* has returned, as good as new."""
+        """Take back the thread on which the run of *context* has returned, which must be clean."""
         with self.lock:
             self._room -= 1
             self._idle.setdefault((context.type, context.tenant), []).append(thread)
@@ -142,7 +142,9 @@ def _exit_status(ended: object) -> int:
     if not isinstance(ended, BaseException):
         return 0
     code = ended.__cause__.code if isinstance(ended.__cause__, SystemExit) else 1
-    return (code or 0) & 0xFF if isinstance(code, int | None) else 1
+    if code is None:
+        return 0
+    return code & 0xFF if isinstance(code, int) else 1
 
 
 def _settle(handed_over: list[tuple[asyncio.Future[Any], Callable[[Any], None], Any]]) -> None:

@@ -1,4 +1,4 @@
-"""Fetches and uploads a worker's large values, on a connection of their own."""
+"""Fetches and uploads a worker's large values, on a separate connection."""
 
 from __future__ import annotations
 
@@ -40,7 +40,6 @@ class LargeValues:
         await self._caller.close()
 
     def fetch_data(self, task_id: str) -> asyncio.Task[Any]:
-        """Start to fetch the data of a task."""
         return self._start(download(self._caller, task_id, "data"))
 
     def upload_result(self, task_id: str, result: Any) -> asyncio.Task[Completed]:

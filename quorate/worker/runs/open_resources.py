@@ -45,16 +45,16 @@ class WorkerResources:
         for each in given:
             if not offers_resource(each):
                 raise TypeError(f"{each!r} is not a resource: decorate it with @resource")
+        # What supplies each resource: itself, a `Deferred`, or a replacing resource or value.
         self._sources: dict[Resource[Any], object]
         if isinstance(resources, Mapping):
             self._sources = dict(resources.items())
         else:
-            offered = [each.__quorate_resource__() for each in given]
-            self._sources = {
-                one: each if type(each) is Deferred else one
-                for one, each in zip(offered, given, strict=True)
-            }
-        self.deferred = {each for each, source in self._sources.items() if type(source) is Deferred}
+            self._sources = {}
+            for item in given:
+                resource = item.__quorate_resource__()
+                self._sources[resource] = item if type(item) is Deferred else resource
+        self.deferred = {key for key, source in self._sources.items() if type(source) is Deferred}
         self.values: dict[Resource[Any], Any] = _Values(self._open_deferred)
         self._on_failure = on_failure
         self._held: list[_Held] = []
@@ -79,7 +79,8 @@ class WorkerResources:
         Raises:
             ResourceFailed: one could not be opened.
         """
-        self._loop, self._variables = asyncio.get_running_loop(), contextvars.copy_context()
+        self._loop = asyncio.get_running_loop()
+        self._variables = contextvars.copy_context()
         for each, source in self._sources.items():
             if each in without or each in self.values:
                 continue

@@ -2,8 +2,8 @@
 
 It formats nothing: `quorate/logs.py` does, or the user's own configuration.
 
-All need a wrapper around `Logger.handle`, the one place that all records of all loggers pass. A
-record factory would not do, because `extra={"attempt": …}` raises if a record has that attribute.
+All of this needs a wrapper around `Logger.handle`, which all records of all loggers pass. A record
+factory would not do, because `extra={"attempt": …}` raises if a record has that attribute.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ def after_pending_records(job: _Job) -> None:
 
 
 def log_end(level: int, context: Context, outcome: Outcome, seconds: float) -> None:
-    """Log the end of a run, unless it has a line already, as failures and timeouts have."""
+    """Log the end of a run, except for failures and timeouts, which are logged elsewhere."""
     if isinstance(outcome, Completed) and context.cancelled.reason in (None, "cancelled"):
         how = "completed in"
     elif outcome in (STOPPED, CANCELLED) and context.cancelled.reason == "cancelled":

@@ -1,7 +1,7 @@
-"""Lets the tasks that a handler submits from a `ThreadPoolExecutor` derive from its run.
+"""Passes a run's origin to the tasks that its handler submits from a `ThreadPoolExecutor`.
 
 Python passes no context variables to a pool, so this module wraps its method `submit`. It passes on
-only the origin. Threads get none, because one that a run starts may go on to serve other tenants.
+only the origin. Plain threads get none: one that a run starts may go on to serve other tenants.
 """
 
 from __future__ import annotations

@@ -36,18 +36,15 @@ class Waiting:
 
     @contextlib.contextmanager
     def _wait(self, task_id: str) -> Iterator[None]:
-        """Record that the calling handler waits for the task until the `with` block ends.
-
-        This can be called from any thread.
-        """
+        """Record, from any thread, that the calling handler waits for the task in this block."""
         run = current_run.get()
         assert run is not None, "only runs have the worker's context variables"
         token = run.lease_token
-        _call(self._loop, self._begin, token, task_id)
+        self._on_loop(self._begin, token, task_id)
         try:
             yield
         finally:
-            _call(self._loop, self._end, token, task_id)
+            self._on_loop(self._end, token, task_id)
 
     def _begin(self, token: int, task_id: str) -> None:
         self._waits.append((token, task_id))
@@ -72,9 +69,6 @@ class Waiting:
             self._waits[0][1],
         )
 
-
-def _call(
-    loop: asyncio.AbstractEventLoop, change: Callable[[int, str], None], token: int, task_id: str
-) -> None:
-    with contextlib.suppress(RuntimeError):  # The worker has ended.
-        loop.call_soon_threadsafe(change, token, task_id)
+    def _on_loop(self, change: Callable[[int, str], None], token: int, task_id: str) -> None:
+        with contextlib.suppress(RuntimeError):  # The worker has ended.
+            self._loop.call_soon_threadsafe(change, token, task_id)

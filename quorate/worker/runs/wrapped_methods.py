@@ -10,7 +10,7 @@ Method = Callable[..., Any]
 
 
 class WrappedMethod:
-    """*wrap* makes the wrapper from the original. It is in place inside any `with` block."""
+    """Replaces a method with `wrap(original)` while any `with` block on this object is open."""
 
     def __init__(self, owner: type, name: str, wrap: Callable[[Method], Method]) -> None:
         self._owner, self._name, self._wrap = owner, name, wrap

@@ -14,7 +14,7 @@ NOW = 0.0
 
 
 class Ask(NamedTuple):
-    """Send this call on the current connection, and pass its response to `Session.answered`."""
+    """Send this call on the current connection, and pass its response to `Session.replied`."""
 
     name: str
     body: Object

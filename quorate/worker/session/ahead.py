@@ -1,7 +1,7 @@
 """Decides how many tasks a worker prefetches, based on how long its handlers took.
 
-A prefetched task (also called *leased ahead*) waits in the worker until a slot is free. This module
-reads no clock: the session measures the durations.
+A prefetched task waits in the worker until a slot is free. This module reads no clock: the session
+measures the durations.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ LONGER: Final = 4
 BATCH_WEIGHT: Final = 0.6
 RUNS_MIN: Final = 16  # A task type is prefetched only after this many measured runs.
 TASKS_MAX: Final = 512
+_HYSTERESIS: Final = 0.8  # A type keeps the higher bounds until clearly short, so they are stable.
 _GROWTH: Final = 4  # The worker asks for at most this many tasks for each run that it has measured.
 
 
@@ -63,8 +64,7 @@ class Ahead:
         if not is_slower and (runs.count < before or runs.count < RUNS_MIN):
             return
         del self._runs[type_]
-        # A type keeps the higher bounds until it is clearly short, so that they rarely change.
-        short_seconds = RUN_SECONDS_MAX * (0.8 if type_ in self._longer else 1)
+        short_seconds = RUN_SECONDS_MAX * (_HYSTERESIS if type_ in self._longer else 1)
         factor = LONGER if runs.seconds > runs.count * short_seconds else 1
         tasks = self._tasks_for(runs, before, factor)
         if not tasks:

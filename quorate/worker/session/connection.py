@@ -55,11 +55,7 @@ class ConnectionListener(Protocol):
         """The node pushed a message."""
 
     def on_answer(self, ask: Ask, status: int, value: Mapping[str, Any]) -> None:
-        """A call has ended.
-
-        Status 503 means that there was no response. Status 422 means that the body cannot be
-        serialized.
-        """
+        """A call has ended. Status 503 means no response, and 422 an unserializable body."""
 
 
 class WorkerConnection:
@@ -168,7 +164,8 @@ class WorkerConnection:
         """Add a connection to the leader to *spare*, and a new one to the home node.
 
         The present one cannot be kept, because the node pushes tasks on it until it is closed.
-        Returns with only a witness in *spare* if the worker must leave its home node.
+        If the worker must leave its home node, *spare* has only a *witness*: a connection to
+        another node, which has shown that the home node is no longer the leader.
         """
         clock = asyncio.get_running_loop()
         while True:
@@ -238,7 +235,7 @@ class WorkerConnection:
     def _on_answer(self, ask: Ask, answered: asyncio.Future[Reply]) -> None:
         error = answered.exception()
         if error is None:
-            status, value = answered.result()[:2]
+            status, value, _ = answered.result()
         else:
             assert isinstance(error, QuorateError), "a connection raises only QuorateError"
             status, value = _NO_ANSWER, {"detail": str(error)}
@@ -291,7 +288,7 @@ class RepeatedCall:
         answered.add_done_callback(self._on_done)
 
     def cancel(self) -> None:
-        """Give up the call. No answer is reported."""
+        """Give up the call. No reply is reported."""
         self._on_answer = None
         self._link._postponed.pop(self, None)
         if self._sent is not None:
@@ -300,7 +297,8 @@ class RepeatedCall:
 
     def _on_done(self, answered: asyncio.Future[Reply]) -> None:
         assert self._sent is not None, "only a call that was sent is answered"
-        (connection, _), self._sent = self._sent, None
+        connection, _ = self._sent
+        self._sent = None
         if answered.exception() is None:  # Otherwise the connection has ended.
             status, value, _ = answered.result()
             self._failures += status == _FAILED

@@ -72,4 +72,4 @@ class Description:
         left = {other: value for other, value in of_type.items() if other != name}
         is_found = len(left) < len(of_type)
         others = {other: each for other, each in options.items() if other != type_}
-        return others | {type_: left} if left and is_found else others
+        return (others | {type_: left}) if left and is_found else others

@@ -20,7 +20,6 @@ import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from types import TracebackType
 from typing import Any, Protocol, Self
 
 from quorate.client.credentials import Credentials
@@ -75,7 +74,7 @@ class Beat:
     def answer_seconds(self) -> float:
         """The timeout of a heartbeat. It leaves time to try another node before the lease ends.
 
-        A node that finds no leader answers 503 after 5 s. That answer arrives before this timeout
+        A node that finds no leader returns 503 after 5 s. That response arrives before this timeout
         if the lease duration is more than 10 s.
         """
         return 1.5 * self.interval_seconds
@@ -99,7 +98,7 @@ class HeartbeatSender:
         self._beat: Beat | None = None
         self._rarely = Rarely(log)
         self._link: socket.socket | None = None  # The socket to the process or thread, if any.
-        self._rest = b""
+        self._rest = b""  # The incomplete last line that was read from the socket.
         self._has_answered = False  # Whether the current process or thread has sent a message.
         self._process: subprocess.Popen[bytes] | None = None
         self._can_use_process = not getattr(sys, "frozen", False)
@@ -108,12 +107,7 @@ class HeartbeatSender:
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_raised: object) -> None:
         if self._restart is not None:
             self._restart.cancel()
         self._end()
@@ -201,9 +195,8 @@ class HeartbeatSender:
 
     def _replace(self) -> None:
         """Start a new process, or a thread if the last process ended before sending any message."""
-        has_begun = self._has_answered
         self._end()
-        if self._can_use_process and not has_begun:
+        if self._can_use_process and not self._has_answered:
             self._give_up_process("it ended at once")
         self._restart = self._loop.call_later(RESTART_SECONDS, self._begin)
 

@@ -30,7 +30,7 @@ from collections.abc import Collection, Mapping
 from types import MappingProxyType, ModuleType
 from typing import Any, Final
 
-ANSWER_SECONDS = 1.0  # After this time without an answer, all slots of the worker count as blocked.
+ANSWER_SECONDS = 1.0  # After this time without a reply, all slots of the worker count as blocked.
 AGAIN_SECONDS = 0.5  # The pause before the next heartbeat if a busy node has rejected one.
 LOOK_SECONDS = 5.0  # The longest time until this process notices that the worker has ended.
 OPEN_SECONDS = 3.0
@@ -52,13 +52,7 @@ _SESSION_OVER = frozenset({"worker_unknown", "worker_lost"})
 class HeartbeatLoop:
     """Sends the heartbeats of a worker until the worker closes the socket or ends."""
 
-    def __init__(
-        self,
-        link: socket.socket,
-        leases: mmap.mmap,
-        *,
-        worker_pid: int | None,
-    ) -> None:
+    def __init__(self, link: socket.socket, leases: mmap.mmap, *, worker_pid: int | None) -> None:
         """Prepare for a worker. *worker_pid* is None if this runs on a thread of the worker."""
         from quorate.cluster.system import process_status  # noqa: PLC0415 - See `main`.
 
@@ -72,7 +66,7 @@ class HeartbeatLoop:
         self._session: Any = None
         self._node = NodeConnection()
         self._ask_at = self._beat_at = math.inf
-        self._is_answer_due = False
+        self._is_answer_due = False  # The worker was asked for its blocked slots, and is silent.
         self._blocked_slots = 0  # The number of blocked slots that the worker last reported.
         self._arriving_after: int | None = None  # From the same report.
         self._is_reported_stuck = False  # The last heartbeat said that all slots are blocked.
@@ -121,10 +115,8 @@ class HeartbeatLoop:
             if self._is_reported_stuck:
                 self._beat_at = time.monotonic()
             return
-        self._node.credentials, self._node.cluster_id = (
-            message["credentials"],
-            message["cluster_id"],
-        )
+        self._node.credentials = message["credentials"]
+        self._node.cluster_id = message["cluster_id"]
         is_new = self._session is None or self._session["worker_id"] != message["worker_id"]
         self._session = message
         self.lease_seconds = _BEATS_A_LEASE * message["interval_seconds"]
@@ -157,7 +149,8 @@ class HeartbeatLoop:
 
     def _beat(self, session: Any) -> None:
         """Send a heartbeat to one node after another, until one accepts it."""
-        began, refused_since, self._refused_since = time.monotonic(), self._refused_since, math.inf
+        began = time.monotonic()
+        refused_since, self._refused_since = self._refused_since, math.inf
         self._plan(session["interval_seconds"])
         if self._worker_pid is not None and self._is_suspended(self._worker_pid):
             return
@@ -267,9 +260,11 @@ class NodeConnection:
 
     def _open_socket(self, place: tuple[str, int], seconds: float, _source: None) -> socket.socket:
         """Take the name's addresses in turn, because a frozen node still accepts connections."""
-        found = [str(each[4][0]) for each in socket.getaddrinfo(*place, type=socket.SOCK_STREAM)]
+        entries = socket.getaddrinfo(*place, type=socket.SOCK_STREAM)
+        found = [str(sockaddr[0]) for *_, sockaddr in entries]
         tried = [each for each in self._tried.get(place, ()) if each in found]
-        order = self._tried[place] = [*dict.fromkeys(e for e in found if e not in tried), *tried]
+        untried = dict.fromkeys(address for address in found if address not in tried)
+        order = self._tried[place] = [*untried, *tried]
         self.has_other_addresses = len(order) > 1
         if not self.has_other_addresses:
             return socket.create_connection(place, seconds)
@@ -290,7 +285,6 @@ class NodeConnection:
         return self._last_token
 
     def close(self) -> None:
-        """Close the connection, if there is one."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
@@ -337,7 +331,7 @@ def connect(
 
 
 def _tls_context(credentials: Mapping[str, str | None]) -> ssl.SSLContext:
-    """While the files are being renewed, and do not fit each other, the last good ones count."""
+    """Load the TLS files. If that fails, as during a renewal, use the last good context."""
     files = ca_file, certificate, key = tuple(map(credentials.get, _TLS_FILES))
     try:
         context = ssl.create_default_context(cafile=ca_file)

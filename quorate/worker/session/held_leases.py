@@ -50,7 +50,7 @@ class Hold(Enum):
 
     WAITING = auto()  # The task waits for a free slot.
     RUNNING = auto()
-    # The cluster must be told that the task has ended, or that the worker is giving it back.
+    # The worker must report that the task has ended, or that it is giving the task back.
     REPORTING = auto()
     # The cluster revoked the lease. The handler is stopping; its outcome is ignored. The worker
     # still lists the token, so that the run keeps its key and its limits, and an erasure waits.
@@ -114,11 +114,9 @@ class HeldLease:
 class Tokens(Protocol):
     """A set of lease tokens."""
 
-    def add(self, token: int, /) -> None:
-        """Add a token."""
+    def add(self, token: int, /) -> None: ...
 
-    def discard(self, token: int, /) -> None:
-        """Remove a token if it is there."""
+    def discard(self, token: int, /) -> None: ...
 
 
 class HeldLeases:
@@ -139,7 +137,7 @@ class HeldLeases:
         self._clock = clock
         self._ahead = ahead
         self._by_token: dict[int, HeldLease] = {}
-        self._results: list[tuple[str, int, Any]] = []  # For the next batch.
+        self._results: list[tuple[str, int, Any]] = []  # Task id, token and result, unsent.
         self._results_bytes = 0
         self._arriving: HeldBatch | None = None  # The batch of which more leases are expected.
         self._batches = 0  # How many batches wait for their response.
@@ -183,10 +181,7 @@ class HeldLeases:
                 self._cancel(held)
 
     def finish(self, token: int, outcome: Outcome) -> bool:
-        """Report the outcome of a run, and start the next task.
-
-        Return False if the lease was lost.
-        """
+        """Report a run's outcome, and start the next task. Return False if the lease was lost."""
         held = self._by_token[token]
         now = self._clock()
         batch = held.batch
@@ -346,11 +341,11 @@ class HeldLeases:
     def _cancel(self, held: HeldLease) -> None:
         if held.hold is RUNNING:
             self._calls.actions.append(Stop(held.token))
-        # A workflow that arrives cancelled would only come back, because it must run once more.
-        elif held.hold is WAITING and not (
-            held.lease["cancel_requested"] and held.lease.get("steps")
-        ):
-            self._return(held)  # The cluster then ends the task as cancelled.
+        elif held.hold is WAITING:
+            # A workflow that arrives cancelled must run once more, so it would only come back.
+            must_run = held.lease["cancel_requested"] and held.lease.get("steps")
+            if not must_run:
+                self._return(held)  # The cluster then ends the task as cancelled.
 
     def _return(self, held: HeldLease) -> None:
         del self.waiting[held.token]
@@ -429,13 +424,13 @@ class HeldLeases:
         held.failures = 0
         if status >= 400 and ask.name != "release":
             detail = value.get("detail", f"HTTP {status}")
-            instead = fallback(held.outcome, value.get("code")) if ask.name == "fail" else None
+            code = value.get("code")
+            instead = fallback(held.outcome, code) if ask.name == "fail" else None
             if instead is not None:
-                log.warning("task %s: Retry was rejected: %s; %s", held.task_id, detail, instead[1])
-                held.outcome = instead[0]
+                held.outcome, effect = instead
+                log.warning("task %s: Retry was rejected: %s; %s", held.task_id, detail, effect)
                 self._report(held)
                 return
-            code = value.get("code")
             if (ask.name, code) != ("suspend", "lease_lost"):  # That run wanted to end anyway.
                 log.warning("task %s: the call %r was rejected: %s", held.task_id, ask.name, detail)
             if ask.name == "complete" and status not in {404, 409, 410}:

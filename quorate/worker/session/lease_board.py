@@ -41,8 +41,5 @@ class LeaseBoard:
             self._free.append(place)
 
     def close(self) -> None:
-        """Close the file.
-
-        The memory mapping stays open, so tokens can still be added and removed.
-        """
+        """Close the file. The mapping stays open, so tokens can still be added and removed."""
         os.close(self.descriptor)

@@ -1,7 +1,7 @@
 """Sends the values that handlers emit, and the lines that they log, to the cluster in batches.
 
 A run has one batch of each kind in flight, and repeats it until a node has answered. Batches are
-numbered, so the cluster stores each value once. They use a connection of their own, which is opened
+numbered, so the cluster stores each value once. They use a separate connection, which is opened
 when it is first needed, so that they delay no other task's outcome.
 """
 
@@ -47,7 +47,7 @@ log = logging.getLogger(__name__)
 class _Kind(NamedTuple):
     what: str
     call: str
-    member: str
+    member: str  # The field of the request that has the items.
     delay_seconds: float  # How long the first item waits for others.
     pause_seconds: float  # The pause between two batches that are not full.
     unsent_bytes_max: int
@@ -182,10 +182,11 @@ class RunOutput:
             await self._values.flush()
 
     def close_if_empty(self) -> bool:
-        """Like `close`, but from any thread. Returns False, and does nothing, if it was used."""
+        """Like `close`, but from any thread. If anything was queued, it only returns False."""
         with self._sender.lock:
-            self._is_closed |= self._values is None and self._lines is None
-            return self._values is None and self._lines is None
+            is_empty = self._values is None and self._lines is None
+            self._is_closed |= is_empty
+            return is_empty
 
     def close(self) -> asyncio.Task[str | None] | None:
         """Take no more. If anything was queued, return the task that waits until it is stored.
@@ -225,14 +226,14 @@ class _Batches:
         self._unsent: deque[tuple[Any, int]] = deque()
         self._unsent_bytes = 0
         self._offset = 0  # How many items were sent or dropped.
-        self._stored = 0  # How many of those no longer wait for an answer.
+        self._stored = 0  # How many of those no longer wait for a reply.
         self._is_sending = False  # From the first item of a batch until nothing is left.
         self._is_discarded = False
         self._task: asyncio.Task[None] | None = None
-        # Both tell of fewer unsent items: the first the threads, and the second the event loop.
+        # These signal that fewer items are unsent: `_taken` to threads, `_changed` to the loop.
         self._taken = threading.Condition(sender.lock)
         self._changed = asyncio.Event()
-        self._hurry = asyncio.Event()
+        self._hurry = asyncio.Event()  # Set by `flush`, to skip the pauses.
 
     def add(self, item: Any, size: int) -> None:
         """Queue an item. The caller must hold the lock."""

@@ -10,7 +10,7 @@ The worker asks for tasks with an *offer*: a call that says how many slots it ha
 In a *stall*, the worker's loop does not run: it is blocked, or its process or host is suspended.
 The cluster may then revoke or cancel leases that wait in the worker or unread in its socket. So
 after a stall, the worker offers no slots, and gives back every lease instead of starting it. The
-answer to that offer arrives behind all the old leases, and then the worker offers its slots again.
+reply to that offer arrives behind all the old leases, and then the worker offers its slots again.
 
 Calls without a response are repeated on the next connection. This is safe because calls are
 idempotent: each one sets an absolute value or carries a lease token.
@@ -119,7 +119,7 @@ class Session:
         return self._arrived_token if is_delivering and self._may_name_arriving else None
 
     def take_actions(self) -> list[Action]:
-        """Return the pending actions in order, and clear the list. None starts after a stall."""
+        """Return the pending actions in order, and clear the list. A stall undoes all starts."""
         if self._clock() >= self.stalls_at:  # The overdue tick may come after the socket's turn.
             self.tick()
         if self._has_stalled:
@@ -130,7 +130,8 @@ class Session:
     def tick(self) -> None:
         """Note that the worker's loop runs. If it has stalled, stop asking for tasks."""
         now = self._clock()
-        is_late, self.stalls_at = now >= self.stalls_at, now + STALL_SECONDS
+        is_late = now >= self.stalls_at
+        self.stalls_at = now + STALL_SECONDS
         if not is_late:
             return
         self._has_stalled = True
@@ -216,7 +217,6 @@ class Session:
     # Running tasks.
 
     def progressed(self, token: int, value: Any) -> None:
-        """Report a task's progress. Only the latest value is sent."""
         self.leases.progress(token, value)
 
     def finished(self, token: int, outcome: Outcome) -> None:
@@ -243,7 +243,7 @@ class Session:
     # Stopping.
 
     def stop(self) -> None:
-        """Drain because the program was told to stop, so that a kill may follow.
+        """Drain because the program was asked to stop, which means that a kill may follow.
 
         A drain for any other reason must not call this: a task may be that reason.
         """
@@ -421,10 +421,7 @@ class Session:
             self.calls.ask("leave", {"id": self.worker_id})
 
     def _lose(self, tokens: Iterable[int]) -> tuple[int, ...]:
-        """Handle the loss of these leases.
-
-        Return the tokens of the tasks that are being stopped.
-        """
+        """Handle the loss of these leases. Return the tokens of the tasks that are stopped."""
         lost = self.leases.lose(tokens)
         self._offer_if_changed()
         return lost
@@ -442,7 +439,7 @@ class Session:
 
 
 def _is_refused(field: str, ask: Ask, problem: Object) -> bool:
-    """Whether a call had *field*, and the node's answer names it as invalid."""
+    """Whether a call had *field*, and the node's reply names it as invalid."""
     return field in ask.body and any(each["field"] == field for each in problem.get("errors", ()))
 
 

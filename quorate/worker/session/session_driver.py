@@ -133,10 +133,9 @@ class SessionDriver(ABC):
             self._changed.clear()
             await self._changed.wait()
 
-    # Events of the connection.
+    # The methods of `ConnectionListener`.
 
     def on_open(self, url: str) -> None:
-        """A connection to a node was opened."""
         with self._lock:
             if self._heartbeats is not None:
                 self._heartbeats.prefer(url)
@@ -144,12 +143,10 @@ class SessionDriver(ABC):
             self._act()
 
     def on_closed(self) -> None:
-        """The connection was closed. `WorkerConnection` opens another one."""
         with self._lock:
             self._session.disconnected()
 
     def on_pushed(self, pushed: Pushed) -> None:
-        """The node pushed a message."""
         with self._lock:
             self._session.pushed(pushed.kind, pushed.content)
             if self._overdue is None and self._session.leases.waiting:
@@ -157,12 +154,11 @@ class SessionDriver(ABC):
             self._act()
 
     def on_answer(self, ask: Ask, status: int, value: Mapping[str, Any]) -> None:
-        """A call got its response, or failed."""
         with self._lock:
             self._session.answered(ask, status, value)
             self._act()
 
-    # Calls from `HeartbeatSender`.
+    # The methods of `HeartbeatListener`.
 
     def count_blocked_slots(self) -> int:
         """Return how many handlers still run without a lease."""
@@ -170,19 +166,16 @@ class SessionDriver(ABC):
             return len(self._session.blocked)
 
     def arriving_after(self) -> int | None:
-        """Return the last lease that has arrived, if newer ones may be crossing a slow link."""
         with self._lock:
             return self._session.arriving_after(self._link.seconds_since_part)
 
     def on_orders(self, worker_id: str, orders: Mapping[str, Any]) -> None:
-        """Handle a heartbeat's response, which can cancel tasks, revoke leases or start a drain."""
         with self._lock:
             if worker_id == self._session.worker_id:
                 self._session.ordered(orders)
                 self._act()
 
     def on_session_over(self, worker_id: str) -> None:
-        """The response to a heartbeat says that the session has ended."""
         with self._lock:
             self._session.ended(worker_id)
             self._act()

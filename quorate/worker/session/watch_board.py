@@ -1,4 +1,4 @@
-"""What the process of a worker command shows to `watchdog.py`, in shared memory.
+"""The *board*: shared memory in which a worker command publishes its state for `watchdog.py`.
 
 The heartbeat process imports it, so it needs only the standard library and `cluster/system`.
 """
@@ -18,7 +18,7 @@ TICK_SECONDS = 0.5
 _ROWS_MAX = 2_048  # Django's command may run two workers, each with up to 1,000 slots.
 _TICK = struct.Struct("Q")
 _PROCESS = struct.Struct("Q")
-_RUN = struct.Struct("Qdd232p")
+_RUN = struct.Struct("Qdd232p")  # The fields of `TimedRun`.
 _PROGRAMS_AT = _TICK.size + _ROWS_MAX * _PROCESS.size
 _RUNS_AT = _PROGRAMS_AT + _ROWS_MAX * _PROCESS.size
 BOARD_BYTES = _RUNS_AT + _ROWS_MAX * _RUN.size

@@ -59,7 +59,7 @@ class Watchdog:
     def run(self) -> None:
         """Watch until the worker has died or must be killed. Then kill its descendants.
 
-        A worker that ends in good order kills this process before.
+        A worker that ends normally kills this process first.
         """
         must_end = False
         while self._has_worker and not must_end:
@@ -67,12 +67,10 @@ class Watchdog:
             time.sleep(TICK_SECONDS)
             self._look()
             must_end = has_signal or (self._is_frozen and self._watch.kills_when_frozen)
-        worker, *handlers = roots = self._board.roots(self._worker_pid)
+        roots = self._board.roots(self._worker_pid)
         descendants = suspend_descendants(roots, spared=self._watch.spared)
-        # The worker goes first, so that no handler continues after its subprocess.
-        first = (
-            [worker, *handlers] if self._has_worker else [pid for (pid,) in self._board.programs]
-        )
+        # The worker is the first root, so that no handler continues after its subprocess.
+        first = roots if self._has_worker else [pid for (pid,) in self._board.programs]
         kill([*first, *descendants])
 
     @property
@@ -105,7 +103,7 @@ class Watchdog:
 
     def _show_liveness(self) -> None:
         if self._is_frozen and self._watch.liveness_file:
-            with contextlib.suppress(OSError):  # A probe has the lock. The next look tries again.
+            with contextlib.suppress(OSError):  # A probe has the lock. The next check tries again.
                 if self._locked is None:
                     self._locked = open_liveness_file(self._watch.liveness_file)
                 lock(self._locked, is_shared=True)
