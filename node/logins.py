@@ -1,7 +1,7 @@
 """The logins that `quorate login` has saved for this user, and their renewal.
 
-A login's token goes only to commands whose addresses are all among those of the login. They get it
-as any program gets a token that changes: from a file.
+A command uses a login only if all its node addresses belong to that login. The token reaches the
+command's clients through `QUORATE_TOKEN_FILE`, so that they pick up each renewal.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ RENEWAL_SHARE = 0.75  # A token is renewed after this part of its life.
 LOOK_SECONDS = 1.0
 AGAIN_MS = 5_000  # After a renewal has failed.
 ANSWER_SECONDS = 10.0
-_FINAL = frozenset({401, 403, 404})
+_FINAL = frozenset({401, 403, 404})  # After these, a renewal is not tried again.
 
 _in_use: list[Path] = []  # The folder of this process's login, if it has one.
 
@@ -89,7 +89,9 @@ async def ask(urls: Sequence[str], path: str, body: Mapping[str, str] | None = N
 
     from quorate.client.send_once import SentOnce, why_not  # noqa: PLC0415 - Likewise.
 
-    method, tls, reasons = "GET" if body is None else "POST", Credentials.given().tls, []
+    method = "GET" if body is None else "POST"
+    tls = Credentials.given().tls
+    reasons = []
     async with aiohttp.ClientSession(response_class=SentOnce) as session:
         for url in urls:
             try:
@@ -154,8 +156,9 @@ def _renew_if_due(folder: Path) -> None:
 
 
 def _check_same_person(*tokens: str) -> None:
-    """OpenID Connect Core 1.0, §12.2. The node has checked each token, but keeps none."""
-    before, now = (json.loads(base64.urlsafe_b64decode(f"{t.split('.')[1]}==")) for t in tokens)
+    """OpenID Connect Core 1.0, §12.2. The node cannot compare the tokens, as it keeps none."""
+    payloads = (token.split(".")[1] for token in tokens)
+    before, now = (json.loads(base64.urlsafe_b64decode(f"{payload}==")) for payload in payloads)
     if before.get("sub") != now.get("sub"):
         detail = "the provider has sent the token of another person: its claim sub has changed"
         raise refusal(401, {"code": "unauthorized", "detail": detail})

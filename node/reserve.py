@@ -1,7 +1,7 @@
 """Keeps disk space in reserve, so that a node whose disk is full can still start and delete tasks.
 
-The reserve is a file that holds no data. A start needs room to rewrite the end of the log, and
-deleted tasks leave the disk only after a snapshot, which needs room too.
+The reserve is a file that holds no data. A start needs space to rewrite the end of the log, and
+deleted tasks leave the disk only after a snapshot, which needs space too.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ _log = logging.getLogger(__name__)
 
 
 class Reserve:
-    """One node's reserve. While the disk has little more room than that, it refuses submissions."""
+    """One node's reserve. It refuses submissions while the disk has little more space than that."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
         self._file = replica.settings.data / RESERVE_FILE
         self._is_short = False
-        self._log_last = -1  # At the last look.
+        self._log_last = -1  # The log's last index at the previous check.
         self._stored_most = 0  # The most that tasks have taken since space was last freed.
 
     @contextlib.asynccontextmanager
@@ -63,9 +63,12 @@ class Reserve:
             self._stored_most = max(self._stored_most, usage.stored_bytes)
             if self._is_short and usage.stored_bytes + DELETED_BYTES <= self._stored_most:
                 await self._free_deleted()
-                self._stored_most, self._log_last = usage.stored_bytes, -1
-            # Only a growing log stops the node. A node that waits for a snapshot needs the space.
-            may_take, self._log_last = usage.log_last != self._log_last, usage.log_last
+                self._stored_most = usage.stored_bytes
+                self._log_last = -1
+            # The reserve grows only while the log does, because only then can a full disk stop the
+            # node. A node that waits for a snapshot needs the space itself.
+            may_take = usage.log_last != self._log_last
+            self._log_last = usage.log_last
             wanted = self._wanted_bytes(usage)
             room = await asyncio.to_thread(_hold, self._file, wanted if may_take else 0)
         except (OSError, QuorateError) as error:
@@ -74,7 +77,7 @@ class Reserve:
             self._note(room, is_short=room < wanted + wanted // 4)
 
     def _wanted_bytes(self, usage: Usage) -> int:
-        """Room for the next snapshot, which also carries the bodies that are only in the log."""
+        """Space for the next snapshot, which also carries the bodies that are only in the log."""
         steps = (2 * usage.snapshot_bytes + usage.log_bytes) // STEP_BYTES + 2
         quota = self._replica.settings.disk_bytes_max or sys.maxsize
         return min(steps * STEP_BYTES, quota // QUOTA_PARTS)

@@ -9,7 +9,8 @@ from collections.abc import AsyncIterator
 from quorate.gateway.server.readiness import CATCHING_UP, Readiness
 from quorate.runtime import systemd
 
-# The first node of a new or stopped cluster is not ready before the operator starts the next.
+# After this long without being ready, a node counts as started, unless it is catching up. The first
+# node of a cluster cannot be ready before the operator starts the next.
 ALONE_SECONDS = 15.0
 _LOOK_SECONDS = 0.5
 
@@ -27,7 +28,9 @@ async def reported(readiness: Readiness) -> AsyncIterator[None]:
 
 async def _report(readiness: Readiness) -> None:
     clock = asyncio.get_running_loop().time
-    waits_until, has_started, sent = clock() + ALONE_SECONDS, False, None
+    waits_until = clock() + ALONE_SECONDS
+    has_started = False
+    sent = None
     while systemd.is_listening():
         reason = readiness.why_not()
         if reason == CATCHING_UP:

@@ -183,8 +183,9 @@ class _Surveyor:
 
     async def _read_waiting(self, url: str) -> list[Object]:
         page = await self._page(url, "/queues", limit=PAGE_LIMIT)
-        active = (queue for queue in page["queues"] if not queue["paused"])
-        slow = [queue for queue in active if (queue["oldest_seconds"] or 0) > LONG_WAIT_SECONDS]
+        queues = page["queues"]
+        late = (queue for queue in queues if (queue["oldest_seconds"] or 0) > LONG_WAIT_SECONDS)
+        slow = [queue for queue in late if not queue["paused"]]
         slow.sort(key=lambda queue: (bool(queue.get("workers")), -queue["oldest_seconds"]))
         self._result.has_more_waiting = bool(page.get("next") or slow[QUEUES_MAX:])
         tasks = [task for queue in slow[:QUEUES_MAX] for task in await self._sample(url, queue)]

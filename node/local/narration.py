@@ -15,12 +15,11 @@ from rich.text import Text
 
 from quorate.runtime.terminal import echo, escaped, json_line
 
-# Matches a log line in the format of `node.logs`. A terminal shows only the message, coloured by
-# level.
+# Matches a line of a child's log. A terminal shows only the message, coloured by level.
 _LOG_LINE = re.compile(r"^\S+Z (?P<level>[A-Z]+) \S+ \S+ (?P<message>.*)$")
 # Matches the fields of a run, which follow the message.
 _TASK_FIELDS = re.compile(r" task_id=(?P<id>.+?) task_type=.+? attempt=\d+")
-_BREAK = r"\n"  # How `node.logs` writes a line break.
+_BREAK = r"\n"  # How the log writes a line break.
 _STYLES = {"WARNING": "yellow", "ERROR": "bold red", "CRITICAL": "bold red"}
 _COLOURS = ("cyan", "green", "magenta", "blue", "yellow", "bright_cyan", "bright_green")
 
@@ -60,10 +59,7 @@ class Narrator(Protocol):
 
 @contextlib.contextmanager
 def _told_or_not() -> Iterator[None]:
-    """Ignore output errors such as a full disk.
-
-    A broken pipe is still raised, which stops the cluster.
-    """
+    """Ignore output errors such as a full disk, but not a broken pipe, which stops the cluster."""
     try:
         yield
     except BrokenPipeError:
@@ -81,10 +77,8 @@ class HumanNarrator:
 
     def say(self, event: str, text: str, **_fields: Any) -> None:
         """Print the text; failures in red."""
-        style = (
-            "bold red" if event in {"died", "failed", "app_failed", "schedules_failed"} else "bold"
-        )
-        self._print((text, style))
+        is_failure = event in {"died", "failed", "app_failed", "schedules_failed"}
+        self._print((text, "bold red" if is_failure else "bold"))
 
     def line(self, process: str, line: str) -> None:
         """Print the process's name and the line, without time, logger and traceback."""
@@ -103,11 +97,9 @@ class JsonNarrator:
     """Prints one JSON object per line."""
 
     def say(self, event: str, text: str, **fields: Any) -> None:
-        """Print the event with its fields, and the text as `text`."""
         self._print({"event": event, **fields, "text": text.strip()})
 
     def line(self, process: str, line: str) -> None:
-        """Print the line as an event."""
         self._print({"event": "line", "process": process, "line": line})
 
     @staticmethod

@@ -17,9 +17,8 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.node.config import free_ports
 
 HOST = "127.0.0.1"
-_CONNECT_SECONDS = (
-    0.1  # The kernel accepts a connection at once, but Windows is slow to refuse one.
-)
+# The kernel accepts a connection at once, but Windows is slow to refuse one.
+_CONNECT_SECONDS = 0.1
 
 
 class NodePorts(NamedTuple):
@@ -30,12 +29,10 @@ class NodePorts(NamedTuple):
 
     @property
     def url(self) -> str:
-        """The node's HTTP URL."""
         return f"http://{HOST}:{self.http_port}"
 
     @property
     def raft(self) -> str:
-        """The node's Raft address."""
         return f"{HOST}:{self.raft_port}"
 
 
@@ -83,7 +80,7 @@ def reserved_ports(first: int, until: ExitStack) -> Iterator[int]:
 
 
 def _is_served(port: int) -> bool:
-    """macOS lets us bind a port that a program serves on all addresses, and take its clients."""
+    """Whether a program listens here. On macOS, binding succeeds if it serves all addresses."""
     with socket.socket() as probe:
         probe.settimeout(_CONNECT_SECONDS)
         return probe.connect_ex((HOST, port)) == 0

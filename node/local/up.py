@@ -80,20 +80,14 @@ class Reporter:
         """Report the exit, unless it was expected."""
         if self.is_stopping or name in self.expected:
             return
-        how = (
-            f"was killed by {signals.name_of(-status)}"
-            if status < 0
-            else f"ended with status {status}"
-        )
+        if status < 0:
+            how = f"was killed by {signals.name_of(-status)}"
+        else:
+            how = f"ended with status {status}"
         self.dead.append(name)
         command = signals.user_request()
-        self._narrator.say(
-            "died",
-            f"{name} {how}. It is not restarted automatically. To start it again: {command}",
-            process=name,
-            status=status,
-            command=command,
-        )
+        text = f"{name} {how}. It is not restarted automatically. To start it again: {command}"
+        self._narrator.say("died", text, process=name, status=status, command=command)
 
 
 async def run_up(settings: UpSettings, narrator: Narrator) -> int:
@@ -164,7 +158,8 @@ async def _live(
                 narrator.say("reloading", f"{files} changed: reloading.")
                 await _reload(cluster, application, changes, reporter)
                 _tell_processes(cluster, narrator)
-                if example is None and (example := application.example):
+                if example is None and application.example:
+                    example = application.example
                     narrator.say("commands", curl_commands(cluster.urls, example))
                 continue
             asked_to_restart.clear()
@@ -175,7 +170,7 @@ async def _start(
     settings: UpSettings, cluster: LocalCluster, application: Application, narrator: Narrator
 ) -> None:
     started = time.monotonic()
-    # Loading takes as long as the data is large, and a node that fails to load ends.
+    # No time limit: a large data directory loads slowly, and a node that fails to load exits.
     await cluster.start_nodes(timeout_seconds=math.inf)
     leader = ""
     can_run = True
@@ -190,7 +185,7 @@ async def _start(
         try:
             leader = await cluster.wait_ready()
         except ProcessDied:
-            # The application's code may end a worker, and the next change may mend that.
+            # The application's code may end a worker, and the next change may fix that.
             if not settings.wants_reload:
                 raise
     seconds = time.monotonic() - started
@@ -233,7 +228,8 @@ async def _restart_dead(cluster: LocalCluster, reporter: Reporter, narrator: Nar
         narrator.say("running", "No process has died, so there is nothing to restart.")
     for name in dead:
         narrator.say("restarting", f"Starting {name} again.", process=name)
-        await (cluster.start_node if name in cluster.places else cluster.start_worker)(name)
+        start = cluster.start_node if name in cluster.places else cluster.start_worker
+        await start(name)
     _tell_processes(cluster, narrator)
 
 
@@ -244,11 +240,8 @@ def _data_directory(settings: UpSettings, narrator: Narrator) -> Iterator[Path]:
         yield settings.data.resolve()
         return
     with tempfile.TemporaryDirectory(prefix="quorate-", ignore_cleanup_errors=True) as directory:
-        narrator.say(
-            "data",
-            f"The data is in {directory} and is deleted at the end; --data DIR keeps it.",
-            data=directory,
-        )
+        text = f"The data is in {directory} and is deleted at the end; --data DIR keeps it."
+        narrator.say("data", text, data=directory)
         yield Path(directory)
 
 
@@ -284,8 +277,7 @@ def _nodes_in(data: Path) -> int | None:
     # directory. So count the nodes' directories instead. Do not count a directory that was just
     # restored from a backup, because a cluster of any size can start from it.
     used = (entry for entry in data.iterdir() if entry.is_dir() and not is_unclaimed(entry))
-    names = {entry.name for entry in used}
-    numbers = (name.removeprefix("node") for name in names if name.startswith("node"))
+    numbers = (entry.name.removeprefix("node") for entry in used if entry.name.startswith("node"))
     return max((int(number) for number in numbers if number.isdecimal()), default=None)
 
 
@@ -293,18 +285,13 @@ def _tell_places(cluster: LocalCluster, narrator: Narrator) -> None:
     for passed in cluster.ports_passed_over:
         first, last = passed.ports[0], passed.ports[-1]
         are_taken = f"port {first} is" if first == last else f"ports {first} to {last} are"
-        narrator.say(
-            "port_taken",
-            f"{passed.kind} {are_taken} in use, so {passed.node} uses {passed.instead}.",
-            node=passed.node,
-            wanted=first,
-            port=passed.instead,
-        )
+        text = f"{passed.kind} {are_taken} in use, so {passed.node} uses {passed.instead}."
+        narrator.say("port_taken", text, node=passed.node, wanted=first, port=passed.instead)
 
 
 @contextlib.asynccontextmanager
 async def _as_default_cluster(cluster: LocalCluster, narrator: Narrator) -> AsyncIterator[None]:
-    """If the cluster has wanted the default port, lead clients to it, or say that this failed."""
+    """If the default port was requested, direct clients to this cluster, or report the failure."""
     if cluster.settings.http_port != local_address.PORT:
         yield
         return
@@ -327,12 +314,8 @@ def _tell_processes(cluster: LocalCluster, narrator: Narrator) -> None:
 
 def _tell_who_is_missing(cluster: LocalCluster, narrator: Narrator) -> None:
     for name, reason in cluster.given_up.items():
-        narrator.say(
-            "given_up",
-            f"{name} cannot start, so the cluster runs without it: {reason}.",
-            node=name,
-            reason=reason,
-        )
+        text = f"{name} cannot start, so the cluster runs without it: {reason}."
+        narrator.say("given_up", text, node=name, reason=reason)
 
 
 def _counted(number: int, what: str) -> str:

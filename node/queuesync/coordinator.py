@@ -12,7 +12,6 @@ import threading
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from pathlib import Path
-from types import TracebackType
 from typing import Self
 
 from quorate.cluster.errors import ConfigurationError
@@ -66,29 +65,24 @@ class Coordinator(ABC):
     ) -> None:
         """Check the settings, and raise ConfigurationError if they are invalid. Opens no socket."""
         if max_num_of_clients < 1:
-            raise ConfigurationError(
-                f"max_num_of_clients is {max_num_of_clients}, must be at least 1"
-            )
+            message = f"max_num_of_clients is {max_num_of_clients}, must be at least 1"
+            raise ConfigurationError(message)
         self.host = host
         self.port = port
         self.max_num_of_clients = max_num_of_clients
         self._updates = Updates(are_updates_displayed)
-        self._queue: RequestQueue = (
-            MemoryQueue()
-            if peers is None
-            else open_replicated(
+        if peers is None:
+            self._queue: RequestQueue = MemoryQueue()
+        else:
+            self._queue = open_replicated(
                 peers, node_id=node_id, data_directory=data_directory, secret=secret
             )
-        )
         self._listener: ConnectionAcceptor | None = None
         self._thread: threading.Thread | None = None
 
     @abstractmethod
     def handle_request(
-        self,
-        client_socket: socket.socket | None,
-        client_address: Address,
-        received_data: bytes,
+        self, client_socket: socket.socket | None, client_address: Address, received_data: bytes
     ) -> bytes:
         """Return the response to a request. If this raises, the client gets the error message.
 
@@ -143,10 +137,7 @@ class Coordinator(ABC):
         return self
 
     def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: object
     ) -> None:
         self.stop()
 
@@ -225,7 +216,7 @@ class Coordinator(ABC):
     # Threads.
 
     def _run(self, listener: ConnectionAcceptor) -> None:
-        """Accept clients until `listener.ring` signals a stop, then shut down in order."""
+        """Accept clients until `listener.interrupt` is called, then shut down in order."""
         handling = threading.Thread(
             target=self._handle, args=(listener,), name="requests", daemon=True
         )
@@ -248,7 +239,7 @@ class Coordinator(ABC):
             listener.ring()
 
     def _response_to(self, request: Request) -> Frame:
-        """Queue the request and wait for its answer. Meanwhile, send the client WAITING frames."""
+        """Queue the request and wait for its outcome. Meanwhile, send the client WAITING frames."""
         assert request.client_socket is not None
         answering = self._queue.ask(request)
         while not concurrent.futures.wait([answering], timeout=WAITING_SECONDS).done:
@@ -259,8 +250,5 @@ class Coordinator(ABC):
             return later(str(error))
         except AnotherRequest as error:
             return Frame(FrameKind.REFUSED, request.id, str(error).encode())
-        return Frame(
-            FrameKind.FAILED if answer.is_failure else FrameKind.RESPONSE,
-            request.id,
-            answer.content,
-        )
+        kind = FrameKind.FAILED if answer.is_failure else FrameKind.RESPONSE
+        return Frame(kind, request.id, answer.content)

@@ -26,8 +26,6 @@ _CHUNK_BYTES = 64 * 1024
 
 
 class FrameKind(IntEnum):
-    """The kinds of frames."""
-
     HELLO = 1  # The first frame from both sides: the protocol's name and version.
     REQUEST = 2
     # The request is still queued. Sent periodically to show that the coordinator is alive.
@@ -39,15 +37,12 @@ class FrameKind(IntEnum):
 
 
 class Frame(NamedTuple):
-    """A message."""
-
     kind: FrameKind
     id: str = NO_ID  # The request's id, a UUID.
     content: bytes = b""
 
     @property
     def text(self) -> str:
-        """The content as text."""
         return self.content.decode(errors="replace")
 
 
@@ -63,7 +58,6 @@ class Deadline:
         self.renew()
 
     def renew(self) -> None:
-        """Restart the time limit."""
         self._at = time.monotonic() + self._seconds
 
     @property
@@ -122,10 +116,7 @@ def _format_id(id_bytes: bytes) -> str:
 
 
 def _exactly(peer: socket.socket, count: int, deadline: Deadline) -> bytes:
-    """Receive *count* bytes.
-
-    Memory is allocated as data arrives, not in advance for the length that the peer announced.
-    """
+    """Receive *count* bytes. Memory grows as data arrives, not by the length that is announced."""
     content = bytearray()
     while len(content) < count:
         left_seconds = deadline.left_seconds

@@ -124,12 +124,11 @@ class RequestDispatcher:
         """Renew all leases of the session, including those that no thread has picked up yet."""
         while True:
             await asyncio.sleep(self._replica.settings.lease_seconds / 3)
-            tokens = [lease.token for lease in self._replica.machine.answer(HeldLeases(worker_id))]
+            leases = self._replica.machine.answer(HeldLeases(worker_id))
+            tokens = tuple(lease.token for lease in leases)
             # Ignore a failure, because the next heartbeat may succeed.
             with contextlib.suppress(QuorateError):
-                await self._replica.propose(
-                    Heartbeat(worker_id, tuple(tokens), self._replica.node_id)
-                )
+                await self._replica.propose(Heartbeat(worker_id, tokens, self._replica.node_id))
 
     def _is_active(self, worker_id: str) -> bool:
         worker = self._replica.machine.answer(GetWorker(worker_id))

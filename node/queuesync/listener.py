@@ -49,7 +49,7 @@ class ConnectionAcceptor:
         self.address: Address = (str(bound_host), int(bound_port))
 
     def run(self) -> None:
-        """Accept clients until `ring` is called."""
+        """Accept clients until `interrupt` is called."""
         with selectors.DefaultSelector() as selector:
             selector.register(self._listener, selectors.EVENT_READ)
             selector.register(self._wake_receiver, selectors.EVENT_READ)
@@ -61,18 +61,14 @@ class ConnectionAcceptor:
 
     def ring(self) -> None:
         """Make `run` return. Never blocks, so it can be called from a signal handler."""
-        with contextlib.suppress(OSError):  # `ring` was already called, or the listener is closed.
+        with contextlib.suppress(OSError):  # It was already called, or the listener is closed.
             self._wake_sender.send(b"!")
 
     def lock(self) -> None:
-        """Accept no more clients."""
         self._listener.close()
 
     def close(self) -> None:
-        """Disconnect all clients.
-
-        Responses that are being sent get `FAREWELL_SECONDS` to finish.
-        """
+        """Disconnect all clients. Responses that are being sent get `FAREWELL_SECONDS` to end."""
         self.lock()
         with self._lock:
             clients = dict(self._clients)

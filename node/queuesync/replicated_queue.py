@@ -141,7 +141,7 @@ class ReplicatedQueue:
         self._running.result()
 
     def ask(self, request: Request) -> Future[RequestOutcome]:
-        """Add the request to the log, and return a future for its answer."""
+        """Add the request to the log, and return a future for its outcome."""
         if self._is_closed:
             return failed(AskLater("the coordinator is stopping"))
         running = self._running.result()
@@ -155,9 +155,8 @@ class ReplicatedQueue:
     def answer(self, request: Request, answer: RequestOutcome) -> None:
         """Complete the request. This call blocks while no leader can be reached."""
         running = self._running.result()
-        completing = asyncio.run_coroutine_threadsafe(
-            running.shared.settle(request, answer), running.loop
-        )
+        settling = running.shared.settle(request, answer)
+        completing = asyncio.run_coroutine_threadsafe(settling, running.loop)
         # The call is cancelled if this peer is stopping. Another peer then handles the request.
         with contextlib.suppress(CancelledError):
             if not completing.result():

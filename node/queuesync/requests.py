@@ -14,7 +14,7 @@ from quorate.cluster.errors import QuorateError
 
 Address = tuple[str, int]  # A client's host and port.
 
-# How many answers, of up to 1 MiB each, are kept in case a client repeats a request.
+# How many responses, of up to 1 MiB each, are kept in case a client repeats a request.
 REMEMBERED_MAX = 64
 
 
@@ -51,11 +51,9 @@ class RequestQueue(Protocol):
         """Start the queue. If the queue fails later, it calls *on_failure*."""
 
     def ask(self, request: Request) -> Future[RequestOutcome]:
-        """Add a request and return a future for its answer.
+        """Add a request and return a future for its outcome, or for AskLater or AnotherRequest.
 
-        A request with a known id gets the same answer as the earlier request.
-
-        The future may raise AskLater or AnotherRequest.
+        A request with a known id gets the same outcome as the earlier request.
         """
 
     def next(self) -> Request | None:
@@ -89,18 +87,17 @@ class MemoryQueue:
         with self._changed:
             known = self._open.get(request.id) or self._answered.get(request.id)
             if known is not None and known.data != request.received_data:
-                return failed(
-                    AnotherRequest(f"request id {request.id} was already used with different data")
-                )
+                message = f"request id {request.id} was already used with different data"
+                return failed(AnotherRequest(message))
             if known is not None:
-                return known.answer
+                return known.future
             if self._is_closed:
                 return failed(AskLater("the coordinator is stopping"))
             asked = _Asked(request.received_data, Future())
             self._open[request.id] = asked
             self._waiting.append(request)
             self._changed.notify()
-            return asked.answer
+            return asked.future
 
     def next(self) -> Request | None:
         """Wait for the oldest request in the queue."""
@@ -109,35 +106,32 @@ class MemoryQueue:
             return None if self._is_closed else self._waiting.popleft()
 
     def answer(self, request: Request, answer: RequestOutcome) -> None:
-        """Complete the request, and keep the answer for a while in case the request is repeated."""
+        """Complete the request, and keep the outcome for a while in case it is repeated."""
         with self._changed:
             asked = self._answered[request.id] = self._open.pop(request.id)
             if len(self._answered) > REMEMBERED_MAX:
                 self._answered.popitem(last=False)
-        asked.answer.set_result(answer)
+        asked.future.set_result(answer)
 
     def close(self) -> None:
-        """Reject waiting requests with AskLater.
-
-        The request that is being handled still completes.
-        """
+        """Reject waiting requests with AskLater. The one that is being handled still completes."""
         with self._changed:
             self._is_closed = True
             rejected = [self._open.pop(request.id) for request in self._waiting]
             self._waiting.clear()
             self._changed.notify_all()
         for asked in rejected:
-            asked.answer.set_exception(AskLater("the coordinator is stopping"))
+            asked.future.set_exception(AskLater("the coordinator is stopping"))
 
     def stop(self) -> None:
         """Do nothing: this queue has no resources."""
 
 
 class _Asked(NamedTuple):
-    """A request's data, and the future for its answer. Repeated requests share this future."""
+    """A request's data, and the future for its outcome. Repeated requests share this future."""
 
     data: bytes
-    answer: Future[RequestOutcome]
+    future: Future[RequestOutcome]
 
 
 def failed(error: QuorateError) -> Future[RequestOutcome]:

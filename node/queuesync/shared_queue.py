@@ -2,7 +2,7 @@
 
 Each request is a task in the replicated state machine, with the id that its client chose. So if a
 client repeats a request, even through another peer, the request maps to the same task and gets the
-same answer.
+same response.
 """
 
 from __future__ import annotations
@@ -23,11 +23,12 @@ from quorate.node.config import parse_address
 from quorate.node.queuesync.leader import QUEUE, RequestDispatcher
 from quorate.node.queuesync.requests import AnotherRequest, AskLater, Request, RequestOutcome
 
-RETENTION_MS = 3_600_000  # How long answers are kept in case a client repeats a request.
+RETENTION_MS = 3_600_000  # How long responses are kept in case a client repeats a request.
 QUORUM_SECONDS = 2.0  # After this time without a leader, clients are told to try another peer.
 _LOOK_SECONDS = 0.5
 
 _POLICY = Policy(max_attempts=1, retention_ms=RETENTION_MS)
+# The content types of a request, a response and an error message.
 _DATA = "application/octet-stream"
 _RESPONSE = "application/octet-stream"
 _FAILURE = "text/plain"
@@ -51,7 +52,7 @@ class SharedQueue:
             group.create_task(self._dispatcher.run())
 
     async def ask(self, request: Request) -> RequestOutcome:
-        """Add the request to the log, and wait for its answer.
+        """Add the request to the log, and wait for its outcome.
 
         Raises:
             AskLater: this peer cannot answer now. Retry later or on another peer.
@@ -68,16 +69,12 @@ class SharedQueue:
                 del self._asked[request.id]
 
     async def settle(self, request: Request, answer: RequestOutcome) -> bool:
-        """Add the answer to the log, and retry until that succeeds.
+        """Add the outcome to the log, and retry until that succeeds.
 
-        Returns False if the answer was too late, because another peer got the request's lease.
+        Returns False if the outcome was too late, because another peer got the request's lease.
         """
-        command = Complete(
-            request.id,
-            request.lease_token,
-            answer.content,
-            _FAILURE if answer.is_failure else _RESPONSE,
-        )
+        content_type = _FAILURE if answer.is_failure else _RESPONSE
+        command = Complete(request.id, request.lease_token, answer.content, content_type)
         while True:
             try:
                 reply = (await self._replica.propose(command)).reply
@@ -106,8 +103,8 @@ class SharedQueue:
         except (NotCommitted, OutcomeUnknown) as error:
             raise AskLater(str(error)) from None
         if isinstance(reply, Refused):
-            is_known = reply.refusal is Refusal.ID_CONFLICT
-            raise (AnotherRequest if is_known else AskLater)(reply.detail)
+            error_type = AnotherRequest if reply.refusal is Refusal.ID_CONFLICT else AskLater
+            raise error_type(reply.detail)
 
     async def _answer(self, task_id: str, wakeup: Wakeup) -> RequestOutcome:
         clock = asyncio.get_running_loop()
@@ -139,15 +136,14 @@ class SharedQueue:
         here = self._asked.get(request_id)
         assert task.submitted_by is not None, "a request must have a client address"
         place = parse_address(task.submitted_by)
-        self._hand_out(
-            Request(
-                client_socket=here.client_socket if here else None,
-                client_address=(place.host, place.port),
-                received_data=lease.payload,
-                id=request_id,
-                lease_token=lease.token,
-            )
+        request = Request(
+            client_socket=here.client_socket if here else None,
+            client_address=(place.host, place.port),
+            received_data=lease.payload,
+            id=request_id,
+            lease_token=lease.token,
         )
+        self._hand_out(request)
 
 
 def _answer_of(task: TaskView) -> RequestOutcome:

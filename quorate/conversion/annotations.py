@@ -6,7 +6,7 @@ import inspect
 import logging
 import re
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from types import NoneType, UnionType
@@ -17,12 +17,7 @@ import msgpack
 from quorate.conversion import non_finite
 from quorate.conversion.dropped_fields import undeclared_keys
 from quorate.conversion.encryption.envelopes import decrypt, encrypt, is_envelope
-from quorate.conversion.encryption.places import (
-    Places,
-    has_encrypted,
-    named_in,
-    without_mark,
-)
+from quorate.conversion.encryption.places import Places, has_encrypted, named_in, without_mark
 from quorate.conversion.hints import evaluated, module_of
 from quorate.conversion.refusals import UNSENDABLE, explained, place_of, placed_plain
 from quorate.conversion.scrubbing import remember
@@ -93,10 +88,11 @@ class Annotation:
         self.is_encrypted = not self._places.is_clear  # Whether any part of its values is.
         self.hint = hint = without_mark(hint) if self.is_encrypted else hint
         self._owner = owner
-        # `_READING`, the texts of notes, and the owners of changes: steps share their annotations.
+        # The keys of the warnings that were logged: `_READING`, the texts of notes, and owners.
+        # Several steps may share one annotation, so each passes its own name as the *owner*.
         self._warned: set[object] = set()
-        self._read_back: set[object] = set()  # Numbers results, by their owner and classes.
-        self.checked: set[object] = set()  # Those of its keys whose results need no more checks.
+        self._read_back: set[object] = set()  # ((owner, kind), n) for the nth spot check of a kind.
+        self.checked: set[object] = set()  # The (owner, kind) pairs that need no more checks.
         self._is_optional = is_optional  # If true, None fits as well.
         self._is_result = is_result  # If true, its values are not written by `write`.
         self._allows_misfits = is_result or is_enforced  # If true, they cause no warning.
@@ -128,21 +124,21 @@ class Annotation:
         return converted
 
     def mute_reading(self) -> None:
-        """Let `read` log no warning of a value, because the caller knows that it would mislead."""
+        """Stop `read` from warning about values, because the caller knows that it would mislead."""
         self._warned.add(_READING)
 
     def mute_writing(self) -> None:
-        """The same for `write`."""
+        """Stop `write` from warning about values."""
         self._warned.add(None)
 
     def note(self, text: str) -> str:
-        """Return a warning of data, and log it once. *text* continues the parameter's name."""
+        """Return a warning about data, and log it once. *text* continues the parameter's name."""
         if once.mark(self._warned, text):
             _log.warning("%s %s", self._owner, text)
         return f"{self._owner} {text}"
 
     def _note_if_unconverted(self, value: Any) -> None:
-        """Its sender may know no annotation, as `curl` does not."""
+        """Warn about a value of another type. A sender such as `curl` knows no annotation."""
         if value is not None and not isinstance(value, tuple(self._scalars)):
             once.mark(self._warned, _READING)
             kind = type(value).__name__
@@ -203,7 +199,7 @@ class Annotation:
         with suppress(*UNSENDABLE):
             back.update(non_finite.places(plain(self.read_clear(written))))
         for path in set(non_finite.places(numbers)) - back:
-            place = f"in {place_of(path)}, " if path and not self.is_encrypted else ""
+            place = self._format_place(path)
             self._warn(f"{place}NaN or infinity arrives as str. Annotate it with float", owner)
         return written
 
@@ -226,12 +222,13 @@ class Annotation:
                 self._warn_of_keys(conversion, written, arrived, owner)
                 return
             # The log gets no value: the fields that a subclass adds may be private.
-            place = (
-                f"in {place_of(changed.path)}, " if changed.path and not self.is_encrypted else ""
-            )
+            place = self._format_place(changed.path)
             sent, got = type(changed.sent).__name__, type(changed.arrived).__name__
             what = f"{sent} arrives changed" if sent == got else f"{sent} arrives as {got}"
             self._warn(f"{place}{what}. {_advice_for_change(changed)}", owner)
+
+    def _format_place(self, path: Sequence[object]) -> str:
+        return f"in {place_of(path)}, " if path and not self.is_encrypted else ""
 
     def _warn_of_keys(
         self, conversion: Conversion, written: Any, arrived: Any, owner: str | None
@@ -239,22 +236,23 @@ class Annotation:
         if owner in self._warned:
             return
         for record, key in undeclared_keys(conversion.shape, written):
-            what, kind = "a key" if self.is_encrypted else f"the key {shown(key)}", record.kind
+            what = "a key" if self.is_encrypted else f"the key {shown(key)}"
+            kind = record.kind
             self._warn(f"{what} is dropped. Declare it in {kind.__name__}, or leave it out", owner)
         if doubt := next(doubts([conversion.shape], written, arrived), None):
             self._warn("a key is dropped" if self.is_encrypted else str(doubt), owner)
 
     def warn_of_losses(self, value: Any, owner: str | None = None) -> None:
-        """Warn, once for each *owner*, if the annotation does not bring a part of *value* back."""
+        """Warn, once for each *owner*, if a part of *value* would arrive as another type."""
         losses = self._losses
         if losses is None or owner in self._warned or (loss := losses.first_in(value)) is None:
             return
         if (self._scalars or not self._is_of_json) and not isinstance(loss, LostBehaviour):
-            with suppress(*UNSENDABLE):  # A conversion, or the user's validator, may mend it.
+            with suppress(*UNSENDABLE):  # A conversion, or the user's validator, may fix it.
                 arrived = self.read_clear(plain(self.result_form(value, owner)))
-                if type(arrived) in self._scalars or (
-                    not self._scalars and are_equal(value, arrived)
-                ):
+                if type(arrived) in self._scalars:
+                    return
+                if not self._scalars and are_equal(value, arrived):
                     return
         is_untyped_step = owner is not None and self.hint in _ANYTHING
         advice = _FOR_STEPS if is_untyped_step and loss.hint else ""
@@ -263,7 +261,7 @@ class Annotation:
     def _warn(self, text: str, owner: str | None = None) -> None:
         if owner in self._warned:
             return
-        if self._is_result:  # A warning may be raised, and must not fail work that is done.
+        if self._is_result:  # Only log: `warn` may raise, which would fail finished work.
             _log.warning("%s: %s", owner or self._owner, text)
         else:
             warn(f"{self._owner}: {text}")
@@ -274,9 +272,8 @@ class Annotation:
         shape = shape_of(self.hint) if self._is_of_json else self.shape
         if shape is None:
             return None
-        losses = Losses(
-            shape, is_converted=not self._is_of_json, allows_misfits=self._allows_misfits
-        )
+        is_converted = not self._is_of_json
+        losses = Losses(shape, is_converted=is_converted, allows_misfits=self._allows_misfits)
         return losses if losses.are_possible else None
 
     def clear_places(self, name: str) -> Iterator[str]:
@@ -304,7 +301,7 @@ class Annotation:
         return decrypt(value)
 
     def _note_if_clear(self, part: Any) -> None:
-        """Refusing it would not take it back, and would strand tasks from before the annotation."""
+        """Only warn: the value is stored already, and a refusal would strand older tasks."""
         if part is None or is_envelope(part):
             return
         remember(part)
@@ -345,7 +342,7 @@ class Annotation:
         return written
 
     def _best_form(self, conversion: Conversion, value: Any, owner: str | None = None) -> Any:
-        """The usual plain form. If that does not bring *value* back, pydantic's JSON may."""
+        """The usual plain form, or pydantic's JSON if only that is read back as *value*."""
         try:
             written, arrived = self._usual_form(conversion, value)
         except UNSENDABLE as error:

@@ -1,4 +1,4 @@
-"""Finds the fields that a conversion would leave out in silence. It does no I/O."""
+"""Finds the fields that a conversion would silently drop. It does no I/O."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from quorate.conversion.shapes.unions import Choice
 if TYPE_CHECKING:
     from quorate.conversion.annotations import Annotation
 
-Dropped = tuple[Record | Items, str]  # A key, after the class that lacks it.
+Dropped = tuple[Record | Items, str]  # A class, and a key that it lacks.
 
 
 def dropped_fields(annotation: Annotation, value: Any) -> list[str]:
@@ -38,12 +38,11 @@ def dropped_fields(annotation: Annotation, value: Any) -> list[str]:
 
 
 def undeclared_keys(shape: Shape, value: Any) -> Iterator[Dropped]:
-    """Those that a TypedDict or a dataclass lacks. A model ignores keys wherever it is used."""
+    """The dropped keys of TypedDicts and dataclasses. A pydantic model always ignores extras."""
     for record, key in _dropped(shape, value):
-        is_init_var = key in getattr(record.kind, "__dataclass_fields__", ())
-        if not (
-            has_pydantic_fields(record.kind) or is_init_var or config_of(record.kind).get("extra")
-        ):
+        kind = record.kind
+        is_init_var = key in getattr(kind, "__dataclass_fields__", ())
+        if not (has_pydantic_fields(kind) or is_init_var or config_of(kind).get("extra")):
             yield record, key
 
 
@@ -57,7 +56,7 @@ def declares_key(shape: Shape | None, key: str) -> bool:
 
 
 def drops_key(shape: Shape | None, key: str) -> bool:
-    """Whether the type takes objects only as classes that have no use for the member *key*."""
+    """Whether the type takes objects only as classes that have no use for the key *key*."""
     if isinstance(shape, Choice):
         options = [each for each in shape.parts if each.may_be({})]
         return bool(options) and all(drops_key(each, key) for each in options)
@@ -129,7 +128,7 @@ def decides_itself(record: Record) -> bool:
 
 
 def has_own_init(record: Record) -> bool:
-    """Whether pydantic passes the members to the user's `__init__`. SQLModel's reads none."""
+    """Whether pydantic passes the fields to the user's `__init__`. SQLModel's reads none."""
     is_called = getattr(record.kind, "__pydantic_custom_init__", False)
     return is_called and not record.kind.__init__.__module__.startswith("sqlmodel.")
 
@@ -140,12 +139,13 @@ def _decorators(kind: type) -> list[Any]:
         groups = own.model_serializers, own.model_validators, own.field_validators
         return [each.info for group in groups for each in group.values()]
     attributes = (each for base in kind.__mro__ for each in vars(base).values())
-    return [e.decorator_info for e in attributes if type(e).__name__ == "PydanticDescriptorProxy"]
+    proxies = (value for value in attributes if type(value).__name__ == "PydanticDescriptorProxy")
+    return [proxy.decorator_info for proxy in proxies]
 
 
 @lru_cache(maxsize=4_096)
 def _members(record: Record | Items) -> list[tuple[Member, Shape]]:
-    """The fields with their shapes. Pydantic obeys a `Field` in a class that is not its own too."""
+    """The fields with their shapes. Pydantic obeys a `Field` even in an ordinary class."""
     if isinstance(record, Items):
         members = list(zip(members_of(record.hint), record.parts, strict=True))
     elif record.is_pydantic or (is_typeddict(record.kind) and sys.version_info < (3, 12)):
@@ -179,7 +179,7 @@ def _is_field(note: object) -> bool:
 
 @lru_cache(maxsize=4_096)
 def shapes_by_key(record: Record | Items) -> dict[str, Shape | None]:
-    """The shape under each key that the class reads. It is None where the class looks inside."""
+    """The shape under each key that the class reads. It is None if a validator may change it."""
     changed = {
         name
         for each in _decorators(record.kind)

@@ -122,11 +122,13 @@ def _imports_of(name: str, module: Namespace) -> Iterator[ast.stmt]:
         return
     for statement in _for_type_checkers(tree.body):
         if isinstance(statement, ast.Import | ast.ImportFrom):
-            statement.names = [
-                each for each in statement.names if (each.asname or each.name).split(".")[0] == name
-            ]
+            statement.names = [alias for alias in statement.names if _bound_name(alias) == name]
             if statement.names:
                 yield statement
+
+
+def _bound_name(alias: ast.alias) -> str:
+    return (alias.asname or alias.name).split(".")[0]
 
 
 def _for_type_checkers(statements: Iterable[ast.stmt]) -> Iterator[ast.AST]:

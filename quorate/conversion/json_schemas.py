@@ -85,7 +85,7 @@ class _PlainForms(GenerateJsonSchema):
     ignored_warning_kinds = {"skipped-choice", "non-serializable-default"}  # noqa: RUF012
 
     _owner: Any = None  # The class whose fields are being described, if pydantic has made it.
-    _class: Any = None  # The same, whoever has made it.
+    _class: Any = None  # The class whose fields are being described, of any kind.
     _is_public: Callable[[type, str, object], bool]
 
     def generate_inner(self, schema: Any) -> Schema:
@@ -102,7 +102,7 @@ class _PlainForms(GenerateJsonSchema):
         return described
 
     def _with_written_form(self, schema: Any) -> Any:
-        """If the user's serializer may or may not write the value, a union of both forms."""
+        """Return a union of both forms if a user's serializer may or may not write the value."""
         serializer = schema.get("serialization", {})
         if "function" not in serializer or _is_pydantics(serializer["function"]):
             return schema
@@ -161,7 +161,7 @@ class _PlainForms(GenerateJsonSchema):
 
     def _tagged(self, option: Schema, discriminator: Any) -> Schema:
         for keyword in option.keys() & {"oneOf", "anyOf"}:
-            return option | {keyword: [self._tagged(o, discriminator) for o in option[keyword]]}
+            return option | {keyword: [self._tagged(sub, discriminator) for sub in option[keyword]]}
         if "$ref" not in option:
             return option
         fields = (self.get_schema_from_definitions(option["$ref"]) or {}).get("properties", {})
@@ -185,7 +185,7 @@ class _PlainForms(GenerateJsonSchema):
         return super().function_wrap_schema(schema) | _adjustment_by(schema)
 
     def function_after_schema(self, schema: Any) -> Schema:
-        """Pydantic turns a bound that follows a validator into a validator of its own."""
+        """Pydantic checks a bound after a validator in a validator too, so pass the mark on."""
         is_bound = not _adjustment_by(schema)
         mark = _adjustment_by(schema["schema"]) if is_bound else {}
         return super().function_after_schema(schema) | mark
@@ -221,12 +221,8 @@ class _PlainForms(GenerateJsonSchema):
 
     def bytes_schema(self, schema: Any) -> Schema:
         content = {"$bytes": {"type": "string", "contentEncoding": "base64"}}
-        described = {
-            "type": "object",
-            "format": "bytes",
-            "properties": content,
-            "required": ["$bytes"],
-        }
+        described: Schema = {"type": "object", "format": "bytes"}
+        described |= {"properties": content, "required": ["$bytes"]}
         self.update_with_validations(described, schema, self.ValidationsMapping.bytes)
         return described
 
@@ -332,7 +328,7 @@ def _undescribed(reason: str) -> Any:
 
 
 def _unskipped(schema: Any) -> Any:
-    """`SkipJsonSchema` hides a field or an option from a manual, but its value is still sent."""
+    """`SkipJsonSchema` hides a field or an option from the docs, but its value is still sent."""
     notes = schema.get("metadata", {}).get(_NOTES)
     if not notes:
         return schema

@@ -136,7 +136,7 @@ def _adapter_of_class(kind: type) -> TypeAdapter[Any]:
 
 
 def has_serializers(schema: Any) -> bool:
-    """Whether a core schema makes pydantic change anything that it dumps, but models' keys."""
+    """Whether a core schema customizes what pydantic dumps, apart from a model's aliases."""
     found = [schema]
     for each in found:
         if type(each) is list or type(each) is tuple:
@@ -239,8 +239,12 @@ def _schema_of_typed_dict(hint: Any, handler: GetCoreSchemaHandler) -> Any:
 def _with_extensions(hint: Any) -> Any:
     """Return the same TypedDict from `typing_extensions`."""
     members = members_of(hint)
-    hints = get_type_hints(SimpleNamespace(__annotations__={m.name: m.hint for m in members}))
-    fields = {m.name: (Required if m.is_required else NotRequired)[hints[m.name]] for m in members}
+    annotations = {member.name: member.hint for member in members}
+    hints = get_type_hints(SimpleNamespace(__annotations__=annotations))
+    fields = {
+        member.name: (Required if member.is_required else NotRequired)[hints[member.name]]
+        for member in members
+    }
     return typing_extensions.TypedDict(hint.__name__, fields)  # type: ignore[operator]
 
 

@@ -14,7 +14,7 @@ from quorate.protocol.wire.encoding import DEPTH_MAX, INTEGER_MAX, INTEGER_MIN
 
 UNSENDABLE = (TypeError, ValueError, OverflowError)  # What the encoders raise.
 
-_STEPS_MAX = 12  # Of a place in a message.
+_STEPS_MAX = 12  # How many keys and indexes of a path a message shows.
 _KEY_CHARACTERS_MAX = 40
 
 

@@ -26,12 +26,11 @@ class ReportTypes:
         cls, name: str, function: Callable[..., Any], hints: Mapping[Report, Any]
     ) -> ReportTypes:
         """Evaluate the *hints* of the handler *name*, as if they annotated its *function*."""
-        return cls(
-            {
-                kind: Annotation(resolved(hint, function), owner=f"the {kind} of {name!r}")
-                for kind, hint in hints.items()
-            }
-        )
+        annotations = {
+            kind: Annotation(resolved(hint, function), owner=f"the {kind} of {name!r}")
+            for kind, hint in hints.items()
+        }
+        return cls(annotations)
 
     def write(self, kind: Report, value: Any) -> Any:
         """The form in which the cluster stores *value*. None removes progress or a checkpoint.

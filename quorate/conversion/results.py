@@ -1,7 +1,7 @@
 """Converts the results of steps, and the data of signals, to their annotated types.
 
 It is stricter than `Annotation`, which lets any value pass for one of JSON's types: a signal with
-`{"approved": false}` must not pass for a `bool`, and be true.
+`{"approved": false}` must not be accepted as a `bool`, because the dict would count as true.
 """
 
 from __future__ import annotations
@@ -13,13 +13,7 @@ from types import FunctionType, MethodType, NoneType, UnionType
 from typing import Any, Union, get_args, get_origin
 
 from quorate.cluster.errors import EncryptionError
-from quorate.conversion.annotations import (
-    Annotation,
-    Misfit,
-    annotations_of,
-    shown,
-    signature_of,
-)
+from quorate.conversion.annotations import Annotation, Misfit, annotations_of, shown, signature_of
 from quorate.conversion.encryption.envelopes import is_envelope
 
 _CACHED_MAX = 4_096
@@ -33,9 +27,8 @@ class ResultType:
         self.annotation = annotation
         self._hint = annotation.hint
         self._is_exact = is_exact
-        self._is_open = self._hint in (Any, inspect.Parameter.empty) or (
-            self._hint is NoneType and not is_exact
-        )
+        is_untyped = self._hint in (Any, inspect.Parameter.empty)
+        self._is_open = is_untyped or (self._hint is NoneType and not is_exact)  # All values fit.
         self._fitting: set[type] = set()  # The classes whose values have passed the check.
 
     @cached_property

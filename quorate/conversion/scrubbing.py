@@ -23,9 +23,10 @@ _PARTS_MAX = 100_000
 _END_CHARACTERS = 8_000  # Parts are taken from this much of each end of a value.
 _DEPTH_MAX = 100
 _SEARCHED_FORMS_MAX = 256  # Up to here, searching for each form is quicker than the index.
-# The index leads from the head of a form to its longer heads, and from the last one to the form.
+# A *form* is a way to quote a secret, and its *heads* are its prefixes of these lengths. The index
+# leads from each head to the next longer ones, and from the last head to the form.
 _HEAD_LENGTHS = tuple(CHARACTERS_MIN << power for power in range(24))
-_TEXT_BYTES = 100
+_TEXT_BYTES = 100  # What a text takes in memory besides its characters, roughly.
 REPORTED_BYTES_MIN = 2 << 20  # A run masks at least this much of its newest reports.
 
 _IN_URLS = (
@@ -105,9 +106,8 @@ class RunSecrets:
             if all(new is old for new, old in zip(clean, items, strict=True)):
                 return value
             if isinstance(value, dict):
-                keys = (
-                    old if _is_name(old) else new for old, new in zip(items, clean, strict=True)
-                )
+                pairs = zip(items, clean, strict=True)  # The keys come first, and then the values.
+                keys = (old if _is_name(old) else new for old, new in pairs)
                 return dict(zip(keys, clean[len(clean) // 2 :], strict=False))
             return clean if isinstance(value, list) else tuple(clean)
         try:
@@ -174,7 +174,7 @@ class _Known:
                 start = text.find(form, start + len(form))
 
     def _looked_up(self, text: str) -> Iterator[tuple[int, int]]:
-        """The same, at a cost that does not grow with the number of forms."""
+        """Like `_searched`, at a cost that does not grow with the number of forms."""
         for start in range(len(text)):
             lengths = [CHARACTERS_MIN]
             for length in lengths:  # The list grows.

@@ -40,7 +40,7 @@ class SortedSet(set[Any]):
 
 
 class SortedFrozenSet(frozenset[Any]):
-    """The same for a `frozenset`."""
+    """A `frozenset` that iterates in sorted order, like `SortedSet`."""
 
     __slots__ = ()
 
@@ -116,13 +116,7 @@ def _keeping_order(method: Callable[..., Any]) -> Callable[..., Any]:
 
 _SORTED: dict[type, type] = {set: SortedSet, frozenset: SortedFrozenSet}
 _OPERATORS = [f"__{side}{name}__" for name in ("and", "or", "sub", "xor") for side in ("", "r")]
+_METHODS = ["copy", "union", "intersection", "difference", "symmetric_difference"]
 for _plain, _own in _SORTED.items():
-    for _name in (
-        "copy",
-        "union",
-        "intersection",
-        "difference",
-        "symmetric_difference",
-        *_OPERATORS,
-    ):
+    for _name in _METHODS + _OPERATORS:
         setattr(_own, _name, _keeping_order(getattr(_plain, _name)))

@@ -12,12 +12,7 @@ from difflib import get_close_matches
 from functools import lru_cache
 from typing import Any, NamedTuple, get_args
 
-from quorate.conversion.dropped_fields import (
-    decides_itself,
-    has_own_init,
-    may_take,
-    shapes_by_key,
-)
+from quorate.conversion.dropped_fields import decides_itself, has_own_init, may_take, shapes_by_key
 from quorate.conversion.shapes.base import Shape, Validated
 from quorate.conversion.shapes.containers import Entries, Items
 from quorate.conversion.shapes.records import Record
@@ -88,7 +83,11 @@ def _unwrapped(shapes: Iterable[Shape | None]) -> Iterator[Shape]:
 
 def _in_object(options: list[Shape], data: dict[str, Any], value: Any) -> Iterator[Doubt]:
     records = [each for each in options if isinstance(each, Record)]
-    held = [r for r in records if (r.holds(value) if r.is_dict else r.kind is type(value))]
+    held = [
+        record
+        for record in records
+        if (record.holds(value) if record.is_dict else record.kind is type(value))
+    ]
     if not held:
         if isinstance(value, Mapping) and len(value) == len(data):
             inner = [each.parts[1] for each in options if isinstance(each, Entries)]
@@ -106,9 +105,8 @@ def _in_object(options: list[Shape], data: dict[str, Any], value: Any) -> Iterat
     for member, _ in chosen.members:
         key = next((path[0] for path in member.read_from if path[0] in data), member.written_as)
         if type(data.get(key)) in (dict, list) and own.get(key):
-            shapes = [
-                shapes_by_key(r).get(key) for r in records if r is chosen or may_take(r, data)
-            ]
+            rivals = (record for record in records if record is chosen or may_take(record, data))
+            shapes = [shapes_by_key(rival).get(key) for rival in rivals]
             yield from doubts(shapes, data[key], chosen.fields_of(value).get(member.name))
 
 

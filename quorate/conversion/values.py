@@ -35,11 +35,7 @@ from uuid import UUID
 import msgpack
 
 from quorate.cluster.constants import LARGE_BYTES_MAX
-from quorate.conversion.encryption.places import (
-    NOWHERE,
-    encrypted_fields,
-    is_in_use,
-)
+from quorate.conversion.encryption.places import NOWHERE, encrypted_fields, is_in_use
 from quorate.conversion.shapes.members import has_members
 
 # What msgpack itself supports.
@@ -102,7 +98,8 @@ def simplified(value: Any) -> Any:
     """
     steps = 0
     while (simplify := _simplifier(value.__class__)) is not None:
-        if (steps := steps + 1) > _STEPS_MAX:  # A serializer may return what it was given.
+        steps += 1
+        if steps > _STEPS_MAX:  # A serializer may return what it was given.
             raise _refusal(value)
         value = simplify(value)
     return value

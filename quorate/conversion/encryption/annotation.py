@@ -1,6 +1,6 @@
 """`Encrypted[T]`: the type `T` for type checkers, with values that nodes cannot read.
 
-Quorate itself must not import this module: `places.py` saves work in programs that do not.
+Quorate itself must not import this module: `places.is_in_use` skips checks until a program has.
 """
 
 from __future__ import annotations

@@ -15,8 +15,8 @@ from quorate.conversion.encryption.keys import first_key, key_of
 from quorate.conversion.scrubbing import remember
 
 TAG = "$encrypted"
-# This member stands beside the arguments of a task with envelopes. No function has such a
-# parameter, so a worker whose code expects clear values refuses the task, even a released one.
+# This key is added to the arguments of a task with envelopes. No function has such a parameter, so
+# a worker that expects clear values refuses the task, even a worker of an earlier release.
 # Its value is the field `argument` that the task would have in clear.
 ARGUMENT = "$encrypted_argument"
 
@@ -54,7 +54,7 @@ def has_envelope(value: Any) -> bool:
 
 
 def is_marked(data: Any) -> bool:
-    """Whether a task's data has the member `ARGUMENT`."""
+    """Whether a task's data has the key `ARGUMENT`."""
     return type(data) is dict and ARGUMENT in data
 
 
@@ -66,7 +66,7 @@ def unmarked(data: Any) -> tuple[Any, str]:
 
 
 def deterministic(data: Any, *, sorts: bool = False) -> Any:
-    """A task's data with equal bytes for equal values. If it *sorts*, in any order of fields."""
+    """Re-encrypt a task's data so that equal values give equal bytes. *sorts* sorts their keys."""
 
     def again(envelope: dict[str, Any]) -> dict[str, str]:
         clear = _clear_bytes(envelope)[0]

@@ -30,9 +30,8 @@ class Key:
             from cryptography.exceptions import InvalidTag  # noqa: PLC0415 - It is an extra.
             from cryptography.hazmat.primitives.ciphers.aead import AESGCM, AESSIV  # noqa: PLC0415
         except ImportError:
-            raise EncryptionError(
-                f"encrypted values need cryptography: {how_to_install('encryption')}"
-            ) from None
+            message = f"encrypted values need cryptography: {how_to_install('encryption')}"
+            raise EncryptionError(message) from None
         self.id = key_id
         self._invalid: type[Exception] = InvalidTag
         self._gcm = AESGCM(hmac.digest(secret, b"quorate-gcm", "sha256"))

@@ -1,7 +1,7 @@
 """Finds the places in a value that its annotation wants encrypted.
 
 A place stays clear only if the annotation certainly allows that. So a type whose plain form is not
-known here is encrypted as a whole, and so is a member that its class does not declare.
+known here is encrypted as a whole, and so is a field that its class does not declare.
 """
 
 from __future__ import annotations
@@ -17,12 +17,7 @@ from types import GenericAlias, NoneType, UnionType
 from typing import Annotated, Any, ForwardRef, Literal, TypeVar, Union, get_args, get_origin
 
 from quorate.conversion.hints import Namespace, hints_of, meanings, modules_of
-from quorate.conversion.shapes.members import (
-    has_members,
-    has_pydantic_fields,
-    is_model,
-    members_of,
-)
+from quorate.conversion.shapes.members import has_members, has_pydantic_fields, is_model, members_of
 
 _LISTS = (list, deque, Sequence, Collection, Iterable)
 _SCALARS = (NoneType, bool, int, float, str, bytes)
@@ -44,10 +39,12 @@ class Places:
 
     def __init__(self, *hints: Any) -> None:
         self.is_clear = not any(map(has_encrypted, hints))
-        options = [] if self.is_clear else [o for hint in hints for o in _options_of(hint)]
+        options = [] if self.is_clear else [part for hint in hints for part in _options_of(hint)]
         # Repetitions would multiply at each level of a type that contains itself.
         self._options = [each for at, each in enumerate(options) if each not in options[:at]]
-        self.is_whole = any(has_encrypted(o) and not _has_known_form(o) for o in self._options)
+        self.is_whole = any(  # Whether the value is encrypted as a whole.
+            has_encrypted(option) and not _has_known_form(option) for option in self._options
+        )
 
     def replace(self, data: Any, function: Callable[[Any], Any]) -> Any:
         """Return the plain value *data*, with what *function* returns for each encrypted place."""
@@ -81,7 +78,8 @@ class Places:
                 )
         if isinstance(value, list | tuple | Set | deque):
             for item in value:
-                (self if self.is_clear else self._of_items or _WHOLE)._check(item)
+                places = self if self.is_clear else (self._of_items or _WHOLE)
+                places._check(item)
         else:
             for key, item in entries_of(value):
                 self._at(key)._check(item)
@@ -103,7 +101,7 @@ class Places:
                     yield from places.clear_places(name + step, (*around, self._options))
 
     def described(self, around: tuple[list[Any], ...] = ()) -> bool | dict[str, Any]:
-        """Say for other languages what `replace` replaces: all, nothing, or which parts.
+        """Describe the encrypted places for other languages: True, False, or a dict of parts.
 
         Where a type contains itself, the inner value counts as a whole.
         """
@@ -119,7 +117,7 @@ class Places:
     def _at(self, key: Any) -> Places:
         if self.is_clear:
             return self
-        return self._members.get(key, _WHOLE) if self._members else self._of_values or _WHOLE
+        return self._members.get(key, _WHOLE) if self._members else (self._of_values or _WHOLE)
 
     @cached_property
     def _of_items(self) -> Places | None:
@@ -244,7 +242,7 @@ def _has_known_form(hint: Any) -> bool:
 
 def _is_list(hint: Any) -> bool:
     origin, arguments = get_origin(hint), get_args(hint)
-    return arguments[1:] == (...,) if origin is tuple else origin in _LISTS and bool(arguments)
+    return arguments[1:] == (...,) if origin is tuple else (origin in _LISTS and bool(arguments))
 
 
 def _is_dict(hint: Any) -> bool:

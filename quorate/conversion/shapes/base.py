@@ -30,7 +30,7 @@ class Changed(Exception):
 class Shape:
     """A type that says nothing about its values, such as `Any`. Subclasses are the other types."""
 
-    has_own_keys = False  # Whether pydantic decides about the keys of its plain form.
+    has_own_keys = False  # Whether pydantic chooses the keys of its plain form.
 
     def __init__(self, hint: Any) -> None:
         self.hint = hint
@@ -110,8 +110,9 @@ class Simple(Shape):
 
     @cached_property
     def _by_data(self) -> list[tuple[Any, Any]]:
-        """An enumeration's values that differ from their plain forms, each after that form."""
-        choices, pairs = self.choices, []
+        """(plain form, value) for each value of an enumeration that differs from its plain form."""
+        choices = self.choices
+        pairs = []
         for value in choices:
             with suppress(TypeError, ValueError, OverflowError):  # It cannot be sent.
                 if type(value) not in SCALARS and (written := plain(value)) not in choices:
@@ -171,10 +172,10 @@ class Constants(Shape):
         return any(written == data for written, _ in self._by_data)
 
     def prepared(self, data: Any) -> Any:
-        same = (
-            v for written, v in self._by_data if type(written) is type(data) and written == data
-        )
-        return next(same, data)
+        for written, value in self._by_data:
+            if type(written) is type(data) and written == data:
+                return value
+        return data
 
     def check(self, sent: Any, arrived: Any) -> None:
         if self.holds(sent) and (type(sent) is not type(arrived) or sent != arrived):

@@ -102,12 +102,12 @@ class Entries(Composite):
 
     @cached_property
     def _numbers(self) -> dict[str, int | None]:
-        """Keys travel as text, but pydantic looks for None, or the number of a constant."""
+        """Maps keys, which are sent as text, to the None or the number that pydantic expects."""
         keys = self.parts[0]
         if keys.holds(None) and not keys.holds("null") and not keys.choices:
             return {"null": None}
-        choices = self.parts[0].choices
-        return {str(n): n for n in choices if type(n) is int and str(n) not in choices}
+        choices = keys.choices
+        return {str(key): key for key in choices if type(key) is int and str(key) not in choices}
 
     @property
     def is_irregular(self) -> bool:

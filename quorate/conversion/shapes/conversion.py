@@ -14,17 +14,8 @@ from typing import Any
 
 import msgspec
 
-from quorate.conversion.pydantic_types import (
-    adapter_of,
-    converter,
-    has_serializers,
-    json_form,
-)
-from quorate.conversion.shapes.base import (
-    Changed,
-    Shape,
-    Simple,
-)
+from quorate.conversion.pydantic_types import adapter_of, converter, has_serializers, json_form
+from quorate.conversion.shapes.base import Changed, Shape, Simple
 from quorate.conversion.shapes.containers import Entries, Items
 from quorate.conversion.shapes.making import classes_in, shape_of
 from quorate.conversion.shapes.one_pass_writers import Writer, equality_suffices, writer_of
@@ -54,7 +45,7 @@ class Conversion:
         self._is_result = is_result
         self._adapter = adapter_of(hint, classes_in(self.shape))
         self._convert = converter(self._adapter)
-        # Whether the annotation has a say in how values are written, and not only their classes.
+        # Whether the annotation, and not only a value's class, affects how the value is written.
         self.has_serializers = has_serializers(self._adapter.core_schema)
         self._has_rivals = has_rivals(self.shape)
         self.has_sets = any(issubclass(each, Set) for each in classes_in(self.shape))
@@ -91,7 +82,7 @@ class Conversion:
             raise
 
     def kind_of(self, value: Any) -> object:
-        """What tells *value* from others at a glance: its class, or those of its items."""
+        """A cheap key that groups similar values: their class, or the classes of their items."""
         kind = type(value)
         if kind is dict:
             is_record = isinstance(self.shape, Record)
@@ -131,11 +122,9 @@ class Conversion:
         """What pydantic writes as JSON for *value*, if that arrives equal. The best comes first."""
         try:
             data = plain(unless_encrypted(partial(json_form, self._adapter), value))
-            forms = (
-                [data]
-                if self._is_result
-                else [self.shape.trimmed(value, data, keeps_unset=False), data]
-            )
+            forms = [data]
+            if not self._is_result:
+                forms.insert(0, self.shape.trimmed(value, data, keeps_unset=False))
         except Exception:  # noqa: BLE001 - The user's serializer may raise any error.
             return []
         return [each for each in forms if self._brings_back(each, value)]

@@ -1,4 +1,4 @@
-"""Finds the parts of a value that their annotation does not bring back, as `Any` a `Decimal`.
+"""Finds the parts of a value that arrive as another type, such as a `Decimal` annotated `Any`.
 
 Such values are sent nevertheless, because programs rely on that. Messages quote no value.
 """
@@ -28,7 +28,7 @@ _SCALARS = frozenset(SCALARS)
 _TEXT = frozenset({str})
 _ANY = Shape(Any)
 _GETTERS_OF_ALL = ("getlist", "getall", "get_list")  # As in Django, aiohttp and httpx.
-# Programs name these, and not the classes of their instances, such as the Timestamp of pandas.
+# Messages name these bases, as annotations do, and not subclasses such as pandas' Timestamp.
 _BASES = (Path, set, frozenset, datetime, timedelta)
 
 
@@ -58,10 +58,10 @@ class LostBehaviour(Loss):
 
 
 class Losses:
-    """The search in the values of one annotation.
+    """Searches the values of one annotation for losses.
 
-    Unless it *is_converted* by pydantic, it has only JSON's types, which nothing enforces. A part
-    of another type is then a loss too, unless it *allows_misfits*.
+    If *is_converted* is false, the annotation has only JSON's types, which nothing enforces. A part
+    of another type is then a loss too, unless *allows_misfits* is true.
     """
 
     def __init__(self, shape: Shape, *, is_converted: bool, allows_misfits: bool) -> None:
@@ -279,11 +279,8 @@ def _check_markup(value: object) -> None:
 def _change(value: object, arrived: object) -> Loss:
     name = _name(type(value))
     what = f"{name} arrives as {_name(type(arrived))}"
-    if (
-        isinstance(arrived, list)
-        and not isinstance(value, COLLECTIONS)
-        and not has_members(type(value))
-    ):
+    becomes_list = isinstance(arrived, list) and not isinstance(value, COLLECTIONS)
+    if becomes_list and not has_members(type(value)):
         return Loss(what, hint="list")  # Such as a range, which no annotation brings back.
     return Loss(what, hint=name)
 

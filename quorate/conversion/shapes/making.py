@@ -41,9 +41,10 @@ class _Shapes:
             return Constants(hint)
         if hasattr(hint, "__supertype__"):  # A NewType.
             return self(hint.__supertype__)
-        kind = _kind_of_shape(origin or (NoneType if hint is None else hint))
+        bare_type = origin or (NoneType if hint is None else hint)
+        kind = _kind_of_shape(bare_type)
         if not issubclass(kind, Composite):
-            return kind(origin or (NoneType if hint is None else hint))
+            return kind(bare_type)
         for known in self._known:
             if known.hint == hint and get_args(known.hint) == get_args(hint):
                 return known

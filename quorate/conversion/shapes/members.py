@@ -1,6 +1,7 @@
 """The fields of dataclasses, TypedDicts and pydantic models, and their keys in plain values.
 
-It reads the attributes of pydantic's classes, but does not import pydantic.
+A `Member` describes one field, whatever kind of class it belongs to.
+This module reads the attributes of pydantic's classes, but does not import pydantic.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ def is_typed_dict(kind: object) -> bool:
 
 
 def has_members(kind: type) -> bool:
-    """Whether the plain form of *kind* is an object with a member for each field."""
+    """Whether the plain form of *kind* is an object with a key for each field."""
     return is_model(kind) or dataclasses.is_dataclass(kind) or is_typed_dict(kind)
 
 
@@ -112,16 +113,12 @@ def alias_paths(alias: Any) -> list[Path]:
 
 def _of_dataclass(kind: Any) -> list[Member]:
     hints = hints_of(kind)
-    return [
-        _member(
-            field.name,
-            hints.get(field.name, field.type),
-            is_required=field.init
-            and field.default is field.default_factory is dataclasses.MISSING,
-            field=field,
-        )
-        for field in dataclasses.fields(kind)
-    ]
+    members = []
+    for field in dataclasses.fields(kind):
+        hint = hints.get(field.name, field.type)
+        is_required = field.init and field.default is field.default_factory is dataclasses.MISSING
+        members.append(_member(field.name, hint, is_required=is_required, field=field))
+    return members
 
 
 def _of_typed_dict(kind: Any) -> list[Member]:
@@ -151,8 +148,7 @@ def _of_pydantic(kind: Any) -> list[Member]:
         paths = alias_paths(alias)
         if reads_names or not paths:
             paths.append((name,))
-        written_as = field.serialization_alias or name
-        members.append(
-            Member(name, field.annotation, written_as, tuple(paths), field.is_required(), field)
-        )
+        key = field.serialization_alias or name
+        is_required = field.is_required()
+        members.append(Member(name, field.annotation, key, tuple(paths), is_required, field))
     return members

@@ -15,11 +15,7 @@ from typing import Any, get_args
 from uuid import UUID
 
 from quorate.conversion.encryption.places import encrypted_fields
-from quorate.conversion.pydantic_types import (
-    dump_simple,
-    has_pydantics_equality,
-    has_serializers,
-)
+from quorate.conversion.pydantic_types import dump_simple, has_pydantics_equality, has_serializers
 from quorate.conversion.shapes.base import SCALARS, Constants, Shape, Simple, Validated
 from quorate.conversion.shapes.containers import Entries, Items
 from quorate.conversion.shapes.members import config_of
@@ -41,7 +37,7 @@ _TEXTS: dict[type, Writer] = {
 
 
 class Unusual(Exception):
-    """The value needs the general way."""
+    """The value must be written by `plain` and `Shape.trimmed` instead."""
 
 
 def writer_of(shape: Shape) -> Writer:
@@ -141,7 +137,8 @@ def _has_no_records(shape: Shape) -> bool:
 
 def _of_model(record: Record, writers: dict[str, Writer], *, is_option: bool) -> Writer:
     kind = record.kind
-    aliases = {m.name: m.written_as for m, _ in record.members if m.written_as != m.name}
+    keys = {member.name: member.written_as for member, _ in record.members}
+    aliases = {name: key for name, key in keys.items() if key != name}
     omissible = [
         (member.name, member.field)
         for member, part in record.members

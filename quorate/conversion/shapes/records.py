@@ -110,7 +110,8 @@ class Record(Composite):
             return data
         prepared = dict(data)
         for member, shape in self.members:
-            path = next((p for p in member.read_from if _at(data, p) is not _NOTHING), None)
+            present = (path for path in member.read_from if _at(data, path) is not _NOTHING)
+            path = next(present, None)
             if path is not None:
                 _put(prepared, path, shape.prepared(_at(data, path)))
             elif member.written_as in data and member.written_as not in self._read_keys:
@@ -126,7 +127,8 @@ class Record(Composite):
             return data
         fields = self.fields_of(value)
         given = value.__pydantic_fields_set__ if self.is_model else fields
-        trimmed, moved = dict(data), []
+        trimmed = dict(data)
+        moved = []
         for member, shape in self.members:
             name, key = member.name, member.written_as
             if name not in fields or key not in data:
@@ -148,7 +150,8 @@ class Record(Composite):
     def check(self, sent: Any, arrived: Any) -> None:
         if not isinstance(sent, self._class):
             return
-        if not isinstance(arrived, dict) if self.is_dict else type(sent) is not type(arrived):
+        has_same_type = isinstance(arrived, dict) if self.is_dict else type(sent) is type(arrived)
+        if not has_same_type:
             raise Changed(sent, arrived)
         ones, others = self.fields_of(sent), self.fields_of(arrived)
         for name, shape in self._compared:
@@ -197,9 +200,8 @@ def is_default(field: Any, value: Any, trimmed: Any) -> bool:
     """Whether a model that is made later, by another program, gives the field this value."""
     factory = field.default_factory
     if factory is None:
-        return value is field.default or (
-            type(value) is type(field.default) and is_equal(value, field.default)
-        )
+        default = field.default
+        return value is default or (type(value) is type(default) and is_equal(value, default))
     if factory in _EMPTY_FACTORIES:
         return type(value) is factory and not value
     return type(value) is factory and is_model(factory) and trimmed == {}

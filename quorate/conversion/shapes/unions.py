@@ -74,7 +74,7 @@ class Choice(Composite):
             return options[0].prepared(data)
         if type(data) is dict:
             options = [s for s in options if not isinstance(s, Record) or s.knows(data)] or options
-        # A result always has the complete plain form. So has text, but other data may lack fields.
+        # Results and strings always have their complete plain form. Other data may lack fields.
         if self._shape_of.is_result or type(data) is str:
             return self._by_its_writer(data, options)
         return options[0].prepared(data) if len(options) == 1 else data
@@ -119,10 +119,12 @@ class Choice(Composite):
         if len(self.options) == 1:
             return self.options[0].trimmed(value, data, keeps_unset=keeps_unset)
         held = [shape for shape in self.options if shape.holds(value)]
-        shape = next((each for each in held if each.hint is type(value)), held[0] if held else None)
+        if not held:
+            return data
+        shape = next((option for option in held if option.hint is type(value)), held[0])
         if isinstance(shape, Record):
             return shape.trimmed(value, data, keeps_unset=keeps_unset, is_option=True)
-        return data if shape is None else shape.trimmed(value, data, keeps_unset=keeps_unset)
+        return shape.trimmed(value, data, keeps_unset=keeps_unset)
 
     def check(self, sent: Any, arrived: Any) -> None:
         if sent is None and arrived is None:
