@@ -23,7 +23,7 @@ from benchmarks.program import Measurement, main
 from benchmarks.results import Result, Results
 from quorate import Client, Worker, WorkerSettings, task, webhook
 from quorate.node.local.cluster import LocalCluster, LocalSettings
-from quorate.worker.webhooks import ANSWER_SECONDS
+from quorate.worker.webhooks import RESPONSE_SECONDS
 
 SLOTS = 4
 PER_SECOND = 5
@@ -113,7 +113,7 @@ async def silent(effort: Effort) -> Results:
             later.append(await _ordinary_seconds(client))
             await asyncio.sleep(0.1)
         return {
-            "first_wait_s": Result(value=first, bar=ANSWER_SECONDS + 1),
+            "first_wait_s": Result(value=first, bar=RESPONSE_SECONDS + 1),
             "later_wait_max_s": Result(value=max(later), bar=1, details={"tasks": len(later)}),
             "recovery_s": await receiver.rest_arrives(),
         }

@@ -27,7 +27,7 @@ from quorate.worker.middleware import RunMiddleware
 from quorate.worker.outcomes import Outcome
 from quorate.worker.processes.process_pool import Processes
 from quorate.worker.resources import Resource
-from quorate.worker.session.actions import Object, OnAnswer
+from quorate.worker.session.actions import Object, OnReply
 from quorate.worker.steps.core.journal import Journal
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.interpreter import compensation
@@ -193,7 +193,7 @@ class _LocalSteps:
         self._page = {"restarts": 0, **(page or {})}
         self._page.update({"status": "processing", "more": False, "after": "", "next": ""})
 
-    def call(self, _name: str, body: Object, _extras: Object, on_reply: OnAnswer) -> Pending:
+    def call(self, _name: str, body: Object, _extras: Object, on_reply: OnReply) -> Pending:
         loop = asyncio.get_running_loop()
         if body.get("wait"):
             return loop.create_future()  # Nobody else changes these steps.

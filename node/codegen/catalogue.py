@@ -28,7 +28,7 @@ from quorate.node.codegen.defaults import default_sources, is_public_field, publ
 from quorate.node.codegen.unions import mark_tags
 from quorate.worker.handler import Handler
 from quorate.worker.loading.imports import referred_to_by, values_in, with_imported
-from quorate.worker.readings import doubt
+from quorate.worker.readings import ambiguity_warning
 from quorate.worker.tasks import options_of
 
 ENCRYPTED = "x-encrypted"
@@ -42,7 +42,7 @@ def catalogue_of(handlers: Mapping[str, Handler[..., Any]]) -> Schema:
     handlers = dict(sorted(handlers.items()))
     for handler in dict.fromkeys(handlers.values()):
         if handler.open_parameter:
-            log.warning("%s", doubt(handler.name, handler.open_parameter))
+            log.warning("%s", ambiguity_warning(handler.name, handler.open_parameter))
     annotations = {
         (name, kind, part): annotation
         for name, handler in handlers.items()

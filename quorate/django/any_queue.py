@@ -19,7 +19,7 @@ from quorate.protocol.validation.task_options import SECONDS_MAX
 from quorate.worker.handler import Handler
 from quorate.worker.loading.handlers import Surroundings
 from quorate.worker.resources import Resource
-from quorate.worker.worker import Worker, WorkerSettings, told_to_stop
+from quorate.worker.worker import Worker, WorkerSettings, stop_requested
 
 LOOK_SECONDS = 1.0
 QUEUES_MAX = 64  # A worker cannot register more. The queues that were found first are left.
@@ -64,7 +64,7 @@ class FurtherQueues:
 
     async def _stop_with_first(self, watch: asyncio.Task[None]) -> None:
         """A kill may follow before the first worker has ended."""
-        await told_to_stop.get().wait()
+        await stop_requested.get().wait()
         watch.cancel()
         for worker in self._running.values():
             worker.stop()

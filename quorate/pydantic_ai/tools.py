@@ -13,7 +13,7 @@ from quorate.conversion.annotations import shown
 from quorate.pydantic_ai.steps import workflow_context
 from quorate.runtime.mistakes import warn
 from quorate.worker.handler import Handler
-from quorate.worker.readings import doubt
+from quorate.worker.readings import ambiguity_warning
 from quorate.worker.steps.errors import StepFailed
 
 _MODEL_RETRY = f"{ModelRetry.__module__}.{ModelRetry.__name__}"
@@ -37,7 +37,7 @@ def task_tool(handler: Handler[..., Any], /, **options: Any) -> Tool[Any]:
         raise TypeError(f"task_tool needs a @task handler, not {shown(handler)}")
     name = handler.function.__name__
     if handler.open_parameter:
-        warn(doubt(handler.name, handler.open_parameter))
+        warn(ambiguity_warning(handler.name, handler.open_parameter))
 
     async def call(*given: Any, **arguments: Any) -> Any:
         args, kwargs = handler.reading.as_call(arguments)

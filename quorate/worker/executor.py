@@ -37,7 +37,7 @@ from quorate.worker.outcomes import (
     failure,
 )
 from quorate.worker.processes.process_pool import Processes
-from quorate.worker.readings import doubts
+from quorate.worker.readings import ambiguities
 from quorate.worker.resources import Resource
 from quorate.worker.runs.calling import Unfinished, on_loop, on_thread, with_steps
 from quorate.worker.runs.contexts import Reporter, RunListener, context_of
@@ -189,7 +189,7 @@ class HandlerRun:
     def _release_thread(self, thread: HandlerThread, work: asyncio.Future[Any]) -> None:
         """Reuse the thread only if the run has completed: others may leave work half done on it."""
         self._thread = None
-        is_clean = thread.is_as_new and not self._is_stopped and type(work.result()) is Completed
+        is_clean = thread.is_clean and not self._is_stopped and type(work.result()) is Completed
         if is_clean and self._threads is not None:
             self._threads.keep(thread, self.context)
         else:
@@ -337,7 +337,7 @@ class HandlerRun:
     def _arguments(self) -> dict[str, Any]:
         """Assign the data to the parameters. If that is ambiguous, the task gets a warning."""
         texts: list[str] = []
-        doubts.set(texts)
+        ambiguities.set(texts)
         # Older nodes do not send `argument`.
         arguments = self._handler.bind(self._lease["data"], self._lease.get("argument"))
         # Only a task that has run before gets a later page of its steps.

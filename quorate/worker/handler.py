@@ -277,7 +277,7 @@ class Handler(ManyItems[R], Generic[P, R]):
 
     def submission_by_name(self, arguments: Mapping[str, Any]) -> Submission[R]:
         """Like `submission`, for arguments that `check` accepts."""
-        bound = self._binding.bind_members(dict(arguments))
+        bound = self._binding.bind_fields(dict(arguments))
         return self._submission(*self._binding.encode_arguments(bound))
 
     def _submission(self, data: Any, argument: str) -> Submission[R]:
@@ -466,7 +466,7 @@ class Handler(ManyItems[R], Generic[P, R]):
             NotStarted: the function does not accept them.
         """
         try:
-            self._binding.bind_members(arguments)
+            self._binding.bind_fields(arguments)
         except Mismatch as error:
             raise NotStarted(f"{self.name}{error}") from None
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-_MEMBERS = {"progress", "checkpoint"}
+_KEYS = {"progress", "checkpoint"}
 
 
 def _has_checkpoint(value: Any) -> bool:
-    return isinstance(value, dict) and "checkpoint" in value and value.keys() <= _MEMBERS
+    return isinstance(value, dict) and "checkpoint" in value and value.keys() <= _KEYS
 
 
 @dataclass(frozen=True, slots=True)

@@ -39,13 +39,13 @@ _SINGLE_VALUES = (
     *(NoneType, str, bytes, int, float, Decimal, Enum),
     *(date, time, timedelta, UUID, PurePath),
 )
-_OPEN = (Any, object, Parameter.empty)
+_UNTYPED = (Any, object, Parameter.empty)
 _MENTIONS_CONTEXT = re.compile(r"context|ctx", re.IGNORECASE)
 
 log = logging.getLogger(__name__)
 
 # If it is set, `bind` adds a warning whenever it has chosen between two meanings of the data.
-doubts: ContextVar[list[str]] = ContextVar("quorate.doubts")
+ambiguities: ContextVar[list[str]] = ContextVar("quorate.doubts")
 
 
 class Mismatch(Exception):
@@ -71,8 +71,8 @@ class Reading:
     ) -> None:
         """*write* gives the plain form of the value for a parameter. *wrapper* gets the calls."""
         declared = list(signature.parameters.values())
-        has_own = has_context and declared[0].kind is not Parameter.VAR_POSITIONAL
-        self._context = declared.pop(0) if has_own else None
+        pops_context = has_context and declared[0].kind is not Parameter.VAR_POSITIONAL
+        self._context = declared.pop(0) if pops_context else None
         self.has_context = has_context
         self.annotation_of = annotation_of
         self.write = write
@@ -80,8 +80,8 @@ class Reading:
         self._wrapper = wrapper
         have_names = all_have_names(declared)
         self.is_called_by_name = have_names and wrapper is None  # If not, a call needs `as_call`.
-        self.parameters = tuple(declared if have_names else map(_as_member, declared))
-        self.names = {each.name for each in declared}
+        self.parameters = tuple(declared if have_names else map(_as_field, declared))
+        self.names = {p.name for p in declared}
         self.only = declared[0].name if len(declared) == 1 else None
         self.var_positional = next(iter(self._of_kind(Parameter.VAR_POSITIONAL)), None)
         self.var_keyword = next(iter(self._of_kind(Parameter.VAR_KEYWORD)), None)
@@ -90,8 +90,8 @@ class Reading:
         self._is_variadic = bool(self.var_positional or self.var_keyword)
         if self.only and not self._is_variadic:
             self.positional = [self.only]  # Releases take it by position even if it follows `*`.
-        self._required = {each.name for each in self.parameters if each.default is each.empty}
-        mains = [*self._required] or [each.name for each in declared[:1]]
+        self._required = {p.name for p in self.parameters if p.default is p.empty}
+        mains = [*self._required] or [p.name for p in declared[:1]]
         self._main = mains[0] if len(mains) == 1 else None
 
     def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Sent:
@@ -108,23 +108,23 @@ class Reading:
         if self.only and (arguments or self._sends_default):
             value = arguments.get(self.only, self.parameters[0].default)
             return self.write(self.only, value), self.only
-        return self.members_for(arguments) or None, ALL_ARGUMENTS
+        return self.fields_for(arguments) or None, ALL_ARGUMENTS
 
-    def members_for(self, arguments: Arguments) -> dict[str, Any]:
+    def fields_for(self, arguments: Arguments) -> dict[str, Any]:
         """The plain values in the order of their parameters, so equal calls have equal bytes."""
-        names = [each.name for each in self.parameters]
+        names = [parameter.name for parameter in self.parameters]
         return {name: self.write(name, arguments[name]) for name in names if name in arguments}
 
     def fits(self, count: int, keywords: Collection[str]) -> bool:
         """Whether a call may have *count* arguments by position, and these *keywords*."""
         if not keywords and count == len(self.positional) == len(self.parameters):
             return True
-        given, named = self.positional[:count], self._keywords.intersection(keywords)
+        filled, named = self.positional[:count], self._keywords.intersection(keywords)
         return (
-            (len(given) == count or self.var_positional is not None)
+            (len(filled) == count or self.var_positional is not None)
             and (len(named) == len(keywords) or self.var_keyword is not None)
-            and named.isdisjoint(given)
-            and self._required <= named.union(given)
+            and named.isdisjoint(filled)
+            and self._required <= named.union(filled)
         )
 
     def arguments_of(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Arguments:
@@ -142,7 +142,7 @@ class Reading:
         further = kwargs.pop(self.var_positional or "", ())
         others = kwargs.pop(self.var_keyword or "", {})
         count = len(self.positional if further else self._of_kind(Parameter.POSITIONAL_ONLY))
-        args = [kwargs.pop(each.name, each.default) for each in self.declared[:count]]
+        args = [kwargs.pop(p.name, p.default) for p in self.declared[:count]]
         args, kwargs = [*args, *further], {**kwargs, **others}
         if self._wrapper is not None:
             args += map(kwargs.pop, self._needed_by_position(self._wrapper, len(args), kwargs))
@@ -153,25 +153,25 @@ class Reading:
         if argument in self.names:
             if self.only and not self._is_variadic:
                 return {argument: data}
-            return self.bind_members({argument: data})
+            return self.bind_fields({argument: data})
         if self.var_keyword and argument not in (None, ALL_ARGUMENTS) and not self._required:
-            return self.bind_members({argument: data})
+            return self.bind_fields({argument: data})
         if argument is None and not data and type(data) in (dict, list) and self._ignores_empty:
             return {}
         main = self._main
         is_for_main = self._is_for_only if self.only else self._is_for_main
         if main is None or not is_for_main(main, data, argument):
-            return self.bind_members(data)
-        return self.bind_members({main: data}) if self._is_variadic else {main: data}
+            return self.bind_fields(data)
+        return self.bind_fields({main: data}) if self._is_variadic else {main: data}
 
-    def bind_members(self, data: Any) -> Arguments:
+    def bind_fields(self, data: Any) -> Arguments:
         """Assign an object's fields by name, as their order has no meaning. Raises `Mismatch`."""
-        members = {} if data is None else data
-        if not isinstance(members, dict):
-            raise Mismatch(self._why_no_value(type(data).__name__))
-        arguments = self._gathered(members) if self._is_variadic else dict(members)
+        fields = {} if data is None else data
+        if not isinstance(fields, dict):
+            raise Mismatch(self._wrong_type_message(type(data).__name__))
+        arguments = self._gather_variadic(fields) if self._is_variadic else dict(fields)
         if not self._required <= arguments.keys() <= self.names:
-            raise _mismatch([*map(_as_member, self.declared)], (), arguments)
+            raise _mismatch([*map(_as_field, self.declared)], (), arguments)
         return arguments
 
     @cached_property
@@ -180,14 +180,16 @@ class Reading:
         if self._main is None or self.only:
             return self._main
         hint = self.annotation_of(self._main).hint
-        return self._main if self._required and hint not in _OPEN and may_be_object(hint) else None
+        return (
+            self._main if self._required and hint not in _UNTYPED and may_be_object(hint) else None
+        )
 
     def _needed_by_position(self, wrapper: Signature, count: int, kwargs: Arguments) -> list[str]:
         """The fewest of *kwargs* that must follow *count* arguments for *wrapper* to take the call.
 
         A wrapper with `**` gets no optional one, because it might keep that for itself unnoticed.
         """
-        takes_any = any(each.kind is each.VAR_KEYWORD for each in wrapper.parameters.values())
+        takes_any = any(p.kind is p.VAR_KEYWORD for p in wrapper.parameters.values())
         movable = self._required if takes_any else kwargs.keys()
         names = [*takewhile(movable.__contains__, self.positional[count:])]
         for moved in range(len(names) + 1):
@@ -198,21 +200,21 @@ class Reading:
         return []
 
     def _of_kind(self, *kinds: object) -> list[str]:
-        return [each.name for each in self.declared if each.kind in kinds]
+        return [parameter.name for parameter in self.declared if parameter.kind in kinds]
 
-    def _gathered(self, members: dict[str, Any]) -> Arguments:
+    def _gather_variadic(self, fields: dict[str, Any]) -> Arguments:
         """Check the values for `*` and `**`. The latter also gets the unknown fields."""
         for name, kind, what in (
             (self.var_positional, (list, tuple), "a list"),
             (self.var_keyword, (dict,), "an object"),
         ):
-            if name in members and not isinstance(members[name], kind):
-                raise Mismatch(f": {name} must be {what}, not {type(members[name]).__name__}")
+            if name in fields and not isinstance(fields[name], kind):
+                raise Mismatch(f": {name} must be {what}, not {type(fields[name]).__name__}")
         if self.var_keyword is None:
-            return dict(members)
-        arguments = {name: each for name, each in members.items() if name in self.names}
+            return dict(fields)
+        arguments = {name: value for name, value in fields.items() if name in self.names}
         self._with_keywords(arguments, arguments.pop(self.var_keyword, {}))
-        unknown = {name: each for name, each in members.items() if name not in self.names}
+        unknown = {name: value for name, value in fields.items() if name not in self.names}
         return self._with_keywords(arguments, unknown)
 
     def _with_keywords(self, arguments: Arguments, keywords: Mapping[str, Any]) -> Arguments:
@@ -228,11 +230,11 @@ class Reading:
             place[name] = value
         return arguments
 
-    def _why_no_value(self, found: str) -> str:
-        if names := ", ".join(each.name for each in self.parameters):
-            return f" takes an object with {names}, not {found}"
+    def _wrong_type_message(self, kind: str) -> str:
+        if names := ", ".join(parameter.name for parameter in self.parameters):
+            return f" takes an object with {names}, not {kind}"
         reason = f", because {self._context.name!r} gets the context" if self._context else ""
-        return f" takes no data{reason}; the task has data of the type {found}"
+        return f" takes no data{reason}; the task has data of the type {kind}"
 
     @cached_property
     def _sends_default(self) -> bool:
@@ -283,13 +285,13 @@ class Reading:
             return False
         if not (has_object or _admits(annotation, data)):
             return False
-        may_fit = may_be_object(annotation.hint) if has_object else annotation.hint in _OPEN
+        may_fit = may_be_object(annotation.hint) if has_object else annotation.hint in _UNTYPED
         if may_fit and not declares_key(annotation.shape, only):
             text = annotation.note(
                 f'gets all of the data {{"{only}": …}}. If it should get the member, send only the'
                 f" member's value; if not, annotate it with a TypedDict that has the key {only!r}"
             )
-            doubts.get([]).append(text)
+            ambiguities.get([]).append(text)
         return True
 
     def _is_for_main(self, main: str, data: Any, argument: str | None) -> bool:
@@ -304,7 +306,9 @@ class Reading:
         if data is None:
             return bool(self._required) and NoneType in get_args(hint)
         # Such a list is meant as arguments by position, and `Annotation` would let it pass.
-        takes_no_list = hint in (str, int, float, bool) or (self.var_positional and hint in _OPEN)
+        takes_no_list = hint in (str, int, float, bool) or (
+            self.var_positional and hint in _UNTYPED
+        )
         return not (isinstance(data, list) and takes_no_list)
 
 
@@ -328,16 +332,16 @@ class TwoReadings:
         self._whole = whole
         self._is_open = is_open
         self._first = whole.parameters[0].name
-        self._can_both_fit = any(each.default is not each.empty for each in whole.parameters)
+        self._can_both_fit = any(p.default is not p.empty for p in whole.parameters)
         # If so, a call that fits only with the context has probably left out an argument.
         self._looks_like_data = not _MENTIONS_CONTEXT.search(str(whole.parameters[0]))
-        self._doubt = doubt(name, self._first) + advice
+        self._ambiguity = ambiguity_warning(name, self._first) + advice
         self._warns_caller = self._warns_worker = is_open  # Each is cleared by its first warning.
 
     def check_unambiguous(self, count: int) -> None:
         """Raise `TypeError` if so many positional arguments fit both readings."""
         if self._is_open and self._released.fits(count, ()) and self._whole.fits(count, ()):
-            raise TypeError(self._doubt)
+            raise TypeError(self._ambiguity)
 
     def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Sent:
         """As `Reading.encode`."""
@@ -345,17 +349,19 @@ class TwoReadings:
             if self._warns_caller and (
                 self._looks_like_data or self._whole.fits(len(args), kwargs)
             ):
-                warn(self._doubt)
+                warn(self._ambiguity)
                 self._warns_caller = False
-                for each in self._displaced():
-                    each.mute_writing()
+                for annotation in self._displaced():
+                    annotation.mute_writing()
             return self._released.encode(args, kwargs)
         try:
             arguments = self._whole.arguments_of(args, kwargs)
         except Mismatch as error:
             if not self._is_open or self._first in kwargs:
                 raise
-            raise self._neither(error, _mismatch(self._released.declared, args, kwargs)) from None
+            raise self._join_errors(
+                error, _mismatch(self._released.declared, args, kwargs)
+            ) from None
         return self.encode_arguments(arguments)
 
     def encode_arguments(self, arguments: Arguments) -> Sent:
@@ -364,7 +370,7 @@ class TwoReadings:
             return self._released.encode_arguments(arguments)
         if self._released.only and self._released.only not in arguments:
             arguments = arguments | self._second_default
-        return self._whole.members_for(arguments), ALL_ARGUMENTS
+        return self._whole.fields_for(arguments), ALL_ARGUMENTS
 
     def bind(self, data: Any, argument: str | None) -> Arguments:
         """As `Reading.bind`."""
@@ -372,10 +378,10 @@ class TwoReadings:
             return self._whole.bind(data, argument)
         names_first = type(data) is dict and self._first in data
         if names_first and argument == ALL_ARGUMENTS:
-            return self._whole.bind_members(data)
+            return self._whole.bind_fields(data)
         if names_first and argument is None:
             with suppress(Mismatch):
-                return self._whole.bind_members(data)
+                return self._whole.bind_fields(data)
         if not self._is_open:
             return self._whole.bind(data, argument)
         try:
@@ -384,27 +390,27 @@ class TwoReadings:
             try:
                 return self._whole.bind(data, argument)
             except Mismatch as error:
-                raise error if names_first else self._neither(error, released_error) from None
+                raise error if names_first else self._join_errors(error, released_error) from None
         if self._may_mean_first(data, argument, arguments):
-            self._note_doubt()
+            self._note_ambiguity()
         return arguments
 
-    def bind_members(self, data: Arguments) -> Arguments:
-        """As `Reading.bind_members`."""
-        return (self._whole if self._first in data else self._released).bind_members(data)
+    def bind_fields(self, data: Arguments) -> Arguments:
+        """As `Reading.bind_fields`."""
+        return (self._whole if self._first in data else self._released).bind_fields(data)
 
-    def _note_doubt(self) -> None:
-        doubts.get([]).append(self._doubt)
+    def _note_ambiguity(self) -> None:
+        ambiguities.get([]).append(self._ambiguity)
         if self._warns_worker:
             self._warns_worker = False
-            log.warning("%s", self._doubt)
-            for each in self._displaced():
-                each.mute_reading()
+            log.warning("%s", self._ambiguity)
+            for annotation in self._displaced():
+                annotation.mute_reading()
 
     def _displaced(self) -> list[Annotation]:
         """Annotations that may get a neighbour's value, so that type warnings would mislead."""
         annotations = map(self._released.annotation_of, self._released.positional)
-        return [each for each in annotations if not each.is_encrypted]
+        return [annotation for annotation in annotations if not annotation.is_encrypted]
 
     def _may_mean_first(self, data: Any, argument: str | None, arguments: Arguments) -> bool:
         if self._looks_like_data:
@@ -441,14 +447,14 @@ class TwoReadings:
             " write @task(context=False)"
         )
 
-    def _neither(self, whole: Mismatch, released: Mismatch) -> Mismatch:
+    def _join_errors(self, whole: Mismatch, released: Mismatch) -> Mismatch:
         if whole.args == released.args:
             return whole
         other = str(released).lstrip(": ")
         return Mismatch(f"{whole} (or, if {self._first!r} is for the context: {other})")
 
 
-def doubt(name: str, first: str) -> str:
+def ambiguity_warning(name: str, first: str) -> str:
     """The warning that the parameter *first* of the handler *name* has two meanings."""
     return (
         f"{name}: the parameter {first!r} gets the context, but may be meant for data. If it is for"
@@ -478,17 +484,17 @@ def _is_single_value(hint: Any) -> bool:
     return origin is Literal or (isinstance(hint, type) and issubclass(hint, _SINGLE_VALUES))
 
 
-def _admits(annotation: Annotation, members: dict[str, Any]) -> bool:
+def _admits(annotation: Annotation, fields: dict[str, Any]) -> bool:
     if annotation.shape is None:  # Such an annotation lets any object pass.
         return may_be_object(annotation.hint)
     try:
-        annotation.read_clear(members)
+        annotation.read_clear(fields)
     except Misfit:
         return False
     return True
 
 
-def _as_member(parameter: Parameter) -> Parameter:
+def _as_field(parameter: Parameter) -> Parameter:
     """The parameter as a field of a task's data: keyword-only, and `*` and `**` are optional."""
     empty: dict[object, object] = {Parameter.VAR_POSITIONAL: [], Parameter.VAR_KEYWORD: {}}
     default = empty.get(parameter.kind, parameter.default)

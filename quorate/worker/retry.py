@@ -108,13 +108,13 @@ class Retry(Exception):
 def retry_after_seconds(headers: Mapping[str, str]) -> float | None:
     """What `Retry-After` asks for (RFC 9110, §10.2.3). A date counts by the server's clock."""
     # In reverse, so that the first of repeated headers counts.
-    found = {name.lower(): str(value).strip() for name, value in reversed([*headers.items()])}
-    text = found.get("retry-after", "")
+    values = {name.lower(): str(value).strip() for name, value in reversed([*headers.items()])}
+    text = values.get("retry-after", "")
     if text.replace(".", "", 1).isdecimal():  # Some servers send fractions.
         return min(float(text), RETRY_AFTER_SECONDS_MAX)
     if (until := _unix_seconds(text)) is None:
         return None
-    now = _unix_seconds(found.get("date", "")) or datetime.now(UTC).timestamp()
+    now = _unix_seconds(values.get("date", "")) or datetime.now(UTC).timestamp()
     return min(until - now, RETRY_AFTER_SECONDS_MAX)
 
 

@@ -60,33 +60,33 @@ def schedule(
         options["cron"] = cron
     unknown = options.keys() - ScheduleOptions.__annotations__.keys()
     if unknown:
-        meant = suggestion(unknown, [*ScheduleOptions.__annotations__, "name", "arguments"])
-        raise TypeError(f"unknown options of a schedule: {', '.join(sorted(unknown))}{meant}")
+        hint = suggestion(unknown, [*ScheduleOptions.__annotations__, "name", "arguments"])
+        raise TypeError(f"unknown options of a schedule: {', '.join(sorted(unknown))}{hint}")
     options = without_none(options)
     if ("cron" in options) == ("every" in options):
         raise TypeError("a schedule needs either a cron expression or `every`")
     expressions: Any = options.get("cron", ())
-    for each in (expressions,) if isinstance(expressions, str) else expressions:
+    for expression in (expressions,) if isinstance(expressions, str) else expressions:
         try:
-            check_cron(each)
+            check_cron(expression)
         except ValueError as error:
-            raise ValueError(f"invalid cron expression {each!r}: {error}") from None
+            raise ValueError(f"invalid cron expression {expression!r}: {error}") from None
     if (timezone := options.get("timezone")) is not None:
         zone_of(timezone)
 
     def decorate(handler: H) -> H:
         if not isinstance(handler, Handler):
             raise TypeError(f"{handler!r} is not a handler: write @schedule above @task")
-        stated = HandlerSchedule(name or handler.name, arguments or {}, options)
-        if any(stated.name == other.name for other in handler.schedules):
+        added = HandlerSchedule(name or handler.name, arguments or {}, options)
+        if any(added.name == other.name for other in handler.schedules):
             raise TypeError(
-                f"{handler.name} has two schedules called {stated.name!r}: give each a `name`"
+                f"{handler.name} has two schedules called {added.name!r}: give each a `name`"
             )
         try:
-            handler.check(dict(stated.arguments))
+            handler.check(dict(added.arguments))
         except NotStarted as error:
             raise TypeError(f"{error}; set arguments with @schedule(arguments={{…}})") from None
-        handler.schedules += (stated,)
+        handler.schedules += (added,)
         return handler
 
     return decorate
@@ -106,13 +106,13 @@ def schedules_of(handlers: Iterable[Handler[..., Any]]) -> dict[str, Stated]:
         ConfigurationError: two handlers have a schedule with the same name.
     """
     types: dict[str, str] = {}
-    found: dict[str, Stated] = {}
+    by_name: dict[str, Stated] = {}
     for handler in handlers:
-        for each in handler.schedules:
-            if (other := types.setdefault(each.name, handler.name)) != handler.name:
+        for entry in handler.schedules:
+            if (other := types.setdefault(entry.name, handler.name)) != handler.name:
                 raise ConfigurationError(
-                    f"two handlers have a schedule called {each.name!r}: {other!r} and "
+                    f"two handlers have a schedule called {entry.name!r}: {other!r} and "
                     f"{handler.name!r}"
                 )
-            found[each.name] = Stated(handler.submission_by_name(each.arguments), each.options)
-    return dict(sorted(found.items()))
+            by_name[entry.name] = Stated(handler.submission_by_name(entry.arguments), entry.options)
+    return dict(sorted(by_name.items()))

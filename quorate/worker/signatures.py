@@ -85,7 +85,7 @@ def role_of_first(signature: inspect.Signature) -> First:
 
 def all_have_names(parameters: Iterable[Parameter]) -> bool:
     """Whether a call can pass each of the parameters by its name."""
-    return all(each.kind in (each.POSITIONAL_OR_KEYWORD, each.KEYWORD_ONLY) for each in parameters)
+    return all(p.kind in (p.POSITIONAL_OR_KEYWORD, p.KEYWORD_ONLY) for p in parameters)
 
 
 def check_definition(name: str, function: Callable[..., Any]) -> None:
@@ -121,7 +121,7 @@ def check_wrapping_object(function: Callable[..., Any]) -> None:
     if inner is None:
         return
     with suppress(ValueError):  # Some Pythons find no signature for an object with `__get__`.
-        if {each.kind for each in signature_of(function).parameters.values()} != _VARIADIC:
+        if {p.kind for p in signature_of(function).parameters.values()} != _VARIADIC:
             return
     advice = "put @task on a new function that has the same parameters and calls the decorated one"
     if inspect.iscoroutinefunction(inner):
@@ -135,8 +135,8 @@ def wrapper_signature(function: Callable[..., Any]) -> inspect.Signature | None:
     """The parameters of the outermost decorator's wrapper, unless it takes any call."""
     if not (inspect.isfunction(function) and hasattr(function, "__wrapped__")):
         return None
-    own = signature_of(function, follow_wrapped=False)
-    return None if {each.kind for each in own.parameters.values()} == _VARIADIC else own
+    outer = signature_of(function, follow_wrapped=False)
+    return None if {p.kind for p in outer.parameters.values()} == _VARIADIC else outer
 
 
 def advice_for_decorated(function: Callable[..., Any]) -> str:
@@ -154,12 +154,12 @@ def annotations_for(
 ) -> dict[str, Annotation]:
     """As `annotations_of`, but `*args: T` is a `list[T]`, and `**kwargs: T` a `dict[str, T]`."""
     annotations = annotations_of(name, function, parameters)
-    for each in parameters:
-        if each.kind in _VARIADIC:
-            stars = "*" if each.kind is each.VAR_POSITIONAL else "**"
-            owner = f"the parameter '{stars}{each.name}' of {name!r}"
-            hint = _container_of(annotations[each.name].declared, stars)
-            annotations[each.name] = Annotation(hint, owner=owner)
+    for parameter in parameters:
+        if parameter.kind in _VARIADIC:
+            stars = "*" if parameter.kind is parameter.VAR_POSITIONAL else "**"
+            owner = f"the parameter '{stars}{parameter.name}' of {name!r}"
+            hint = _container_of(annotations[parameter.name].declared, stars)
+            annotations[parameter.name] = Annotation(hint, owner=owner)
     return annotations
 
 
@@ -167,31 +167,31 @@ def _check_annotations(name: str, function: Callable[..., Any]) -> None:
     """Warn if the context goes to a parameter for data, or not to the one annotated for it."""
     signature = signature_of(function)
     role = role_of_first(signature)
-    for at, each in enumerate(signature.parameters.values()):
-        text = _text_of(each.annotation)
-        if at == 0 and role == "context":
-            kinds = _kinds_of(each.annotation, function)
+    for index, param in enumerate(signature.parameters.values()):
+        text = _text_of(param.annotation)
+        if index == 0 and role == "context":
+            kinds = _kinds_of(param.annotation, function)
             if kinds and all(map(_excludes_context, kinds)):
                 warn(
-                    f"{name}: the parameter {each.name!r} gets the context, but is annotated"
+                    f"{name}: the parameter {param.name!r} gets the context, but is annotated"
                     f" {text}. If it is for data, write @task(context=False); if not, annotate it"
                     " with quorate.Context"
                 )
-            elif each.annotation is each.empty and _avoids_a_word(each.name):
+            elif param.annotation is param.empty and _escapes_keyword(param.name):
                 warn(
-                    f"{name}: the parameter {each.name!r} gets the context, because its name begins"
+                    f"{name}: the parameter {param.name!r} gets the context, because its name begins"
                     " with `_`. If it is for data, write @task(context=False); if not, context=True"
                 )
         elif role != "context" and _CONTEXT_WORD.search(text):
-            kinds = _kinds_of(each.annotation, function)
+            kinds = _kinds_of(param.annotation, function)
             if not (kinds and all(map(_excludes_context, kinds))):
                 warn(
-                    f"{name}: the parameter {each.name!r} does not get the context: make it the"
+                    f"{name}: the parameter {param.name!r} does not get the context: make it the"
                     " first positional parameter. If it needs none, write @task(context=False)"
                 )
 
 
-def _avoids_a_word(name: str) -> bool:
+def _escapes_keyword(name: str) -> bool:
     """Whether the underscore only escapes a keyword or builtin, as in `_id`, not "unused"."""
     word = name[1:]
     return (
@@ -207,8 +207,8 @@ def _kinds_of(annotation: object, function: Callable[..., Any]) -> list[Any]:
     except Exception:  # noqa: BLE001 - An annotation may be any expression.
         return []
     options = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
-    bases = (getattr(each, "__supertype__", each) for each in options)  # Those of a NewType.
-    return [get_origin(each) or each for each in bases if each is not NoneType]
+    bases = (getattr(option, "__supertype__", option) for option in options)  # Those of a NewType.
+    return [get_origin(base) or base for base in bases if base is not NoneType]
 
 
 def _excludes_context(kind: Any) -> bool:
@@ -231,7 +231,7 @@ def _container_of(hint: Any, stars: str) -> Any:
 def _hides_parameters(function: Callable[..., Any]) -> bool:
     if not _hides_function(function):
         return False
-    return {each.kind for each in signature_of(function).parameters.values()} >= _VARIADIC
+    return {p.kind for p in signature_of(function).parameters.values()} >= _VARIADIC
 
 
 def _hides_function(function: Callable[..., Any]) -> bool:

@@ -49,7 +49,7 @@ Result = TypeVar("Result", bound="Sendable")
 # if the first parameter has no type. They would only obscure its errors, which cite the first one.
 MYPY = False
 
-_OWN = (
+_DECORATOR_OPTIONS = (
     "context", "process", "new_thread", "match_steps", "former_names", "renamed_steps", "output",
     "progress", "checkpoint", "require_encryption", "retry_on", "ignore_result",
 )  # fmt: skip
@@ -261,11 +261,11 @@ def task(
             return f"sent to {address}"
         ```
     """
-    given, name = (name, None) if callable(name) else (None, name)
+    decorated, name = (name, None) if callable(name) else (None, name)
     if not isinstance(name, str | None):
         raise TypeError(f"@task takes a function or the name of a task type, not {name!r}")
     owner = "@task" if name is None else f"task type {name!r}"
-    check_options(owner, options, _OWN)
+    check_options(owner, options, _DECORATOR_OPTIONS)
     hints = _report_hints(owner, {"output": output, "progress": progress, "checkpoint": checkpoint})
 
     def decorate(function: Callable[..., Any]) -> Any:
@@ -291,7 +291,7 @@ def task(
             ignore_result=ignore_result,
         )
 
-    return decorate if given is None else decorate(given)
+    return decorate if decorated is None else decorate(decorated)
 
 
 def queues_of(handlers: Mapping[str, Handler[..., Any]]) -> tuple[str, ...]:
@@ -311,10 +311,12 @@ def options_of(handlers: Mapping[str, Handler[..., Any]]) -> dict[str, dict[str,
     return {type_: of_type for type_, of_type in options.items() if of_type}
 
 
-def check_options(owner: str, options: Mapping[str, object], own: Sequence[str]) -> None:
+def check_options(
+    owner: str, options: Mapping[str, object], decorator_options: Sequence[str]
+) -> None:
     """Raise `TypeError` for unknown options. *decorator_options* are for hints."""
     if unknown := sorted(options.keys() - TaskOptions.__annotations__.keys()):
-        advice = _advice_for_options(unknown, own)
+        advice = _advice_for_options(unknown, decorator_options)
         raise TypeError(f"unknown options for {owner}: {', '.join(unknown)}{advice}")
 
 
@@ -325,15 +327,15 @@ def _class_for(function: Callable[..., Any], first: First) -> type[Handler[..., 
     return PlainHandler if has_context else PlainHandlerWithoutContext
 
 
-def _report_hints(owner: str, given: Mapping[Report, object]) -> dict[Report, object]:
-    hints = {kind: hint for kind, hint in given.items() if hint is not None}
+def _report_hints(owner: str, declared: Mapping[Report, object]) -> dict[Report, object]:
+    hints = {kind: hint for kind, hint in declared.items() if hint is not None}
     for kind, hint in hints.items():
         if isinstance(hint, int | float | list | tuple | dict):
             raise TypeError(f"{kind} of {owner} must be a type, such as str, not {shown(hint)}")
     return hints
 
 
-def _advice_for_options(unknown: list[str], own: Sequence[str]) -> str:
+def _advice_for_options(unknown: list[str], extra_names: Sequence[str]) -> str:
     if {"bind", "pass_context", "takes_context"}.intersection(unknown):
         return (
             ". Instead, make `context: Context` the first parameter: it has `task_id` and"
@@ -343,4 +345,4 @@ def _advice_for_options(unknown: list[str], own: Sequence[str]) -> str:
         return ". For batches, write @batch_task(size=…, wait=…)"
     if single := [name for name in unknown if name in SubmitOptions.__annotations__]:
         return f". {single[0]!r} is an option of a single task: set it with `using({single[0]}=…)`"
-    return our_options(unknown) or suggestion(unknown, [*TaskOptions.__annotations__, *own])
+    return our_options(unknown) or suggestion(unknown, [*TaskOptions.__annotations__, *extra_names])

@@ -29,7 +29,7 @@ _FIXED_HEADER = re.compile("webhook-(id|timestamp|signature)|content-length|tran
 _HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)  # RFC 9110, §5.1.
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     """The receiver's status. If there is none, the status is 0."""
 
     status: int
@@ -49,7 +49,7 @@ class Endpoint:
         if "authorization" in self._headers and "@" in urlsplit(url).netloc:
             raise ValueError(f"the webhook {name!r} has a login in both url and headers: keep one")
 
-    async def post(self, body: bytes, headers: dict[str, str], timeout_seconds: float) -> Answer:
+    async def post(self, body: bytes, headers: dict[str, str], timeout_seconds: float) -> Response:
         """Return the response, or why there is none. An exception would chain that of aiohttp."""
         try:
             async with asyncio.timeout(timeout_seconds):
@@ -66,9 +66,9 @@ class Endpoint:
             reason = f"the proxy answered with the status {error.status}"
         except Exception as error:  # noqa: BLE001 - Any message may contain the address.
             reason = f"the request failed: {_cause_of(error)}"
-        return Answer(0, reason)
+        return Response(0, reason)
 
-    async def _post(self, body: bytes, headers: dict[str, str]) -> Answer:
+    async def _post(self, body: bytes, headers: dict[str, str]) -> Response:
         url, proxy = await asyncio.to_thread(self._route)
         async with (
             _session() as http,
@@ -77,7 +77,7 @@ class Endpoint:
             ) as response,
         ):
             reason = f"the receiver answered with the status {response.status}"
-            return Answer(response.status, reason, retry_after_seconds(response.headers))
+            return Response(response.status, reason, retry_after_seconds(response.headers))
 
     def _route(self) -> tuple[str, str | None]:
         """The address and its proxy, with their logins.

@@ -29,9 +29,9 @@ from quorate.worker.handler import AsyncHandler, Handler
 from quorate.worker.retry import Retry
 from quorate.worker.tasks import task
 from quorate.worker.webhook_pace import SPREAD_SECONDS_MAX, Pace, is_paced
-from quorate.worker.webhook_requests import Answer, Endpoint
+from quorate.worker.webhook_requests import Endpoint, Response
 
-ANSWER_SECONDS = 15  # Without the option `timeout`.
+RESPONSE_SECONDS = 15  # Without the option `timeout`.
 SLOW_SECONDS = 2  # An unreachable host, or a gateway's 504, holds a slot as silence does.
 # After this many runs, each refusal uses an attempt. A receiver may refuse one message forever.
 FREE_RUNS_MAX = 100
@@ -118,29 +118,29 @@ class _Receiver:
         body = encode({"type": self._name, "timestamp": created_at, "data": data}, Format.JSON)
         message_id = task_id if is_own_task else _id_of_call(context, task_id, body)
         timeout = context._timeout_seconds if is_own_task else self._options.get("timeout")
-        seconds = cast("float", timestamps.in_seconds(timeout or ANSWER_SECONDS))
-        answer = await self._post(pace, message_id, body, seconds)
-        if answer.status // 100 != 2:
-            raise self._failure(context, pace, answer)
+        seconds = cast("float", timestamps.in_seconds(timeout or RESPONSE_SECONDS))
+        response = await self._post(pace, message_id, body, seconds)
+        if response.status // 100 != 2:
+            raise self._failure(context, pace, response)
 
-    async def _post(self, pace: Pace, message_id: str, body: bytes, seconds: float) -> Answer:
+    async def _post(self, pace: Pace, message_id: str, body: bytes, seconds: float) -> Response:
         """Send the request, and tell *pace* how it ended, even if the task's timeout stops it."""
         began = time.monotonic()
-        answer = Answer(0, "the receiver did not answer in time")
+        response = Response(0, "the receiver did not answer in time")
         try:
             with pace.sending(message_id):
-                answer = await self._endpoint.post(body, self._headers(message_id, body), seconds)
+                response = await self._endpoint.post(body, self._headers(message_id, body), seconds)
         finally:
             now = time.monotonic()
-            if answer.status // 100 == 2:
+            if response.status // 100 == 2:
                 pace.accepted(now)
-            elif (rest := _rest_seconds(answer)) is not None:
-                pace.rest(now, rest, answer.reason)
+            elif (rest := _rest_seconds(response)) is not None:
+                pace.rest(now, rest, response.reason)
             elif now - began >= min(SLOW_SECONDS, seconds / 2):
-                pace.failed_slowly(now, message_id, now - began, answer.reason)
+                pace.failed_slowly(now, message_id, now - began, response.reason)
             else:
                 pace.failed_quickly()
-        return answer
+        return response
 
     def _deferral(self, context: Context, pace: Pace) -> Retry:
         """Retry later. If the receiver is down, use an attempt, or the task might never fail."""
@@ -150,25 +150,25 @@ class _Receiver:
             return self._next_attempt(context, reason, delay)
         return Retry(reason, after=delay, counts=False)
 
-    def _failure(self, context: Context, pace: Pace, answer: Answer) -> Exception:
-        reason, now = answer.reason, time.monotonic()
-        if answer.status == HTTPStatus.GONE:
+    def _failure(self, context: Context, pace: Pace, response: Response) -> Exception:
+        reason, now = response.reason, time.monotonic()
+        if response.status == HTTPStatus.GONE:
             return GiveUp(f"{reason}: it wants no more webhooks")
-        if answer.status // 100 == 3:
+        if response.status // 100 == 3:
             return DeliveryFailed(f"{reason}; redirects are not followed")
         is_free = pace.has_accepted_lately(now) and context.deliveries <= FREE_RUNS_MAX
-        if is_free and (rest := _rest_seconds(answer)) is not None:
+        if is_free and (rest := _rest_seconds(response)) is not None:
             # If it came first after each rest, a message that is always refused would stop all.
             later = pace.defer(now, context.task_id) + min(rest, SPREAD_SECONDS_MAX)
             return Retry(reason, after=later, counts=False)
-        if answer.retry_after_seconds is None or context.is_last_attempt:
+        if response.retry_after_seconds is None or context.is_last_attempt:
             return DeliveryFailed(reason)
-        return self._next_attempt(context, reason, answer.retry_after_seconds)
+        return self._next_attempt(context, reason, response.retry_after_seconds)
 
     def _next_attempt(self, context: Context, reason: str, seconds_min: float) -> Retry:
         """Retry no sooner than `backoff` would, or a brief outage would use up all attempts."""
-        given = self._options["backoff"]
-        backoff: Any = {name: timestamps.in_seconds(each) for name, each in given.items()}
+        declared = self._options["backoff"]
+        backoff: Any = {name: timestamps.in_seconds(value) for name, value in declared.items()}
         seconds: float = backoff["initial"]
         for _ in range(1, context.attempt):  # A power could overflow.
             seconds = min(seconds * backoff["multiplier"], backoff["max"])
@@ -187,12 +187,12 @@ class _Receiver:
         }
 
 
-def _rest_seconds(answer: Answer) -> float | None:
+def _rest_seconds(response: Response) -> float | None:
     """For how long a busy receiver wants no requests at all."""
-    asked = answer.retry_after_seconds
-    if answer.status == HTTPStatus.TOO_MANY_REQUESTS:
-        return REST_SECONDS if asked is None else asked
-    return asked if answer.status == HTTPStatus.SERVICE_UNAVAILABLE else None
+    requested = response.retry_after_seconds
+    if response.status == HTTPStatus.TOO_MANY_REQUESTS:
+        return REST_SECONDS if requested is None else requested
+    return requested if response.status == HTTPStatus.SERVICE_UNAVAILABLE else None
 
 
 def _id_of_call(context: Context, task_id: str, body: bytes) -> str:

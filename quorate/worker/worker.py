@@ -48,7 +48,7 @@ from quorate.worker.runs.handler_threads import HandlerThreads
 from quorate.worker.runs.large_values import LargeValues, has_large_results, without_steps
 from quorate.worker.runs.open_resources import Resources, WorkerResources
 from quorate.worker.runs.run_logs import LOGGER_HANDLE, log_end
-from quorate.worker.runs.run_variables import has_decimal_context, own_decimal_context
+from quorate.worker.runs.run_variables import copy_decimal_context, has_decimal_context
 from quorate.worker.runs.sentry_scopes import in_own_scopes, modules_that_set_up
 from quorate.worker.runs.thread_pools import POOL_SUBMIT
 from quorate.worker.runs.traces import traced
@@ -65,7 +65,7 @@ from quorate.worker.tasks import options_of, queues_of
 
 log = logging.getLogger(__name__)
 # For the resources of a worker: an event that `Worker.stop` sets.
-told_to_stop: contextvars.ContextVar[asyncio.Event] = contextvars.ContextVar("told_to_stop")
+stop_requested: contextvars.ContextVar[asyncio.Event] = contextvars.ContextVar("told_to_stop")
 
 
 def default_name() -> str:
@@ -184,14 +184,14 @@ class Worker:
 
         It is `run` in all other ways. Signals stop it only on the main thread.
         """
-        asked = asyncio.create_task(stop_signal().wait())
-        asked.add_done_callback(lambda _asked: self.stop())
+        signalled = asyncio.create_task(stop_signal().wait())
+        signalled.add_done_callback(lambda _asked: self.stop())
         try:
             await self.run()
         finally:
-            if asked.done():
+            if signalled.done():
                 self._runner.wants_restart = False
-            asked.cancel()
+            signalled.cancel()
         return 0
 
     async def joined(self) -> None:
@@ -235,7 +235,7 @@ class _Runner(SessionDriver):
         )
         super().__init__(_describe(self._handlers, settings), urls, credentials)
         self._resources = WorkerResources(resources, on_failure=self.stop_by_itself)
-        self._own_middleware = checked(middleware)
+        self._user_middleware = checked(middleware)
         self._processes = Processes(
             settings.name,
             runs_max=settings.process_runs_max,
@@ -244,17 +244,17 @@ class _Runner(SessionDriver):
         )
         self._runs: dict[int, HandlerRun] = {}  # The handlers that have not ended, by lease token.
         self._batches: dict[int, BatchRun] = {}  # The same for the items of batch handlers.
-        self._is_stopping, self._was_told_to_stop = asyncio.Event(), asyncio.Event()
+        self._is_stopping, self._stop_requested = asyncio.Event(), asyncio.Event()
         self._blocked = BlockedRuns(settings.restart_when_blocked)
         self._timed_runs: watch_board.Rows | None = None  # Set by the first run with a timeout.
         self.wants_restart = False  # `run` has ended because too many slots are blocked.
 
     def _process_setup(self) -> ProcessSetup:
-        if not any(each.in_process for each in self._handlers.values()):
+        if not any(handler.in_process for handler in self._handlers.values()):
             return {}
         return {
             "modules": [*modules_that_set_up(), *flask_context.modules_that_push()],
-            "middleware": [each.place() for each in self._own_middleware],
+            "middleware": [layer.place() for layer in self._user_middleware],
             "replaced": self._resources.replaced,
             "keeps_logs": self._settings.keep_logs,
             "replays": self._settings.replay,
@@ -262,7 +262,7 @@ class _Runner(SessionDriver):
 
     def stop(self) -> None:
         """Begin to drain, because the program asks for it."""
-        self._was_told_to_stop.set()
+        self._stop_requested.set()
         with self._lock:
             self._session.stop()
         self.stop_by_itself()
@@ -270,7 +270,7 @@ class _Runner(SessionDriver):
     def stop_by_itself(self) -> None:
         """Begin to drain. Nobody is about to kill the worker, so its loss still counts."""
         self._is_stopping.set()
-        self._take_no_more()
+        self._begin_drain()
 
     async def run(self) -> None:
         """Open the resources, create the limits, and work until the session has drained."""
@@ -302,12 +302,12 @@ class _Runner(SessionDriver):
             # If the cluster can still take their results, the running tasks get all their time.
             if isinstance(error, NoQuorum) or not self._has_joined:
                 self.stop_by_itself()
-            self._take_no_more()
+            self._begin_drain()
             raise
         log.info("no task is due; remaining: %s", remaining)
-        self._take_no_more()
+        self._begin_drain()
 
-    def _take_no_more(self) -> None:
+    def _begin_drain(self) -> None:
         """Drain. Unless `_is_stopping`, there is no time limit: a task may have just arrived."""
         with self._lock:
             self._session.drain()
@@ -315,16 +315,16 @@ class _Runner(SessionDriver):
 
     async def _run(self) -> None:
         self._loop = asyncio.get_running_loop()
-        told_to_stop.set(self._was_told_to_stop)
+        stop_requested.set(self._stop_requested)
         self._log_contents()
         self._end_level = logging.INFO if is_on_terminal() else logging.DEBUG
         # This wraps the wait for a handler's process. The program's middleware runs in the process.
         self._process_middleware: Sequence[Middleware[Context]] = (traced, in_own_scopes)
         self._middleware: Sequence[Middleware[Context]] = (
             *self._process_middleware,
-            *([own_decimal_context] if has_decimal_context() else []),
+            *([copy_decimal_context] if has_decimal_context() else []),
             *([flask_context.in_own_context] if flask_context.active() else []),
-            *self._own_middleware,
+            *self._user_middleware,
         )
         # Each handler starts with a copy of these context variables.
         self._variables = contextvars.copy_context()
@@ -354,8 +354,8 @@ class _Runner(SessionDriver):
         contents = {
             "task types": sorted(self._handlers),
             "resources": [r.name + notes.get(r, "") for r in resources if not r.is_outbox],
-            "middleware": [each.name for each in self._own_middleware],
-            "outboxes": [each.name for each in resources if each.is_outbox],
+            "middleware": [layer.name for layer in self._user_middleware],
+            "outboxes": [resource.name for resource in resources if resource.is_outbox],
         }
         parts = (f"{kind}: {', '.join(names) or 'none'}" for kind, names in contents.items())
         log.info("%s", "; ".join(parts))
@@ -483,7 +483,7 @@ class _Runner(SessionDriver):
         else:
             self._batches[token].stop(token, reason)
 
-    def _show_timeout(self, lease: Mapping[str, Any]) -> None:
+    def _publish_timeout(self, lease: Mapping[str, Any]) -> None:
         if board := watch_board.current:
             self._timed_runs = board.timed_runs
             board.add_run(lease)
@@ -495,7 +495,7 @@ class _Runner(SessionDriver):
 
         def new_run(lease: Mapping[str, Any], listener: RunListener) -> HandlerRun:
             if lease["timeout"]:
-                self._show_timeout(lease)
+                self._publish_timeout(lease)
             output = RunOutput(self._output, lease["id"], lease["lease_token"], None)
             return HandlerRun(
                 handler,
@@ -527,7 +527,7 @@ class _Runner(SessionDriver):
         if lease.get("steps") and has_large_results(lease["steps"]):
             lease = without_steps(lease)
         if lease["timeout"]:
-            self._show_timeout(lease)
+            self._publish_timeout(lease)
         run = self._runs[token] = HandlerRun(  # Keyword arguments would be slower.
             handler,
             lease,
@@ -556,8 +556,8 @@ def _describe(handlers: Mapping[str, Handler[..., Any]], settings: WorkerSetting
         tags=tuple(settings.tags),
         code_version=settings.code_version,
         options=None if has_only_programs else options_of(handlers) | programs,
-        has_child_processes=all(each.in_process or each.is_program for each in handlers.values()),
+        has_child_processes=all(h.in_process or h.is_program for h in handlers.values()),
         takes_large=True,
         lease_ahead=settings.lease_ahead,
-        batches={type_: each.batching for type_, each in handlers.items() if each.batching},
+        batches={type_: h.batching for type_, h in handlers.items() if h.batching},
     )

@@ -211,7 +211,7 @@ def test_an_unknown_certificate_is_refused(deliver, receiver):
 
 
 async def test_a_silent_receiver_fails_the_attempt(receiver, monkeypatch):
-    monkeypatch.setattr(webhooks, "ANSWER_SECONDS", 0.1)
+    monkeypatch.setattr(webhooks, "RESPONSE_SECONDS", 0.1)
     receiver.answers = ["never"]
 
     with pytest.raises(DeliveryFailed, match="did not answer within") as caught:
@@ -222,7 +222,7 @@ async def test_a_silent_receiver_fails_the_attempt(receiver, monkeypatch):
 
 @pytest.mark.slow
 async def test_the_option_timeout_replaces_the_usual_one(deliver, receiver, monkeypatch):
-    monkeypatch.setattr(webhooks, "ANSWER_SECONDS", 0)
+    monkeypatch.setattr(webhooks, "RESPONSE_SECONDS", 0)
 
     await webhook("hook", url=receiver.url, secrets=[OLD], timeout=timedelta(minutes=1))(
         Context(), 7

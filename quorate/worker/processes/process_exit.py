@@ -124,4 +124,4 @@ def _exit(status: int) -> None:
 
 def _awaited_threads() -> list[str]:
     main = threading.main_thread()
-    return [each.name for each in threading.enumerate() if not each.daemon and each is not main]
+    return [t.name for t in threading.enumerate() if not t.daemon and t is not main]

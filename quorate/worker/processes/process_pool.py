@@ -45,7 +45,7 @@ START_SHARE_MAX = 0.1
 STUCK_SECONDS = 600.0  # A process that starts for longer is killed when a run is stopped.
 _CHUNK_BYTES = 256 * 1024
 # The fields of a lease that a run's steps need.
-_FOR_STEPS = (
+_STEP_FIELDS = (
     "steps", "depends_on", "replay", "other_code_was_cut_off", "failed_starts", "match_steps",
     "renamed_steps", "in_process", "refusal",
 )  # fmt: skip
@@ -163,8 +163,8 @@ class Processes:
         except NotStarted:
             return False
         with contextlib.suppress(_DiedBeforeRun):
-            for each in handlers:
-                await process.prepare((each.function.__module__, each.function.__qualname__))
+            for h in handlers:
+                await process.prepare((h.function.__module__, h.function.__qualname__))
             if process.has_prepared_all:
                 return True
         await process.end()
@@ -188,12 +188,12 @@ class Processes:
         if not self._idle:
             return None
         if not self._idle[-1].is_ready_for(place):
-            self._idle.sort(key=lambda each: (each.is_ready_for(place), place in each.places))
+            self._idle.sort(key=lambda idle: (idle.is_ready_for(place), place in idle.places))
         return self._idle.pop()
 
     def _keep(self, process: _Process) -> None:
         """Keep *process* for the next run, or end it in the background if it reached a limit."""
-        reason = self._why_replace(process)
+        reason = self._reason_to_replace(process)
         if reason is None:
             self._idle.append(process)
             return
@@ -202,7 +202,7 @@ class Processes:
         self._ending.add(ending)
         ending.add_done_callback(self._ending.discard)
 
-    def _why_replace(self, process: _Process) -> str | None:
+    def _reason_to_replace(self, process: _Process) -> str | None:
         if self._runs_max is not None and process.runs >= self._runs_max:
             return f"{process.runs} runs"
         if self._memory_bytes_max is not None and process.runs > 0:
@@ -245,7 +245,7 @@ class _Process:
         process: Process,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
-        answers: asyncio.StreamWriter,
+        replies: asyncio.StreamWriter,
     ) -> None:
         self.is_idle = True  # Whether the process can run another task.
         self.runs = 0  # How many runs the process has begun.
@@ -258,31 +258,31 @@ class _Process:
         self._exited = asyncio.create_task(self._wait())
         self._reader = reader
         self._writer = writer
-        self._answers = answers
+        self._replies = replies
         self._unpacker = msgpack.Unpacker(max_buffer_size=MESSAGE_BYTES_MAX, strict_map_key=False)
 
     @classmethod
     async def start(cls, name: str, setup: ProcessSetup) -> Self:
         """Start an isolated process, so that only the worker gets Ctrl-C."""
         ours, theirs = socket_pair()
-        our_answers, their_answers = socket_pair()
-        setup = {**setup, "answers": their_answers.fileno()}
+        our_replies, their_replies = socket_pair()
+        setup = {**setup, "answers": their_replies.fileno()}
         level = logging.getLevelName(logging.getLogger().getEffectiveLevel()).lower()
-        with theirs, their_answers:
+        with theirs, their_replies:
             try:
                 process = await start_python(
                     ("-c", _BOOT, json.dumps(sys.path), str(theirs.fileno()), name, level),
                     variables={**variables_for_child(), PARENT_VARIABLE: str(os.getpid())},
-                    handles=(theirs.fileno(), their_answers.fileno()),
+                    handles=(theirs.fileno(), their_replies.fileno()),
                 )
             except OSError as error:
                 ours.close()
-                our_answers.close()
+                our_replies.close()
                 raise NotStarted(f"cannot start a process: {error}") from error
         reader, writer = await asyncio.open_connection(sock=ours)
         writer.write(msgpack.packb(setup))
-        _, answers = await asyncio.open_connection(sock=our_answers)
-        return cls(process, reader, writer, answers)
+        _, replies = await asyncio.open_connection(sock=our_replies)
+        return cls(process, reader, writer, replies)
 
     @property
     def is_stuck(self) -> bool:
@@ -302,7 +302,7 @@ class _Process:
             self._preparing.append(asyncio.get_running_loop().time())
             self._send(*place, None, None)
         while self._preparing:
-            _token, kind, *values = await self._next()
+            _token, kind, *values = await self._next_message()
             if kind == "ready":
                 self.has_prepared_all &= all(values)
                 del self._preparing[0]
@@ -320,9 +320,9 @@ class _Process:
         if trace := carried():
             fields["trace"] = trace
         if link is not None:
-            fields["lease"] = {name: link.lease[name] for name in link.lease.keys() & _FOR_STEPS}
+            fields["lease"] = {name: link.lease[name] for name in link.lease.keys() & _STEP_FIELDS}
         self._send(*place, fields, arguments)
-        relay = None if link is None else Relay(link, self._answers)
+        relay = None if link is None else Relay(link, self._replies)
         try:
             kind, values = await self._follow(context, output, relay)
         finally:
@@ -339,7 +339,7 @@ class _Process:
     ) -> tuple[str, list[Any]]:
         """Pass on the messages of a run, and return the last one."""
         while True:
-            token, kind, *values = await self._next()
+            token, kind, *values = await self._next_message()
             if token != context.lease_token:
                 continue  # A thread or child process of an earlier handler sent this message.
             if kind == "begun":
@@ -347,7 +347,7 @@ class _Process:
                 self.runs += 1
             elif kind == "steps" and relay is not None:
                 relay.receive(*values)
-            elif not await _pass_on(kind, values[0], context, output):
+            elif not await _forward(kind, values[0], context, output):
                 return kind, values
 
     async def kill(self) -> int:
@@ -378,7 +378,7 @@ class _Process:
         status = await self._process.wait()
         if board:
             board.handler_processes.discard(self.pid)
-        self._answers.close()
+        self._replies.close()
         if not self.is_idle or self._preparing:
             kill(suspend_descendants([self.pid]))
         return status
@@ -391,7 +391,7 @@ class _Process:
         if not self._writer.is_closing():
             self._writer.write(msgpack.packb(message))
 
-    async def _next(self) -> list[Any]:
+    async def _next_message(self) -> list[Any]:
         """Return the next message from the process.
 
         Raises:
@@ -433,7 +433,7 @@ def _result(kind: str, values: list[Any], context: Context) -> Any:
     raise ProcessFailedError(error, interrupted=interrupted) from cause
 
 
-async def _pass_on(kind: str, value: Any, context: Context, output: RunOutput | None) -> bool:
+async def _forward(kind: str, value: Any, context: Context, output: RunOutput | None) -> bool:
     """Pass on what a running handler has reported. Return False if the message is its outcome."""
     match kind:
         case "progress":

@@ -38,21 +38,21 @@ def named_by(handler: Handler[..., Any]) -> list[Resource[Any]]:
         variables = inspect.getclosurevars(inspect.unwrap(handler.function)).globals
     except (TypeError, ValueError):  # It is no function, or its closure has an empty cell.
         return []
-    return [each for each in variables.values() if type(each) is Resource]
+    return [value for value in variables.values() if type(value) is Resource]
 
 
 def _only_for_processes(
     resources: WorkerResources, handlers: Collection[Handler[..., Any]]
 ) -> dict[Resource[Any], Handler[..., Any]]:
     """The resources that the worker does not need, each with a handler that names it."""
-    if not all(each.in_process for each in handlers):
+    if not all(handler.in_process for handler in handlers):
         return {}
     users: dict[Resource[Any], Handler[..., Any]] = {}
     for handler in handlers:
         named = named_by(handler)
         if not any(r in resources.deferred or r.name in resources.replaced for r in named):
             # An async resource may do background work, whose failure must stop the worker.
-            users |= {each: handler for each in named if not each.is_async}
+            users |= {resource: handler for resource in named if not resource.is_async}
     at_start = [r for r in resources.declared if not (r.is_outbox or r in resources.deferred)]
     last = set(takewhile(users.__contains__, reversed(at_start)))
-    return {each: users[each] for each in at_start if each in last}
+    return {resource: users[resource] for resource in at_start if resource in last}

@@ -59,14 +59,14 @@ def programs_of(entries: Iterable[str]) -> dict[str, Program]:
     programs: dict[str, Program] = {}
     for entry in entries:
         try:
-            type_, command = _parsed(entry, programs)
+            type_, command = _parse_entry(entry, programs)
         except ValueError as error:
             raise ConfigurationError(f"--exec {format_value(entry)}: {error}") from None
         programs[type_] = Program(type_, command)
     return programs
 
 
-def _parsed(entry: str, taken: Container[str]) -> tuple[str, list[str]]:
+def _parse_entry(entry: str, taken: Container[str]) -> tuple[str, list[str]]:
     type_, _, line = (part.strip() for part in entry.partition("="))
     if not line:
         raise ValueError("must be TYPE=COMMAND, as in --exec 'backup=./backup.sh'")

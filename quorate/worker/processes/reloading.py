@@ -44,13 +44,13 @@ def run_reloading(modules: Iterable[str] = ()) -> int | None:
 class _Reloader:
     def __init__(self) -> None:
         self._child: Process | None = None
-        self._asked_to_stop, self._asked_again = stop_signals()
+        self._first_signal, self._second_signal = stop_signals()
 
     async def run(self, modules: Iterable[str]) -> int:
         forward_user_signals(self._signal)
         async with watched(modules) as changes:
             log.info("watching %s for changes", ", ".join(map(str, changes.directories)))
-            while not self._asked_to_stop.is_set():
+            while not self._first_signal.is_set():
                 changes.take()
                 if (status := await self._run_child(changes)) is not None:
                     return status
@@ -58,15 +58,15 @@ class _Reloader:
 
     async def _run_child(self, changes: SourceChanges) -> int | None:
         """Run a worker until a file changes. If this command must end, return its status."""
-        own = str(os.getpid())
+        pid = str(os.getpid())
         child = self._child = await start_python(
             sys.orig_argv[1:],
-            variables={RELOADER_VARIABLE: own, PARENT_VARIABLE: own},
+            variables={RELOADER_VARIABLE: pid, PARENT_VARIABLE: pid},
             is_isolated=False,
         )
         ended = asyncio.create_task(child.wait())
         changed = asyncio.create_task(changes.next())
-        stopped = asyncio.create_task(self._asked_to_stop.wait())
+        stopped = asyncio.create_task(self._first_signal.wait())
         try:
             await asyncio.wait((ended, changed, stopped), return_when=asyncio.FIRST_COMPLETED)
             if stopped.done() or child.returncode == 0:  # The cluster may have drained the worker.
@@ -85,7 +85,7 @@ class _Reloader:
 
     async def _stop(self, child: Process) -> int:
         self._signal(signal.SIGTERM)
-        await unless_set(self._asked_again, child.wait())
+        await unless_set(self._second_signal, child.wait())
         if child.returncode is None:
             kill_with_descendants(child.pid)
         return await child.wait()

@@ -67,9 +67,9 @@ def supervise(workers: int, *, drain_seconds: float) -> int:
 class _Supervisor:
     def __init__(self, drain_seconds: float) -> None:
         self._stop_seconds = drain_seconds + CLOSE_SECONDS
-        self._stopping, self._asked_again = stop_signals()
+        self._stopping, self._second_signal = stop_signals()
         if has_reloader():  # It counts the signals, because this process may get each one twice.
-            self._asked_again = asyncio.Event()
+            self._second_signal = asyncio.Event()
         self._children: dict[int, Child] = {}
         self._starting = asyncio.Lock()
         self._status = 0
@@ -127,7 +127,9 @@ class _Supervisor:
     async def _stop(self, child: Child) -> None:
         if self._stopping.is_set():
             systemd.ask_for_time(self._stop_seconds)
-        if not await unless_set(self._asked_again, child.stop(timeout_seconds=self._stop_seconds)):
+        if not await unless_set(
+            self._second_signal, child.stop(timeout_seconds=self._stop_seconds)
+        ):
             await child.kill()
         status = await _wait(child)
         if status not in {0, -signal.SIGTERM}:  # That signal ends a worker that still imports.

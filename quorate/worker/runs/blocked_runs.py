@@ -25,7 +25,7 @@ class BlockedRuns:
         """Whether so many slots are blocked that the worker should restart."""
         return self._restart_at is not None and len(self.lasting) >= self._restart_at
 
-    def look(self, tokens: frozenset[int]) -> None:
+    def update(self, tokens: frozenset[int]) -> None:
         """Record which runs are blocked now. Call this once for each heartbeat."""
         lasting = tokens & self._seen
         if lasting - self.lasting:

@@ -43,7 +43,7 @@ class HandlerThread(threading.Thread):
     def __init__(self, *, may_be_kept: bool = False) -> None:
         """Raises `RuntimeError` if the thread cannot be started."""
         super().__init__(target=self._serve, args=(may_be_kept,), daemon=True)
-        self.is_as_new = False  # After its last run.
+        self.is_clean = False  # After its last run.
         self._pid = os.getpid()
         self._variables = contextvars.copy_context()  # The worker's own.
         self._jobs: SimpleQueue[Job | None] = SimpleQueue()
@@ -67,14 +67,14 @@ class HandlerThread(threading.Thread):
         settle: Callable[[Any], None]
         try:
             settle, value = job.future.set_result, job.variables.run(job.work)
-            goes_on = state is not None and state.is_unchanged()
+            is_clean = state is not None and state.is_unchanged()
         except BaseException as error:  # noqa: BLE001 - Any exception fails the attempt.
-            settle, value, goes_on = job.future.set_exception, error, False
+            settle, value, is_clean = job.future.set_exception, error, False
         if os.getpid() != self._pid:  # The handler has forked. With uvloop, a return could crash.
             os._exit(_exit_status(value))
-        self.is_as_new = goes_on
+        self.is_clean = is_clean
         try:
-            if not (goes_on and self._variables.run(job.finish, value)):
+            if not (is_clean and self._variables.run(job.finish, value)):
                 # An exception refers to this frame, which must not keep it alive in turn.
                 handed_over = [(job.future, settle, value)]
                 del job, settle, value
@@ -83,7 +83,7 @@ class HandlerThread(threading.Thread):
             if not loop.is_closed():
                 raise
             return False
-        return goes_on
+        return is_clean
 
 
 class HandlerThreads:
@@ -97,7 +97,7 @@ class HandlerThreads:
         self.lock = lock
         self.on_completed = on_completed
         self.is_closed = False
-        self._room = slots + SPARE_THREADS  # How many more threads may become idle.
+        self._capacity = slots + SPARE_THREADS  # How many more threads may become idle.
         # By type and tenant. The one that was used longest ago comes first.
         self._idle: dict[tuple[str, str | None], list[HandlerThread]] = {}
 
@@ -115,9 +115,9 @@ class HandlerThreads:
     def keep(self, thread: HandlerThread, context: Context) -> None:
         """Take back the thread on which the run of *context* has returned, which must be clean."""
         with self.lock:
-            self._room -= 1
+            self._capacity -= 1
             self._idle.setdefault((context.type, context.tenant), []).append(thread)
-            if self._room < 0 or self.is_closed:
+            if self._capacity < 0 or self.is_closed:
                 self._end_oldest()
 
     def close(self) -> None:
@@ -131,7 +131,7 @@ class HandlerThreads:
         self._remove(*next(iter(self._idle.items()))).end()
 
     def _remove(self, key: tuple[str, str | None], threads: list[HandlerThread]) -> HandlerThread:
-        self._room += 1
+        self._capacity += 1
         if len(threads) == 1:
             del self._idle[key]
         return threads.pop()

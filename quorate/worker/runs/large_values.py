@@ -16,10 +16,10 @@ from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown, QuorateError
 from quorate.protocol.wire.encoding import pack
 from quorate.worker.outcomes import Completed, UnreportableError
-from quorate.worker.session.actions import Object, OnAnswer
+from quorate.worker.session.actions import Object, OnReply
 from quorate.worker.steps.running.saving import Pending, Reply, StartCall, await_reply
 
-_AGAIN = 429  # A run repeats a call about its steps after this status.
+_RETRY_STATUS = 429  # A run repeats a call about its steps after this status.
 
 
 class LargeValues:
@@ -46,19 +46,19 @@ class LargeValues:
         """Start to upload a validated result. The outcome refers to the upload, not the value."""
         return self._start(self._upload_result(task_id, result))
 
-    def call(self, name: str, body: Object, extras: Object, on_answer: OnAnswer) -> Pending:
+    def call(self, name: str, body: Object, extras: Object, on_reply: OnReply) -> Pending:
         """Make a call about steps: upload large values first, and fetch large results."""
         exchange = _Exchange()
 
         def on_page(status: int, page: Object) -> None:
             if status < 400 and has_large_results(page):
-                exchange.pending = self._answer(self._with_results(body["id"], page), on_answer)
+                exchange.pending = self._reply_later(self._with_results(body["id"], page), on_reply)
             else:
                 exchange.pending = None  # Break the cycle: the pending call refers to `on_page`.
-                on_answer(status, page)
+                on_reply(status, page)
 
         if any(map(_has_large_data, body.get("steps", ()))):
-            exchange.pending = self._answer(self._with_uploads(name, body, extras), on_page)
+            exchange.pending = self._reply_later(self._with_uploads(name, body, extras), on_page)
         else:
             exchange.pending = self._call(name, body, extras, on_page)
         return exchange
@@ -86,15 +86,15 @@ class LargeValues:
                 step["result"] = await download(self._caller, task_id, "result", step["name"])
         return 200, page
 
-    def _answer(self, work: Coroutine[Any, Any, Reply], on_answer: OnAnswer) -> Pending:
+    def _reply_later(self, work: Coroutine[Any, Any, Reply], on_reply: OnReply) -> Pending:
         async def report() -> None:
             try:
-                answer = await work
+                reply = await work
             except RequestRefused as error:
-                answer = error.status, {"code": error.code, "detail": error.detail}
+                reply = error.status, {"code": error.code, "detail": error.detail}
             except QuorateError as error:
-                answer = _AGAIN, {"detail": str(error)}
-            on_answer(*answer)
+                reply = _RETRY_STATUS, {"detail": str(error)}
+            on_reply(*reply)
 
         task = self._start(report())
         task.add_done_callback(lambda _task: work.close())  # It may never have started.

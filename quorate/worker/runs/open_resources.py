@@ -41,23 +41,23 @@ class WorkerResources:
         Raises:
             TypeError: an item is not a resource.
         """
-        given = list(resources)
-        for each in given:
-            if not offers_resource(each):
-                raise TypeError(f"{each!r} is not a resource: decorate it with @resource")
+        items = list(resources)
+        for item in items:
+            if not offers_resource(item):
+                raise TypeError(f"{item!r} is not a resource: decorate it with @resource")
         # What supplies each resource: itself, a `Deferred`, or a replacing resource or value.
         self._sources: dict[Resource[Any], object]
         if isinstance(resources, Mapping):
             self._sources = dict(resources.items())
         else:
             self._sources = {}
-            for item in given:
+            for item in items:
                 resource = item.__quorate_resource__()
                 self._sources[resource] = item if type(item) is Deferred else resource
         self.deferred = {key for key, source in self._sources.items() if type(source) is Deferred}
         self.values: dict[Resource[Any], Any] = _Values(self._open_deferred)
         self._on_failure = on_failure
-        self._held: list[_Held] = []
+        self._holders: list[_Holder] = []
         self._lock = threading.Lock()  # Handlers ask for deferred resources on their threads.
         self._openings: dict[Resource[Any], concurrent.futures.Future[Any]] = {}
         self._is_closing = False
@@ -70,8 +70,8 @@ class WorkerResources:
     @property
     def replaced(self) -> list[str]:
         """The names of the resources that something else replaces."""
-        changed = (each for each, source in self._sources.items() if source is not each)
-        return [each.name for each in changed if each not in self.deferred]
+        changed = (key for key, source in self._sources.items() if source is not key)
+        return [resource.name for resource in changed if resource not in self.deferred]
 
     async def open(self, *, without: Collection[Resource[Any]] = ()) -> None:
         """Open the resources that are neither open nor deferred, one after the other.
@@ -81,14 +81,14 @@ class WorkerResources:
         """
         self._loop = asyncio.get_running_loop()
         self._variables = contextvars.copy_context()
-        for each, source in self._sources.items():
-            if each in without or each in self.values:
+        for resource, source in self._sources.items():
+            if resource in without or resource in self.values:
                 continue
             if isinstance(source, Resource):
-                self._held.append(_Held(source, self._on_failure, is_at_start=True))
-                self.values[each] = await self._held[-1].opened()
-            elif each not in self.deferred:
-                self.values[each] = source
+                self._holders.append(_Holder(source, self._on_failure, is_at_start=True))
+                self.values[resource] = await self._holders[-1].opened()
+            elif resource not in self.deferred:
+                self.values[resource] = source
 
     def _open_deferred(self, resource: Resource[Any]) -> Any:
         """Wait until the resource is open. If that fails, the next call tries again."""
@@ -119,14 +119,14 @@ class WorkerResources:
 
     async def _hold(self, resource: Resource[Any], thread: _OnThread | None) -> Any:
         def on_failure() -> None:
-            if held.has_opened:
+            if holder.has_opened:
                 self._on_failure()
-            elif held in self._held:  # Only the run fails, and the worker goes on.
-                self._held.remove(held)
+            elif holder in self._holders:  # Only the run fails, and the worker goes on.
+                self._holders.remove(holder)
 
-        held = _Held(resource, on_failure, thread)
-        self._held.append(held)
-        return await held.opened()
+        holder = _Holder(resource, on_failure, thread)
+        self._holders.append(holder)
+        return await holder.opened()
 
     async def __aenter__(self) -> Self:
         return self
@@ -134,10 +134,10 @@ class WorkerResources:
     async def __aexit__(self, _kind: object, error: BaseException | None, _frames: object) -> None:
         with self._lock:
             self._is_closing = True
-        held, self._held = self._held, []
-        for each in reversed(held):
-            await each.close()
-        failures = [each.failure for each in held if each.failure is not None]
+        holders, self._holders = self._holders, []
+        for holder in reversed(holders):
+            await holder.close()
+        failures = [holder.failure for holder in holders if holder.failure is not None]
         if failures and error is None:
             raise failures[0]
 
@@ -171,8 +171,8 @@ class ProcessResources(dict[Resource[Any], Any]):
 
     def _open(self, resource: Resource[Any], variables: contextvars.Context) -> Any:
         if resource.is_async:
-            held, value = self._portal.run(_hold(resource))
-            self._closing.callback(lambda: self._portal.run(held.close()))
+            holder, value = self._portal.run(_hold(resource))
+            self._closing.callback(lambda: self._portal.run(holder.close()))
             return value
         try:
             manager = resource.manager()
@@ -193,7 +193,7 @@ class _Values(dict[Resource[Any], Any]):
         return self._get_missing(resource)
 
 
-class _Held:
+class _Holder:
     """One resource, and the asyncio task that opens it, keeps it open and closes it."""
 
     def __init__(
@@ -250,9 +250,9 @@ class _Held:
             self._on_failure()
 
 
-async def _hold(resource: Resource[Any]) -> tuple[_Held, Any]:
-    held = _Held(resource, lambda: None)
-    return held, await held.opened()
+async def _hold(resource: Resource[Any]) -> tuple[_Holder, Any]:
+    holder = _Holder(resource, lambda: None)
+    return holder, await holder.opened()
 
 
 class _OnThread:
@@ -264,8 +264,8 @@ class _OnThread:
     def __init__(self, resource: Resource[Any]) -> None:
         self.opened: concurrent.futures.Future[Any] = concurrent.futures.Future()
         self._closed: concurrent.futures.Future[None] = concurrent.futures.Future()
-        for each in (self.opened, self._closed):
-            each.set_running_or_notify_cancel()  # From now on, nothing can cancel it.
+        for future in (self.opened, self._closed):
+            future.set_running_or_notify_cancel()  # From now on, nothing can cancel it.
         self._may_close = threading.Event()
         run = contextvars.copy_context().run
         threading.Thread(

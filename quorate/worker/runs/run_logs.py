@@ -62,7 +62,7 @@ def log_thread() -> Iterator[None]:
     A handler that sends mail would block the loop, and Django refuses to write to a table there.
     """
     backlog = _wrapping.backlog = queue.SimpleQueue()
-    thread = threading.Thread(target=_work_off, args=(backlog,), name="quorate-log", daemon=True)
+    thread = threading.Thread(target=_run_jobs, args=(backlog,), name="quorate-log", daemon=True)
     thread.start()
     try:
         yield
@@ -127,13 +127,13 @@ def _scrub(record: logging.LogRecord, secrets: RunSecrets) -> None:
         message = record.getMessage() if record.args else record.msg
     except Exception:  # noqa: BLE001 - Python would print the arguments that do not fit.
         message = (record.msg, record.args)
-    if (shown := secrets.scrub_value(message)) is not message:
-        record.msg, record.args = shown, ()
+    if (scrubbed := secrets.scrub_value(message)) is not message:
+        record.msg, record.args = scrubbed, ()
     if record.exc_info:
         with contextlib.suppress(Exception):  # Then no formatter can show it either.
             text = record.exc_text or logging.Formatter().formatException(record.exc_info)
-            if (shown := secrets.scrub(text)) != text:
-                record.exc_info, record.exc_text = None, shown
+            if (scrubbed := secrets.scrub(text)) != text:
+                record.exc_info, record.exc_text = None, scrubbed
 
 
 def _guarded(handle: _Job, record: logging.LogRecord) -> None:
@@ -146,7 +146,7 @@ def _guarded(handle: _Job, record: logging.LogRecord) -> None:
             echo_text("\n".join(map(formatter_for("worker").format, (note, record))), err=True)
 
 
-def _work_off(backlog: queue.SimpleQueue[_Job | None]) -> None:
+def _run_jobs(backlog: queue.SimpleQueue[_Job | None]) -> None:
     for job in iter(backlog.get, None):
         job()
         del job  # Its record may have an exception, and with that a handler's variables.

@@ -13,7 +13,7 @@ _NOT_STORED = (
 )
 
 
-def _warning(method: Callable[..., Any]) -> Any:
+def _warn_on_change(method: Callable[..., Any]) -> Any:
     def change(meta: RunMeta, /, *arguments: Any, **keywords: Any) -> Any:
         before = dict(meta)
         result = method(meta, *arguments, **keywords)
@@ -29,14 +29,14 @@ class RunMeta(dict[str, str]):
 
     __slots__ = ()
 
-    __setitem__ = _warning(dict.__setitem__)
-    __delitem__ = _warning(dict.__delitem__)
-    __ior__ = _warning(dict.__ior__)
-    clear = _warning(dict.clear)
-    pop = _warning(dict.pop)
-    popitem = _warning(dict.popitem)
-    setdefault = _warning(dict.setdefault)
-    update = _warning(dict.update)
+    __setitem__ = _warn_on_change(dict.__setitem__)
+    __delitem__ = _warn_on_change(dict.__delitem__)
+    __ior__ = _warn_on_change(dict.__ior__)
+    clear = _warn_on_change(dict.clear)
+    pop = _warn_on_change(dict.pop)
+    popitem = _warn_on_change(dict.popitem)
+    setdefault = _warn_on_change(dict.setdefault)
+    update = _warn_on_change(dict.update)
 
     def __reduce__(self) -> tuple[Any, ...]:
         return dict, (dict(self),)

@@ -31,10 +31,10 @@ def restored(
 
 def has_decimal_context() -> bool:
     """Whether the program has used `decimal`, whose context all runs would then share."""
-    return any(isinstance(each, decimal.Context) for each in contextvars.copy_context().values())
+    return any(isinstance(value, decimal.Context) for value in contextvars.copy_context().values())
 
 
-def own_decimal_context(_subject: object) -> None:
+def copy_decimal_context(_subject: object) -> None:
     """Middleware that keeps a run's precision and rounding from reaching other runs."""
     decimal.setcontext(decimal.getcontext().copy())
 

@@ -57,8 +57,8 @@ def _scrubbed(secrets: RunSecrets, event: dict[str, Any], hint: dict[str, Any]) 
             event["threads"] = {"values": [{"stacktrace": stack, "current": True}]}
     # Local variables may have what was computed from a decrypted value, or will be encrypted.
     for part in ("exception", "threads") if secrets.has_values else ():
-        for each in event.get(part, {}).get("values", ()):
-            for frame in (each.get("stacktrace") or {}).get("frames", ()):
+        for entry in event.get(part, {}).get("values", ()):
+            for frame in (entry.get("stacktrace") or {}).get("frames", ()):
                 frame.pop("vars", None)
     return event | {part: secrets.scrub_value(event[part]) for part in _WITH_TEXTS if part in event}
 

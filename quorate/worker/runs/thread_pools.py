@@ -36,7 +36,7 @@ POOL_SUBMIT = WrappedMethod(ThreadPoolExecutor, "submit", _wrap)  # It changes n
 
 def _has_interpreters(pool: ThreadPoolExecutor) -> bool:
     """Another interpreter would have to import this module, and cannot."""
-    return any(each.__name__ == "InterpreterPoolExecutor" for each in type(pool).__mro__)
+    return any(base.__name__ == "InterpreterPoolExecutor" for base in type(pool).__mro__)
 
 
 def _call(origin: Mapping[str, str], work: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:

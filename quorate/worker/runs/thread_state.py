@@ -65,5 +65,5 @@ def _entries_getter() -> Callable[[], dict[object, object]]:
 
 def _sentinel_in(probe: threading.local) -> object:
     """Since Python 3.13, each `threading.local` has a weak reference to this object of a thread."""
-    sets = (each for each in gc.get_referents(probe) if type(each) is set)
-    return next((each() for watched in sets for each in watched if type(each) is weakref.ref), None)
+    sets = (item for item in gc.get_referents(probe) if type(item) is set)
+    return next((ref() for watched in sets for ref in watched if type(ref) is weakref.ref), None)

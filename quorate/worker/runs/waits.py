@@ -48,17 +48,17 @@ class Waiting:
 
     def _begin(self, token: int, task_id: str) -> None:
         self._waits.append((token, task_id))
-        if self._warning is None and self._are_all:
+        if self._warning is None and self._are_all_waiting:
             self._warning = self._loop.call_later(WARNING_SECONDS, self._warn)
 
     def _end(self, token: int, task_id: str) -> None:
         self._waits.remove((token, task_id))
-        if self._warning is not None and not self._are_all:
+        if self._warning is not None and not self._are_all_waiting:
             self._warning.cancel()
             self._warning = None
 
     @property
-    def _are_all(self) -> bool:
+    def _are_all_waiting(self) -> bool:
         return len({token for token, _ in self._waits}) >= self._slots
 
     def _warn(self) -> None:

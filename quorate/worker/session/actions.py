@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 
 Object = Mapping[str, Any]
-OnAnswer = Callable[[int, Object], None]  # Gets a call's status and value, in a later loop turn.
+OnReply = Callable[[int, Object], None]  # Gets a call's status and value, in a later loop turn.
 
 NOW = 0.0
 

@@ -26,7 +26,7 @@ _HYSTERESIS: Final = 0.8  # A type keeps the higher bounds until clearly short, 
 _GROWTH: Final = 4  # The worker asks for at most this many tasks for each run that it has measured.
 
 
-class _Runs:
+class _RunTimes:
     """The count and total time of one task type's runs since its prefetch count was computed."""
 
     __slots__ = ("count", "seconds")
@@ -36,17 +36,17 @@ class _Runs:
         self.seconds = 0.0
 
 
-class Ahead:
+class Prefetcher:
     """How many tasks of each type the worker wants to hold in addition to those that it runs."""
 
     def __init__(self, slots: int, *, is_enabled: bool = True) -> None:
-        self.wanted: dict[str, int] = {}
-        # Whether `wanted` has changed since it was last sent to the cluster.
+        self.counts: dict[str, int] = {}
+        # Whether `counts` has changed since it was last sent to the cluster.
         self.has_changed = False
         self._is_enabled = is_enabled
         self._slots = slots
-        self._runs: dict[str, _Runs] = {}
-        self._longer: set[str] = set()  # The types in `wanted` that have the higher bounds.
+        self._runs: dict[str, _RunTimes] = {}
+        self._longer: set[str] = set()  # The types in `counts` that have the higher bounds.
         self.wait_seconds_max = WAIT_SECONDS_MAX  # Those types also delay the tasks behind them.
 
     def measure(self, type_: str, seconds: float, *, is_batch: bool = False) -> None:
@@ -55,10 +55,10 @@ class Ahead:
             return
         runs = self._runs.get(type_)
         if runs is None:
-            runs = self._runs[type_] = _Runs()
+            runs = self._runs[type_] = _RunTimes()
         runs.count += 1
         runs.seconds += seconds * BATCH_WEIGHT if is_batch else seconds
-        before = self.wanted.get(type_, 0)
+        before = self.counts.get(type_, 0)
         work_seconds = WORK_SECONDS * LONGER if type_ in self._longer else WORK_SECONDS
         is_slower = before > 0 and runs.seconds > work_seconds * self._slots
         if not is_slower and (runs.count < before or runs.count < RUNS_MIN):
@@ -68,11 +68,11 @@ class Ahead:
         factor = LONGER if runs.seconds > runs.count * short_seconds else 1
         tasks = self._tasks_for(runs, before, factor)
         if not tasks:
-            self.wanted.pop(type_, None)
-        elif before or len(self.wanted) < PREFETCH_TYPES_MAX:
-            self.wanted[type_] = tasks
-        self.has_changed |= self.wanted.get(type_, 0) != before
-        if factor == LONGER and type_ in self.wanted:
+            self.counts.pop(type_, None)
+        elif before or len(self.counts) < PREFETCH_TYPES_MAX:
+            self.counts[type_] = tasks
+        self.has_changed |= self.counts.get(type_, 0) != before
+        if factor == LONGER and type_ in self.counts:
             self._longer.add(type_)
         else:
             self._longer.discard(type_)
@@ -80,13 +80,13 @@ class Ahead:
 
     def forget(self) -> None:
         """Discard all measurements, and stop prefetching until new runs are measured."""
-        self.has_changed |= bool(self.wanted)
-        self.wanted.clear()
+        self.has_changed |= bool(self.counts)
+        self.counts.clear()
         self._runs.clear()
         self._longer.clear()
         self.wait_seconds_max = WAIT_SECONDS_MAX
 
-    def _tasks_for(self, runs: _Runs, before: int, factor: int) -> int:
+    def _tasks_for(self, runs: _RunTimes, before: int, factor: int) -> int:
         mean_seconds = max(runs.seconds / runs.count, 1e-6)
         if mean_seconds > RUN_SECONDS_MAX * factor:
             return 0

@@ -30,14 +30,14 @@ from quorate.client.urls import without_password
 from quorate.cluster.errors import QuorateError
 from quorate.logs import Rarely
 from quorate.protocol.wire.frames import EXPIRING, Pushed
-from quorate.worker.session.actions import Ask, Object, OnAnswer
+from quorate.worker.session.actions import Ask, Object, OnReply
 from quorate.worker.session.held_leases import FAILURES_MAX
 
 PAUSE_SECONDS = 0.5  # Each node is tried at most once in this time, to avoid a busy loop.
 MOVE_SECONDS = 0.5  # Workers move to a new leader after one to three times this, not all at once.
 _NOT_SERIALIZABLE = 422
 _FAILED = 500
-_NO_ANSWER = 503
+_NO_REPLY = 503
 
 log = logging.getLogger(__name__)
 
@@ -54,7 +54,7 @@ class ConnectionListener(Protocol):
     def on_pushed(self, pushed: Pushed) -> None:
         """The node pushed a message."""
 
-    def on_answer(self, ask: Ask, status: int, value: Mapping[str, Any]) -> None:
+    def on_reply(self, ask: Ask, status: int, value: Mapping[str, Any]) -> None:
         """A call has ended. Status 503 means no response, and 422 an unserializable body."""
 
 
@@ -125,9 +125,9 @@ class WorkerConnection:
         else:
             self._ask(connection, ask)
 
-    def call(self, name: str, body: Object, extras: Object, on_answer: OnAnswer) -> RepeatedCall:
+    def call(self, name: str, body: Object, extras: Object, on_reply: OnReply) -> RepeatedCall:
         """Make a call that is safe to repeat, on one node after another until it is served."""
-        call = RepeatedCall(self, (name, body, extras), on_answer)
+        call = RepeatedCall(self, (name, body, extras), on_reply)
         call.send()
         return call
 
@@ -224,22 +224,22 @@ class WorkerConnection:
 
     def _ask(self, connection: Connection, ask: Ask) -> None:
         try:
-            answered = connection.ask(ask.name, ask.body)
+            future = connection.ask(ask.name, ask.body)
         except Unreachable:
             return
         except (TypeError, ValueError, OverflowError) as error:
-            self._listener.on_answer(ask, _NOT_SERIALIZABLE, {"detail": str(error)})
+            self._listener.on_reply(ask, _NOT_SERIALIZABLE, {"detail": str(error)})
             return
-        answered.add_done_callback(partial(self._on_answer, ask))
+        future.add_done_callback(partial(self._on_reply, ask))
 
-    def _on_answer(self, ask: Ask, answered: asyncio.Future[Reply]) -> None:
-        error = answered.exception()
+    def _on_reply(self, ask: Ask, future: asyncio.Future[Reply]) -> None:
+        error = future.exception()
         if error is None:
-            status, value, _ = answered.result()
+            status, value, _ = future.result()
         else:
             assert isinstance(error, QuorateError), "a connection raises only QuorateError"
-            status, value = _NO_ANSWER, {"detail": str(error)}
-        self._listener.on_answer(ask, status, value)
+            status, value = _NO_REPLY, {"detail": str(error)}
+        self._listener.on_reply(ask, status, value)
 
 
 async def _until_replaced(leader: Connection, home: Connection) -> None:
@@ -259,48 +259,48 @@ async def _misses_its_successor(home: Connection, witness: Connection) -> bool:
 class RepeatedCall:
     """One `WorkerConnection.call`. It uses callbacks, because an asyncio task per step is slow."""
 
-    __slots__ = ("_failures", "_link", "_on_answer", "_request", "_sent")
+    __slots__ = ("_failures", "_link", "_on_reply", "_request", "_sent")
 
     def __init__(
-        self, link: WorkerConnection, request: tuple[str, Object, Object], on_answer: OnAnswer
+        self, link: WorkerConnection, request: tuple[str, Object, Object], on_reply: OnReply
     ) -> None:
         self._link = link
         self._request = request
-        self._on_answer: OnAnswer | None = on_answer
+        self._on_reply: OnReply | None = on_reply
         self._sent: tuple[Connection, int] | None = None  # With the call's number there.
         self._failures = 0
 
     def send(self) -> None:
         """Send the call now, or else on the next connection."""
         link, connection = self._link, self._link._connection
-        if self._on_answer is None:
+        if self._on_reply is None:
             return
         if connection is None or connection.closed.is_set() or link._leaving.is_set():
             link._postponed[self] = None
             return
         try:
-            number, answered = connection.begin(*self._request)
+            number, future = connection.begin(*self._request)
         except (TypeError, ValueError, OverflowError) as error:
             problem = {"detail": str(error)}
             asyncio.get_running_loop().call_soon(self._end, _NOT_SERIALIZABLE, problem)
             return
         self._sent = connection, number
-        answered.add_done_callback(self._on_done)
+        future.add_done_callback(self._on_done)
 
     def cancel(self) -> None:
         """Give up the call. No reply is reported."""
-        self._on_answer = None
+        self._on_reply = None
         self._link._postponed.pop(self, None)
         if self._sent is not None:
             connection, number = self._sent
             connection.give_up(number)
 
-    def _on_done(self, answered: asyncio.Future[Reply]) -> None:
+    def _on_done(self, future: asyncio.Future[Reply]) -> None:
         assert self._sent is not None, "only a call that was sent is answered"
         connection, _ = self._sent
         self._sent = None
-        if answered.exception() is None:  # Otherwise the connection has ended.
-            status, value, _ = answered.result()
+        if future.exception() is None:  # Otherwise the connection has ended.
+            status, value, _ = future.result()
             self._failures += status == _FAILED
             if status < _FAILED or self._failures > FAILURES_MAX:
                 self._end(status, value)
@@ -310,6 +310,6 @@ class RepeatedCall:
         self.send()
 
     def _end(self, status: int, value: Object) -> None:
-        on_answer, self._on_answer = self._on_answer, None
-        if on_answer is not None:
-            on_answer(status, value)
+        on_reply, self._on_reply = self._on_reply, None
+        if on_reply is not None:
+            on_reply(status, value)

@@ -69,7 +69,7 @@ class Description:
         type_ = max(types, key=len)
         name = re.split(r"[.[]", field.removeprefix(f"options.{type_}."))[0]
         of_type = options[type_] or {}
-        left = {other: value for other, value in of_type.items() if other != name}
-        is_found = len(left) < len(of_type)
-        others = {other: each for other, each in options.items() if other != type_}
-        return (others | {type_: left}) if left and is_found else others
+        rest = {other: value for other, value in of_type.items() if other != name}
+        is_found = len(rest) < len(of_type)
+        others = {other: value for other, value in options.items() if other != type_}
+        return (others | {type_: rest}) if rest and is_found else others

@@ -99,7 +99,7 @@ class HeartbeatSender:
         self._rarely = Rarely(log)
         self._link: socket.socket | None = None  # The socket to the process or thread, if any.
         self._rest = b""  # The incomplete last line that was read from the socket.
-        self._has_answered = False  # Whether the current process or thread has sent a message.
+        self._has_replied = False  # Whether the current process or thread has sent a message.
         self._process: subprocess.Popen[bytes] | None = None
         self._can_use_process = not getattr(sys, "frozen", False)
         self._restart: asyncio.TimerHandle | None = None
@@ -128,7 +128,7 @@ class HeartbeatSender:
     def _begin(self) -> None:
         self._restart = None
         self._rest = b""
-        self._has_answered = False
+        self._has_replied = False
         self._link, theirs = socket_pair()
         self._link.setblocking(False)
         self._stop_reading = keep_reading(self._link, self._read)
@@ -196,12 +196,12 @@ class HeartbeatSender:
     def _replace(self) -> None:
         """Start a new process, or a thread if the last process ended before sending any message."""
         self._end()
-        if self._can_use_process and not self._has_answered:
+        if self._can_use_process and not self._has_replied:
             self._give_up_process("it ended at once")
         self._restart = self._loop.call_later(RESTART_SECONDS, self._begin)
 
     def _receive(self, kind: str, *content: Any) -> None:
-        self._has_answered = True
+        self._has_replied = True
         if kind == "ask":
             self._send(
                 blocked_slots=self._listener.count_blocked_slots(),

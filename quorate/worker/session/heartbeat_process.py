@@ -30,14 +30,14 @@ from collections.abc import Collection, Mapping
 from types import MappingProxyType, ModuleType
 from typing import Any, Final
 
-ANSWER_SECONDS = 1.0  # After this time without a reply, all slots of the worker count as blocked.
+REPLY_SECONDS = 1.0  # After this time without a reply, all slots of the worker count as blocked.
 AGAIN_SECONDS = 0.5  # The pause before the next heartbeat if a busy node has rejected one.
-LOOK_SECONDS = 5.0  # The longest time until this process notices that the worker has ended.
+POLL_SECONDS = 5.0  # The longest time until this process notices that the worker has ended.
 OPEN_SECONDS = 3.0
 _TLS_FILES = ("ca_file", "client_cert", "client_key")
 _last_good: dict[tuple[str | None, ...], ssl.SSLContext] = {}  # By the names of their files.
 TOKEN_FORMAT: Final = "Q"  # noqa: S105 - How the shared memory stores a lease token; 0 means none.
-_BEATS_A_LEASE = 3
+_BEATS_PER_LEASE = 3
 _PACKAGES = ("quorate", "quorate.cluster", "quorate.worker")
 _CLUSTER_ID = "Quorate-Cluster-Id"
 _CHUNK_BYTES = 64 * 1024
@@ -66,7 +66,7 @@ class HeartbeatLoop:
         self._session: Any = None
         self._node = NodeConnection()
         self._ask_at = self._beat_at = math.inf
-        self._is_answer_due = False  # The worker was asked for its blocked slots, and is silent.
+        self._is_reply_due = False  # The worker was asked for its blocked slots, and is silent.
         self._blocked_slots = 0  # The number of blocked slots that the worker last reported.
         self._arriving_after: int | None = None  # From the same report.
         self._is_reported_stuck = False  # The last heartbeat said that all slots are blocked.
@@ -90,7 +90,7 @@ class HeartbeatLoop:
                 self._beat(self._session)
             elif self._ask_at <= now:
                 self._ask()
-            elif not self._listen(min(self._ask_at, self._beat_at, now + LOOK_SECONDS) - now):
+            elif not self._listen(min(self._ask_at, self._beat_at, now + POLL_SECONDS) - now):
                 return
 
     def _listen(self, seconds: float) -> bool:
@@ -109,7 +109,7 @@ class HeartbeatLoop:
 
     def _receive(self, message: Any) -> None:
         if "blocked_slots" in message:
-            self._is_answer_due = False
+            self._is_reply_due = False
             self._blocked_slots = message["blocked_slots"]
             self._arriving_after = message.get("arriving_after")
             if self._is_reported_stuck:
@@ -119,7 +119,7 @@ class HeartbeatLoop:
         self._node.cluster_id = message["cluster_id"]
         is_new = self._session is None or self._session["worker_id"] != message["worker_id"]
         self._session = message
-        self.lease_seconds = _BEATS_A_LEASE * message["interval_seconds"]
+        self.lease_seconds = _BEATS_PER_LEASE * message["interval_seconds"]
         if is_new:
             self._refused_since = math.inf
             self._ask()  # This shows the worker that the process has started.
@@ -127,21 +127,21 @@ class HeartbeatLoop:
 
     def _plan(self, seconds: float) -> None:
         self._beat_at = time.monotonic() + seconds
-        self._ask_at = self._beat_at - min(ANSWER_SECONDS, seconds / 2)
+        self._ask_at = self._beat_at - min(REPLY_SECONDS, seconds / 2)
 
     def _ask(self) -> None:
         self._ask_at = math.inf
-        if not self._is_answer_due:
-            self._tell("ask")
-            self._is_answer_due = True
+        if not self._is_reply_due:
+            self._notify("ask")
+            self._is_reply_due = True
 
-    def _tell(self, *message: object) -> None:
+    def _notify(self, *message: object) -> None:
         """Send a message to the worker.
 
         While the worker is not answering, send only the message that its session is over, because
         unread messages could fill the socket.
         """
-        if self._is_answer_due and message[0] != "over":
+        if self._is_reply_due and message[0] != "over":
             return
         self._link.settimeout(None)
         with contextlib.suppress(OSError):  # The worker has closed the socket.
@@ -154,22 +154,22 @@ class HeartbeatLoop:
         self._plan(session["interval_seconds"])
         if self._worker_pid is not None and self._is_suspended(self._worker_pid):
             return
-        self._is_reported_stuck = self._is_answer_due
-        blocked = session["slots"] if self._is_answer_due else self._blocked_slots
+        self._is_reported_stuck = self._is_reply_due
+        blocked = session["slots"] if self._is_reply_due else self._blocked_slots
         tokens = self.tokens()
         refusals = {}
         for url in tuple(session["urls"]):
             try:
-                status, answer = self._send(url, session, tokens, blocked)
+                status, reply = self._send(url, session, tokens, blocked)
             except (OSError, http.client.HTTPException, ValueError) as error:
-                self._tell("failed", url, describe(error))
+                self._notify("failed", url, describe(error))
                 continue
-            if self._is_settled(session, status, answer):
+            if self._handle_reply(session, status, reply):
                 session["urls"].remove(url)
                 session["urls"].insert(0, url)
                 return
-            reason = f"HTTP {status}: {answer.get('detail', 'no details')}"
-            self._tell("failed", url, reason)
+            reason = f"HTTP {status}: {reply.get('detail', 'no details')}"
+            self._notify("failed", url, reason)
             if status in _REFUSED:
                 refusals[url] = reason
         if self._node.has_other_addresses:
@@ -189,29 +189,29 @@ class HeartbeatLoop:
     def _end_session(self, *refusal: str) -> None:
         session, self._session = self._session, None
         self._ask_at = self._beat_at = math.inf
-        self._tell("over", session["worker_id"], *refusal)
+        self._notify("over", session["worker_id"], *refusal)
 
     def _send(self, url: str, session: Any, tokens: list[int], blocked: int) -> tuple[int, Any]:
-        place = f"{url}/workers/{session['worker_id']}/heartbeat"
+        endpoint = f"{url}/workers/{session['worker_id']}/heartbeat"
         body: dict[str, object] = {"lease_tokens": tokens}
         if blocked:
             body["blocked_slots"] = blocked
-        if self._arriving_after is not None and not self._is_answer_due:
+        if self._arriving_after is not None and not self._is_reply_due:
             body["arriving_after"] = self._arriving_after
         while True:
-            status, answer = self._node.request(place, body, seconds=session["answer_seconds"])
+            status, reply = self._node.request(endpoint, body, seconds=session["answer_seconds"])
             if status != _INVALID or len(body) == 1:
-                return status, answer
+                return status, reply
             body.popitem()  # Older nodes refuse the newer fields.
 
-    def _is_settled(self, session: Any, status: int, answer: Any) -> bool:
+    def _handle_reply(self, session: Any, status: int, reply: Any) -> bool:
         """Handle a response. Return False if the heartbeat must be sent to another node."""
-        if status == _ACCEPTED and "lost" in answer:
-            self.lost = answer["lost"]
-            self._tell("orders", session["worker_id"], answer)
+        if status == _ACCEPTED and "lost" in reply:
+            self.lost = reply["lost"]
+            self._notify("orders", session["worker_id"], reply)
         elif status == _FULL:  # The node is busy but working.
             self._plan(min(AGAIN_SECONDS, session["interval_seconds"]))
-        elif answer.get("code") in _SESSION_OVER:
+        elif reply.get("code") in _SESSION_OVER:
             self._end_session()
         else:
             return False
@@ -245,7 +245,7 @@ class NodeConnection:
         assert self._connection is not None, "a connection is reused or was just created"
         try:
             token = self._token()
-            answer = exchange(
+            response = exchange(
                 self._connection, url, body, seconds, token, cluster_id=self.cluster_id
             )
         except (OSError, http.client.HTTPException, ValueError) as error:
@@ -254,16 +254,16 @@ class NodeConnection:
                 # The node had closed the idle connection.
                 return self.request(url, body, seconds=seconds)
             raise
-        if answer[0] >= _FAILED and self.has_other_addresses:
+        if response[0] >= _FAILED and self.has_other_addresses:
             self.close()
-        return answer
+        return response
 
     def _open_socket(self, place: tuple[str, int], seconds: float, _source: None) -> socket.socket:
         """Take the name's addresses in turn, because a frozen node still accepts connections."""
         entries = socket.getaddrinfo(*place, type=socket.SOCK_STREAM)
-        found = [str(sockaddr[0]) for *_, sockaddr in entries]
-        tried = [each for each in self._tried.get(place, ()) if each in found]
-        untried = dict.fromkeys(address for address in found if address not in tried)
+        addresses = [str(sockaddr[0]) for *_, sockaddr in entries]
+        tried = [address for address in self._tried.get(place, ()) if address in addresses]
+        untried = dict.fromkeys(address for address in addresses if address not in tried)
         order = self._tried[place] = [*untried, *tried]
         self.has_other_addresses = len(order) > 1
         if not self.has_other_addresses:
@@ -312,10 +312,10 @@ def exchange(
     if cluster_id and (named := response.getheader(_CLUSTER_ID, cluster_id)) != cluster_id:
         raise ValueError(f"it belongs to the cluster {named}, not to {cluster_id}")
     try:
-        answer = json.loads(content)
+        value = json.loads(content)
     except ValueError:  # The response is not JSON, so it came from something else, such as a proxy.
-        answer = None
-    return response.status, answer if isinstance(answer, dict) else {}
+        value = None
+    return response.status, value if isinstance(value, dict) else {}
 
 
 def connect(
@@ -348,8 +348,8 @@ def authorization(parts: urllib.parse.SplitResult, token: str | None = None) -> 
     """The Authorization header: Basic if the URL has a user name, else Bearer with *token*."""
     if parts.username is None:
         return {} if token is None else {"Authorization": f"Bearer {token}"}
-    given = (parts.username, parts.password or "")
-    packed = ":".join(map(urllib.parse.unquote, given)).encode("latin-1")
+    login = (parts.username, parts.password or "")
+    packed = ":".join(map(urllib.parse.unquote, login)).encode("latin-1")
     return {"Authorization": f"Basic {base64.b64encode(packed).decode()}"}
 
 
@@ -396,7 +396,7 @@ def _run_with_watchdog(loop: HeartbeatLoop, settings: list[Any], worker_pid: int
     thread = threading.Thread(target=watch, daemon=True)
     thread.start()
     loop.run()
-    thread.join(LOOK_SECONDS)  # It kills what the worker has left.
+    thread.join(POLL_SECONDS)  # It kills what the worker has left.
 
 
 if __name__ == "__main__":

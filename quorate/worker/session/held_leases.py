@@ -24,7 +24,7 @@ from quorate.worker.outcomes import (
     unsuspended,
 )
 from quorate.worker.session.actions import Ask, Calls, Object, Start, StartBatch, Stop
-from quorate.worker.session.ahead import WAIT_SECONDS_MAX, Ahead
+from quorate.worker.session.ahead import WAIT_SECONDS_MAX, Prefetcher
 
 log = logging.getLogger(__name__)
 
@@ -125,7 +125,9 @@ class HeldLeases:
     At most *slots* tasks run at a time, and the rest wait in order of arrival.
     """
 
-    def __init__(self, slots: int, calls: Calls, clock: Callable[[], float], ahead: Ahead) -> None:
+    def __init__(
+        self, slots: int, calls: Calls, clock: Callable[[], float], prefetch: Prefetcher
+    ) -> None:
         # The leases that heartbeats renew. The leases of tasks that wait for a slot are not
         # renewed, so that the cluster takes those tasks back if a handler blocks the whole worker.
         self.renewed: Tokens = set()
@@ -135,7 +137,7 @@ class HeldLeases:
         self._free_slots = slots
         self._calls = calls
         self._clock = clock
-        self._ahead = ahead
+        self._prefetch = prefetch
         self._by_token: dict[int, HeldLease] = {}
         self._results: list[tuple[str, int, Any]] = []  # Task id, token and result, unsent.
         self._results_bytes = 0
@@ -189,7 +191,7 @@ class HeldLeases:
             batch.running -= 1
         if batch is None or not batch.running:
             self._free_slots += 1
-            self._ahead.measure(held.lease["type"], now - held.since, is_batch=batch is not None)
+            self._prefetch.measure(held.lease["type"], now - held.since, is_batch=batch is not None)
         is_valid = held.hold is not LOST
         if is_valid:
             held.hold = REPORTING
@@ -223,10 +225,10 @@ class HeldLeases:
                 self._start_waiting(now)
             return WAIT_SECONDS_MAX
         arrived = oldest.since if batch is None else batch.arrived
-        seconds = arrived + self._ahead.wait_seconds_max - now
+        seconds = arrived + self._prefetch.wait_seconds_max - now
         if seconds > 0:
             return seconds
-        self._ahead.forget()
+        self._prefetch.forget()
         self.return_waiting()
         return 0.0
 
@@ -315,13 +317,13 @@ class HeldLeases:
                 ]
                 self._start_batch(batch, [held, *others], now)
 
-    def _start_batch(self, batch: HeldBatch, members: list[HeldLease], now: float) -> None:
+    def _start_batch(self, batch: HeldBatch, items: list[HeldLease], now: float) -> None:
         self._free_slots -= 1
-        batch.running = len(members)
-        for held in members:
+        batch.running = len(items)
+        for held in items:
             held.hold, held.since = RUNNING, now
             self.renewed.add(held.token)
-        self._calls.actions.append(StartBatch([held.lease for held in members]))
+        self._calls.actions.append(StartBatch([held.lease for held in items]))
 
     def _start(self, held: HeldLease, now: float) -> None:
         self._free_slots -= 1
@@ -401,7 +403,7 @@ class HeldLeases:
             self._batches += 1
             self._calls.ask("complete_batch", {"results": results})
 
-    def batch_answered(self, ask: Ask, status: int, value: Object) -> None:
+    def batch_replied(self, ask: Ask, status: int, value: Object) -> None:
         """Handle the response to a batch.
 
         The response does not say why a result was refused, so each refused result is sent again in
@@ -415,7 +417,7 @@ class HeldLeases:
             else:
                 self._remove(token)
 
-    def answered(self, token: int, ask: Ask, status: int, value: Object) -> None:
+    def replied(self, token: int, ask: Ask, status: int, value: Object) -> None:
         """Handle the response to a report about one lease."""
         held = self._by_token.get(token)
         if held is None:
@@ -462,8 +464,8 @@ class HeldLeases:
 
     def _report(self, held: HeldLease, *, may_batch: bool = False) -> None:
         """Send the next report about a lease, unless one is already in progress."""
-        has_news = held.hold is REPORTING or (held.hold is RUNNING and held.progress is not None)
-        if held.is_reporting or not has_news or not self._calls.is_connected:
+        has_update = held.hold is REPORTING or (held.hold is RUNNING and held.progress is not None)
+        if held.is_reporting or not has_update or not self._calls.is_connected:
             return
         held.is_reporting = True
         outcome = held.outcome

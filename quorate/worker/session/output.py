@@ -47,7 +47,7 @@ log = logging.getLogger(__name__)
 class _Kind(NamedTuple):
     what: str
     call: str
-    member: str  # The field of the request that has the items.
+    field: str  # The field of the request that has the items.
     delay_seconds: float  # How long the first item waits for others.
     pause_seconds: float  # The pause between two batches that are not full.
     unsent_bytes_max: int
@@ -64,9 +64,9 @@ class OfStep(NamedTuple):
     value: Any
 
 
-def step_and_value(given: Any) -> tuple[str, Any]:
+def step_and_value(item: Any) -> tuple[str, Any]:
     """The step that has emitted a value, or else an empty name, and the value itself."""
-    return given if type(given) is OfStep else ("", given)
+    return item if type(item) is OfStep else ("", item)
 
 
 def emitted(value: Any) -> tuple[Any, int]:
@@ -210,7 +210,7 @@ class RunOutput:
         return _Batches(self._sender, kind, self._task_id, self._token)
 
     async def _stored(self) -> str | None:
-        await asyncio.gather(*(each.flush() for each in (self._values, self._lines) if each))
+        await asyncio.gather(*(kind.flush() for kind in (self._values, self._lines) if kind))
         return self._values.rejection if self._values else None
 
 
@@ -253,7 +253,7 @@ class _Batches:
 
     async def wait_while_full(self) -> None:
         while self._unsent_bytes > WAITING_BYTES_MAX:
-            await self._change()
+            await self._wait_for_change()
 
     async def flush(self) -> None:
         """Send what is queued now without pauses, and wait until it is stored or discarded."""
@@ -261,7 +261,7 @@ class _Batches:
             queued = self._offset + len(self._unsent)
         while self._stored < queued and not self._is_discarded:
             self._hurry.set()
-            await self._change()
+            await self._wait_for_change()
         self._hurry.clear()
 
     def discard(self) -> None:
@@ -274,7 +274,7 @@ class _Batches:
         if self._task is not None:
             self._task.cancel()
 
-    async def _change(self) -> None:
+    async def _wait_for_change(self) -> None:
         self._changed.clear()
         await self._changed.wait()
 
@@ -293,7 +293,7 @@ class _Batches:
         try:
             while (body := self._take()) is not None:
                 await self._send(body)
-                self._stored = body["offset"] + len(body[self._kind.member])
+                self._stored = body["offset"] + len(body[self._kind.field])
                 self._changed.set()
                 await self._pause(self._kind.pause_seconds)
         except (LeaseLost, TaskUnknown):
@@ -324,7 +324,7 @@ class _Batches:
         body = {"id": self._task_id, "lease_token": self._token, "offset": offset}
         if OfStep in map(type, items):
             body["steps"], items = map(list, zip(*map(step_and_value, items), strict=True))
-        return {**body, self._kind.member: items} if items else None
+        return {**body, self._kind.field: items} if items else None
 
     async def _send(self, body: Mapping[str, Any]) -> None:
         failures = 0

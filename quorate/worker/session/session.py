@@ -27,7 +27,7 @@ from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
 from quorate.worker.context import StopReason
 from quorate.worker.outcomes import Outcome
 from quorate.worker.session.actions import NOW, Action, Ask, Calls, Joined, MoveOn, Object
-from quorate.worker.session.ahead import Ahead
+from quorate.worker.session.ahead import Prefetcher
 from quorate.worker.session.description import CHILD_PROCESSES, Description
 from quorate.worker.session.held_leases import LOST, REPORTING, RUNNING, HeldLeases, Hold
 
@@ -39,7 +39,9 @@ STALL_SECONDS = 1.0  # So long without a tick is a stall.
 _INVALID = 422
 _FULL = 429
 _FAILED = 500
-_CANNOT_FROM = 500  # Calls that get this status or a higher one are repeated on another node.
+_FAILOVER_STATUS_MIN = (
+    500  # Calls that get this status or a higher one are repeated on another node.
+)
 _SESSION_OVER = frozenset({"worker_unknown", "worker_lost"})
 
 
@@ -54,8 +56,8 @@ class Session:
     ) -> None:
         self.calls = Calls()
         self._clock = clock
-        self._ahead = Ahead(description.slots, is_enabled=description.lease_ahead)
-        self.leases = HeldLeases(description.slots, self.calls, clock, self._ahead)
+        self._prefetch = Prefetcher(description.slots, is_enabled=description.lease_ahead)
+        self.leases = HeldLeases(description.slots, self.calls, clock, self._prefetch)
         self.worker_id = ""
         self.heartbeat_seconds: float | None = None  # None until registered.
         self.has_left = False
@@ -64,7 +66,7 @@ class Session:
         self._description = description
         self._new_id = new_id
         self._has_given_up = False  # If true, deregister at once, even while handlers still run.
-        self._was_told_to_stop = False
+        self._is_stop_requested = False
         self._is_leaving = False  # `leave` was sent on this connection.
         self._epoch = 0  # The sequence number of the latest offer of slots.
         # How many slots the worker last offered to the cluster; None before its first offer.
@@ -182,22 +184,24 @@ class Session:
         if orders["drain"]:
             self.drain()
         is_served = self._may_ask_for_timeouts or (self.leases.takes_batches and self.is_idle)
-        if self._lacks_batches or (self._ahead.wanted and not is_served):
+        if self._lacks_batches or (self._prefetch.counts and not is_served):
             # A cluster that has not enabled the current version's features ignores requests to
             # prefetch or batch tasks. Send the request again, because the cluster may have been
             # upgraded in the meantime.
-            self._ahead.has_changed = True
+            self._prefetch.has_changed = True
 
     def ended(self, worker_id: str) -> None:
         """Register again, because the cluster has ended the session of *worker_id*."""
         if worker_id == self.worker_id:
             self._register_again()
 
-    def answered(self, ask: Ask, status: int, value: Object) -> None:
+    def replied(self, ask: Ask, status: int, value: Object) -> None:
         """Handle the response to a call. If there was no response, *status* is 503."""
         if ask.connection != self.calls.connection or not self.calls.is_connected:
             return
-        if status >= _CANNOT_FROM and not (status == _FAILED and self.leases.breaks_nodes(ask)):
+        if status >= _FAILOVER_STATUS_MIN and not (
+            status == _FAILED and self.leases.breaks_nodes(ask)
+        ):
             self.calls.actions.append(MoveOn(value.get("detail", f"HTTP status {status}")))
         elif status == _FULL and ask.name != "progress":
             self._ask_again(ask)
@@ -206,12 +210,12 @@ class Session:
         elif ask.name == "leave":
             self.has_left = True
         elif ask.name == "complete_batch":
-            self.leases.batch_answered(ask, status, value)
+            self.leases.batch_replied(ask, status, value)
             self._leave_if_done()
         elif ask.token is None:
-            self._offer_answered(ask, status, value)
+            self._offer_replied(ask, status, value)
         else:
-            self.leases.answered(ask.token, ask, status, value)
+            self.leases.replied(ask.token, ask, status, value)
             self._leave_if_done()
 
     # Running tasks.
@@ -224,8 +228,8 @@ class Session:
         if not self.leases.finish(token, outcome):
             self._offer_if_changed()
             self._leave_if_done()
-        if self._ahead.has_changed:
-            self._offer_ahead()
+        if self._prefetch.has_changed:
+            self._offer_prefetch()
 
     def stop_reason(self, token: int) -> StopReason:
         """Why the action `Stop` stops the run of this lease."""
@@ -237,7 +241,7 @@ class Session:
         Returns the number of seconds after which to call this method again, or 0 if no task waits.
         """
         seconds = self.leases.return_overdue(self._clock())
-        self._offer_ahead()
+        self._offer_prefetch()
         return seconds
 
     # Stopping.
@@ -247,14 +251,14 @@ class Session:
 
         A drain for any other reason must not call this: a task may be that reason.
         """
-        if not self._was_told_to_stop:
-            self._was_told_to_stop = True
+        if not self._is_stop_requested:
+            self._is_stop_requested = True
             self._announce_stop()
         self.drain()
 
     def _announce_stop(self) -> None:
         """Keep the cluster from blaming the tasks for a kill. Older nodes answer with 404."""
-        if self._was_told_to_stop and self.heartbeat_seconds is not None and not self.is_idle:
+        if self._is_stop_requested and self.heartbeat_seconds is not None and not self.is_idle:
             self.calls.ask("announce_stop", {"id": self.worker_id})
 
     def drain(self) -> None:
@@ -309,7 +313,7 @@ class Session:
             self._register_again()
         elif status == _INVALID and _is_refused(CHILD_PROCESSES, ask, value):
             # The next registration tries the field again, because the node may be upgraded by then.
-            body = {name: each for name, each in ask.body.items() if name != CHILD_PROCESSES}
+            body = {name: sent for name, sent in ask.body.items() if name != CHILD_PROCESSES}
             self.calls.ask("register", body)
         elif status == _INVALID and ask.body.get("options") and _is_about_options(value):
             self._register_without(value["errors"])
@@ -357,9 +361,9 @@ class Session:
         if self._offered is not None and self._offered != self._free_slots:
             self._offer()
 
-    def _offer_ahead(self) -> None:
+    def _offer_prefetch(self) -> None:
         """Tell the cluster if the number of tasks to prefetch has changed."""
-        if self._ahead.has_changed and self._is_offer_accepted and not self.is_draining:
+        if self._prefetch.has_changed and self._is_offer_accepted and not self.is_draining:
             # Do not send the list of held leases, because it would lack the leases that are still
             # on their way to the worker. The node already knows which leases it has sent.
             self._offer(lists_leases=False)
@@ -367,7 +371,7 @@ class Session:
     def _offer(self, *, after_seconds: float = NOW, lists_leases: bool = True) -> None:
         self._epoch += 1
         self._offered = self._free_slots
-        self._is_offer_accepted = self._ahead.has_changed = False
+        self._is_offer_accepted = self._prefetch.has_changed = False
         body: dict[str, Any] = {"id": self.worker_id, "epoch": self._epoch, "slots": self._offered}
         if lists_leases:
             body["lease_tokens"] = self.tokens
@@ -377,15 +381,15 @@ class Session:
             body["replay"] = NEWEST_REPLAY
             if self._description.takes_large:
                 body["large"] = True
-        if self._ahead.wanted:
-            body["ahead"] = dict(self._ahead.wanted)
+        if self._prefetch.counts:
+            body["ahead"] = dict(self._prefetch.counts)
             if self._may_ask_for_timeouts:
                 body["ahead_timeouts"] = True
         if self._description.batches:
             body["batches"] = self._description.batches
         self.calls.ask("offer", body, after_seconds=after_seconds)
 
-    def _offer_answered(self, ask: Ask, status: int, value: Object) -> None:
+    def _offer_replied(self, ask: Ask, status: int, value: Object) -> None:
         code = value.get("code")
         self._may_name_arriving |= "arriving_after" in value
         if code in _SESSION_OVER:
@@ -399,12 +403,12 @@ class Session:
                 self._lacks_batches = "batches" in ask.body and "batches" not in value
                 self._may_ask_for_timeouts = "ahead_timeouts" in value
                 if self._may_ask_for_timeouts and "ahead_timeouts" not in ask.body:
-                    self._ahead.has_changed |= bool(self._ahead.wanted)
+                    self._prefetch.has_changed |= bool(self._prefetch.counts)
             if self._has_stalled:
                 self._has_stalled = False
                 self.leases.return_waiting()
                 self._offer_if_changed()
-            self._offer_ahead()
+            self._offer_prefetch()
 
     def _is_newest(self, offer: Ask) -> bool:
         return (offer.body["id"], offer.body["epoch"]) == (self.worker_id, self._epoch)
@@ -440,8 +444,8 @@ class Session:
 
 def _is_refused(field: str, ask: Ask, problem: Object) -> bool:
     """Whether a call had *field*, and the node's reply names it as invalid."""
-    return field in ask.body and any(each["field"] == field for each in problem.get("errors", ()))
+    return field in ask.body and any(item["field"] == field for item in problem.get("errors", ()))
 
 
 def _is_about_options(problem: Object) -> bool:
-    return all(each["field"].startswith("options") for each in problem["errors"])
+    return all(error["field"].startswith("options") for error in problem["errors"])

@@ -153,9 +153,9 @@ class SessionDriver(ABC):
                 self._return_overdue()
             self._act()
 
-    def on_answer(self, ask: Ask, status: int, value: Mapping[str, Any]) -> None:
+    def on_reply(self, ask: Ask, status: int, value: Mapping[str, Any]) -> None:
         with self._lock:
-            self._session.answered(ask, status, value)
+            self._session.replied(ask, status, value)
             self._act()
 
     # The methods of `HeartbeatListener`.

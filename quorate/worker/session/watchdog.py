@@ -65,7 +65,7 @@ class Watchdog:
         while self._has_worker and not must_end:
             has_signal = self._board.has_second_signal  # The worker gets a tick to end by itself.
             time.sleep(TICK_SECONDS)
-            self._look()
+            self._check()
             must_end = has_signal or (self._is_frozen and self._watch.kills_when_frozen)
         roots = self._board.roots(self._worker_pid)
         descendants = suspend_descendants(roots, spared=self._watch.spared)
@@ -77,7 +77,7 @@ class Watchdog:
     def _has_worker(self) -> bool:
         return has_parent(self._worker_pid)
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         before, self._ticks = self._ticks, self._board.ticks
         is_silent = self._ticks == before and not is_suspended(self._worker_pid)
         self._silent_seconds = self._silent_seconds + TICK_SECONDS if is_silent else 0.0

@@ -10,28 +10,28 @@ from quorate.worker.session.ahead import (
     TASKS_MAX,
     WAIT_SECONDS_MAX,
     WORK_SECONDS,
-    Ahead,
+    Prefetcher,
 )
 from quorate.worker.session.held_leases import BATCHED_BYTES_MAX
 from tests.worker.session.test_session import Wire
 
 
-def measured(ahead: Ahead, seconds: float, runs: int = 2_000) -> int:
+def measured(ahead: Prefetcher, seconds: float, runs: int = 2_000) -> int:
     for _ in range(runs):
         ahead.measure("t", seconds)
-    return ahead.wanted.get("t", 0)
+    return ahead.counts.get("t", 0)
 
 
 @pytest.mark.parametrize("seconds", [0.0005, 0.002, 0.02])
 def test_a_worker_asks_for_up_to_50_ms_of_work(seconds: float) -> None:
-    tasks = measured(Ahead(4), seconds)
+    tasks = measured(Prefetcher(4), seconds)
 
     assert WORK_SECONDS * 0.45 <= tasks * seconds / 4 <= WORK_SECONDS
 
 
 @pytest.mark.parametrize("seconds", [0.026, 0.06, 0.099])
 def test_a_worker_asks_for_up_to_200_ms_of_longer_tasks(seconds):
-    ahead = Ahead(4)
+    ahead = Prefetcher(4)
 
     tasks = measured(ahead, seconds)
 
@@ -41,7 +41,7 @@ def test_a_worker_asks_for_up_to_200_ms_of_longer_tasks(seconds):
 
 def test_the_bounds_are_those_of_short_types_once_no_longer_type_is_prefetched():
     for seconds in (0.002, 0.3):
-        ahead = Ahead(4)
+        ahead = Prefetcher(4)
         measured(ahead, 0.06)
 
         tasks = measured(ahead, seconds)
@@ -51,12 +51,12 @@ def test_the_bounds_are_those_of_short_types_once_no_longer_type_is_prefetched()
 
 
 def test_a_worker_asks_for_no_long_or_hardly_known_tasks() -> None:
-    assert measured(Ahead(1_000), 0.11) == 0
-    assert measured(Ahead(4), 0.0, RUNS_MIN - 1) == 0
+    assert measured(Prefetcher(1_000), 0.11) == 0
+    assert measured(Prefetcher(4), 0.0, RUNS_MIN - 1) == 0
 
 
 def test_a_type_that_becomes_slow_is_dropped_after_few_runs() -> None:
-    ahead = Ahead(4)
+    ahead = Prefetcher(4)
     assert measured(ahead, 0.0) == TASKS_MAX
 
     assert measured(ahead, 1.0, 2) == 0

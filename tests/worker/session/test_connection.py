@@ -32,7 +32,7 @@ class Ear:
     def on_pushed(self, pushed: Pushed) -> None:
         self.heard.put_nowait(("pushed", pushed.kind))
 
-    def on_answer(self, ask: Ask, status: int, value: Mapping[str, Any]) -> None:
+    def on_reply(self, ask: Ask, status: int, value: Mapping[str, Any]) -> None:
         self.heard.put_nowait(("answer", ask.name, status, value.get("code")))
 
     async def until(self, *expected: Any) -> None:

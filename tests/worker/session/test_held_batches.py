@@ -17,7 +17,7 @@ class Worker:
         self.session = Session(description, lambda: "w", lambda: self.now)
         self.session.connected()
         for answer in ({"heartbeat_seconds": 5}, {"complete_batch": True, **offered}):
-            self.session.answered(self.session.take_actions()[-1], 200, answer)
+            self.session.replied(self.session.take_actions()[-1], 200, answer)
 
     def push(self, *tokens, batch, last=None, **fields):
         leases = [

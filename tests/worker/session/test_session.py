@@ -41,7 +41,7 @@ class Wire:
         """Answer the oldest open call with this name."""
         ask = next(ask for ask in self.asked if ask.name == name)
         self.asked.remove(ask)
-        self.session.answered(ask, status, value or {})
+        self.session.replied(ask, status, value or {})
 
     def lease(self, *tokens: int, **members: Any) -> None:
         """Send leases; each task is named after its token."""
@@ -443,8 +443,8 @@ def test_an_answer_of_an_earlier_connection_is_no_news(wire: Wire) -> None:
     wire.reconnect()
     wire.actions()
 
-    wire.session.answered(ask, 503, {})
-    wire.session.answered(ask, 200, {})
+    wire.session.replied(ask, 503, {})
+    wire.session.replied(ask, 200, {})
 
     assert (wire.said(), wire.session.tokens) == ([], (7,))
 

@@ -192,7 +192,7 @@ class Worker(RuleBasedStateMachine):
         for _ in range(min(calls, len(self.asks))):
             self.deliver_call()
         for _ in range(min(answers, len(self.answers))):
-            self.session.answered(*self.answers.popleft())
+            self.session.replied(*self.answers.popleft())
         self.act()
 
     def deliver_call(self) -> None:

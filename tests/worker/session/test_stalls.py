@@ -153,7 +153,7 @@ def test_a_batch_goes_back_and_frees_its_slot():
 
     worker.push(1, 2, batch=1, last=2)
     offer, *others = worker.session.take_actions()
-    worker.session.answered(offer, 200, {})
+    worker.session.replied(offer, 200, {})
     worker.push(3, batch=3, last=3)
     worker.push(4, batch=4, last=4)
 

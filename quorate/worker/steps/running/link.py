@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.step_values import CANCEL, WARNING_CHARACTERS_MAX
 from quorate.worker.context import StopReason
-from quorate.worker.session.actions import Object, OnAnswer
+from quorate.worker.session.actions import Object, OnReply
 from quorate.worker.session.output import RunOutput
 from quorate.worker.steps.running.engine import Notice
 from quorate.worker.steps.running.saving import Pending, ReportKind, Shared, StartCall, await_reply
@@ -64,7 +64,7 @@ class RunLink:
         """Record a report about the run. Only the first value of each kind counts."""
         self.reports.setdefault(kind, value)
 
-    def call(self, name: str, body: Object, extras: Object, on_reply: OnAnswer) -> Pending:
+    def call(self, name: str, body: Object, extras: Object, on_reply: OnReply) -> Pending:
         """Make a call about the task. If the lease turns out to be lost, stop the run."""
         fields = {**body, "id": self.lease["id"]}
         checked = partial(self._check_lease, on_reply)
@@ -75,7 +75,7 @@ class RunLink:
         return self._call(name, fields, extras, checked)
 
     async def _add_after(
-        self, output: RunOutput, fields: Object, extras: Object, on_reply: OnAnswer
+        self, output: RunOutput, fields: Object, extras: Object, on_reply: OnReply
     ) -> None:
         # 1. A function emits values and returns. They go to the cluster apart from its result.
         # 2. If the result were saved first, a crash could lose the values.
@@ -83,7 +83,7 @@ class RunLink:
         await output.wait_until_stored()
         on_reply(*await await_reply(self._call, "add_steps", fields, extras))
 
-    def _check_lease(self, on_reply: OnAnswer, status: int, value: Object) -> None:
+    def _check_lease(self, on_reply: OnReply, status: int, value: Object) -> None:
         if status < 400:
             is_over = value["status"] != "processing"
         else:

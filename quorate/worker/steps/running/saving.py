@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.step_values import CLEANUP
 from quorate.tracing.active import carried
 from quorate.worker.context import GiveUp
 from quorate.worker.retry import Retry
-from quorate.worker.session.actions import Object, OnAnswer
+from quorate.worker.session.actions import Object, OnReply
 from quorate.worker.steps.core.journal import JournalCache
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.core.unsaved import Unsaved
@@ -52,7 +52,7 @@ class Pending(Protocol):
         """Give up the call. No reply is reported."""
 
 
-StartCall = Callable[[str, Object, Object, OnAnswer], Pending]
+StartCall = Callable[[str, Object, Object, OnReply], Pending]
 
 
 class Link(Protocol):
@@ -61,7 +61,7 @@ class Link(Protocol):
     def tell(self, kind: ReportKind, value: Any = None) -> None:
         """Tell the worker something about the run. Only the first value of each kind counts."""
 
-    def call(self, name: str, body: Object, extras: Object, on_reply: OnAnswer) -> Pending:
+    def call(self, name: str, body: Object, extras: Object, on_reply: OnReply) -> Pending:
         """Repeat a call about the task until it gets a reply. A lost lease stops the run."""
 
 

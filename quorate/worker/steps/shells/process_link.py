@@ -19,7 +19,7 @@ import msgpack
 from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.cluster.system.sockets import inherited_socket
 from quorate.worker.context import Context
-from quorate.worker.session.actions import Object, OnAnswer
+from quorate.worker.session.actions import Object, OnReply
 from quorate.worker.steps.core.journal import is_resumed
 from quorate.worker.steps.running.engine import Engine
 from quorate.worker.steps.running.link import RunLink
@@ -132,7 +132,7 @@ class ProcessLink:
             self._reported.add(kind)
             self._send("tell", 0, kind, value)
 
-    def call(self, name: str, body: Object, extras: Object, on_reply: OnAnswer) -> Pending:
+    def call(self, name: str, body: Object, extras: Object, on_reply: OnReply) -> Pending:
         """Let the worker make a call."""
 
         async def report() -> None:
