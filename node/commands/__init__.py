@@ -29,12 +29,9 @@ from quorate.runtime.terminal import echo, echo_text, escaped, prepare_command_o
 # Other packages, such as `chaos`, add commands through this entry point group.
 ENTRY_POINTS = "quorate.commands"
 # Summaries of the commands from other packages, so that `quorate --help` need not import them.
-SUMMARIES = {
-    "chaos": "Run fault-injection tests",
-    "lab": "Run a cluster and inject faults by hand",
-}
+SUMMARIES = {"chaos": "Run fault-injection tests", "lab": "Run a cluster and inject faults by hand"}
 COMPLETION_VARIABLE = "_QUORATE_COMPLETE"  # Click's shell completion sets this variable.
-UNPROCESSABLE = 422
+UNPROCESSABLE = 422  # The HTTP status of a request with an invalid field.
 UNWRITABLE = frozenset({errno.EBADF, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.ENOSPC})
 
 
@@ -212,7 +209,7 @@ class LazyGroup(click.Group):
 
 class _Verbatim(io.StringIO):
     def isatty(self) -> bool:
-        return True  # Otherwise Click deletes escape sequences, which are to be shown.
+        return True  # Otherwise Click strips escape sequences, which the user should see.
 
 
 class _WarningFormatter(logging.Formatter):
@@ -231,8 +228,8 @@ def quorate() -> None:
 
     Try it with `quorate up --demo`. `quorate COMMAND --help` describes a command.
     """
-    # Click has now imported the command, but nothing of the user's. Python would spend a fifth of a
-    # short command's time on freeing these modules at its exit.
+    # Click has imported the command by now, but none of the user's code. Without this call, Python
+    # would spend a fifth of a short command's time on freeing these modules at exit.
     gc.freeze()
 
 

@@ -78,7 +78,7 @@ async def apply_and_print(
 
 
 def _load(names: tuple[str, ...]) -> Modules:
-    """Import the modules, and warn of the declarations that only modules beside them have."""
+    """Import the modules, and warn about declarations that they import but do not expose."""
     overlooked, modules = load_overlooked(names), load_objects(names)
     known = set(declarations_in([each for objects in modules.values() for each in objects]))
     declaring = [

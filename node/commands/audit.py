@@ -1,4 +1,4 @@
-"""`quorate audit`: who did which manual or administrative thing, and when."""
+"""`quorate audit`: list the manual and administrative actions, with their author and time."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from quorate.client.client import Client
+from quorate.client.submissions import without_none
 from quorate.node.commands.calls import hand_down, with_client
 from quorate.node.commands.listings import limit_options, print_pages
 from quorate.node.commands.options import client_options
@@ -54,10 +55,9 @@ def audit(
     """List the audit trail of manual and administrative actions, newest first."""
     if hand_down(context, url=url, patience=patience, wants_json=wants_json):
         return 0
-    given = {name: value for name, value in filters.items() if value is not None}
 
     async def work(client: Client) -> int:
-        read = partial(client.audit_page, **given)
+        read = partial(client.audit_page, **without_none(filters))
         page = await print_pages(
             read, "records", limit=limit, columns=COLUMNS, as_row=_row, wants_json=wants_json
         )

@@ -90,9 +90,8 @@ def backup(
         if stored is not None and not wants_json:
             echo(f"{data} has {_summary(stored)}", err=is_piped)
         said = f"{output.name if is_piped else file}: {size:,} bytes"
-        echo(
-            as_json({"file": str(file or "-"), "bytes": size}) if wants_json else said, err=is_piped
-        )
+        report = {"file": str(file or "-"), "bytes": size}
+        echo(as_json(report) if wants_json else said, err=is_piped)
         return 0
 
     return with_client(url, patience, work)
@@ -101,9 +100,7 @@ def backup(
 @click.command()
 @click.argument("file", type=BACKUP_FILE)
 @click.option(
-    "--data",
-    type=DIRECTORY,
-    help="Data directory to create; if it exists, it must be empty.",
+    "--data", type=DIRECTORY, help="Data directory to create; if it exists, it must be empty."
 )
 @click.option("--check", "is_check", is_flag=True, help="Only check that FILE can be restored.")
 @click.option(
@@ -141,11 +138,12 @@ def restore(
     Start one node with this directory, and all other nodes with empty directories. FILE may be an
     s3:// URL, or - for standard input. Give --replace unless you make a copy or practise.
     """
-    if is_check is (data is not None):
+    if is_check == (data is not None):
         raise click.UsageError("give either --data or --check")
     given = {"--maintenance": is_held, "--replace": is_replacing, "--replace-id": replaced}
-    if is_check and (option := next(filter(given.get, given), None)):
-        raise click.UsageError(f"{option} requires --data")
+    for option, value in given.items():
+        if is_check and value:
+            raise click.UsageError(f"{option} requires --data")
     _check_ids(replaced)
     if data is not None:
         check_empty(data)
@@ -242,7 +240,7 @@ async def _save(stored: Backup, target: targets.Target) -> int:
 
 
 def _target(file: places.Place | None) -> Path | BinaryIO | targets.Target:
-    """Where the backup goes. Standard output has other names than `-`, such as /dev/stdout."""
+    """Choose where the backup goes. A name such as /dev/stdout is treated like `-`."""
     if isinstance(file, S3Path):
         target = S3Object(file)
         target.begin().discard()  # Report a wrong bucket or key before a node does any work.
@@ -256,7 +254,7 @@ def _target(file: places.Place | None) -> Path | BinaryIO | targets.Target:
 
 
 def _spool(data: Path | None) -> IO[bytes]:
-    """A file for the bodies of a stream, on the disk of *data*, because /tmp may be memory."""
+    """Open a temporary file for a streamed backup's bodies, near *data*: /tmp may be in memory."""
     if data is None:
         return Path(os.devnull).open("wb")  # A check never reads them again.
     data = data.absolute()

@@ -1,4 +1,4 @@
-"""The options for the places and keys of backups, and those for regular backups."""
+"""Options for backups: their location, their encryption keys, and a node's regular backups."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from quorate.node.commands.options import (
 
 
 class _Parsed(click.ParamType):  # type: ignore[type-arg]  # In Click 8.1, it is not generic.
-    """A value for which a function raises `ConfigurationError` if it is invalid."""
+    """A Click type that calls *parse*, and reports a `ConfigurationError` as a usage error."""
 
     def __init__(self, name: str, parse: Callable[[str], object]) -> None:
         self.name = name
@@ -66,7 +66,7 @@ identity_option = option(
 
 
 def encryption_option(name: str) -> Callable[[F], F]:
-    """The option `recipients`."""
+    """Make the option *name*, which passes the age public keys to a command as `recipients`."""
     return protection_option(
         name,
         "recipients",
@@ -96,7 +96,6 @@ def backup_options(command: Callable[..., int]) -> Callable[..., int]:
         variable="QUORATE_BACKUP_HOURS",
         type=Number(0.01, SECONDS_MAX / 3600),
         default=1.0,
-        show_default=True,
         help="Hours between two regular backups.",
     )
     @option(
@@ -104,7 +103,6 @@ def backup_options(command: Callable[..., int]) -> Callable[..., int]:
         variable="QUORATE_BACKUP_KEEP",
         type=click.IntRange(1, 100_000),
         default=24,
-        show_default=True,
         help="How many regular backups of this node to keep.",
     )
     @encryption_option("--backup-encrypt-to")

@@ -67,7 +67,8 @@ def batches(tasks: Iterable[PlacedTask]) -> Iterator[Batch]:
     for place, task in tasks:
         task.setdefault("id", new_id())
         task_bytes = len(encode(task, Format.MSGPACK))
-        own = len(ids) if isinstance(ids := task.get("depends_on"), list) else 0
+        depends_on = task.get("depends_on")
+        own = len(depends_on) if isinstance(depends_on, list) else 0
         is_full = len(batch.tasks) == BATCH_TASKS_MAX or size + task_bytes > BATCH_BYTES_MAX
         if (is_full or dependencies + own > DEPENDENCIES_MAX) and batch.tasks:
             yield batch

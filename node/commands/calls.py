@@ -86,7 +86,7 @@ async def cluster_name(client: Client) -> str | None:
 
 
 def is_terminal() -> bool:
-    """Whether somebody can see a question, and answer it."""
+    """Whether the command runs in a terminal, so that it can prompt the user."""
     return sys.stdin.isatty() and sys.stderr.isatty()
 
 
@@ -109,6 +109,7 @@ def confirm(question: str, *, cluster: str | None) -> None:
         ) from None
 
 
+# Why a bulk operation skips tasks, by the kind of operation.
 SKIPPED = {
     "retry_children": "their parents cannot wait for them again; `quorate resume ID --dry-run` "
     "says why",
@@ -192,14 +193,14 @@ async def operated(
 
 
 def paced(over: float | None, task_ids: tuple[str, ...]) -> dict[str, Any]:
-    """The client's argument for `over_option`."""
+    """Check the value of `--over`, and return it as keyword arguments for the client."""
     if over is not None and task_ids:
         raise click.UsageError("--over requires filters or --all")
     return {} if over is None else {"over": over}
 
 
 def check_strict(*, is_strict: bool, waits: bool) -> None:
-    """Refuse `--strict` if the command would not learn what is skipped."""
+    """Refuse `--strict` with `--no-wait`, because only a finished operation reports its skips."""
     if is_strict and not waits:
         raise click.UsageError("--strict cannot be combined with --no-wait")
 

@@ -1,7 +1,8 @@
 """Read the text of a CSV cell as a number, a date, a time or a boolean.
 
 It accepts the spellings of spreadsheets and people, but never guesses: text with two meanings is
-refused, unless the user has said which notation the file uses.
+refused, unless the user has said which notation the file uses. For invalid text, the functions
+raise `ValueError` with a message that is meant to be printed after the cell's text.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ _BOOLEANS = dict.fromkeys(_TRUE.split(), True) | dict.fromkeys(_FALSE.split(), F
 _NUMBER = re.compile(r"([+-]?)([\d.,_]*\d[.,]?)(e[+-]?\d{1,3})?", re.ASCII)
 _SPACE_IN_NUMBER = re.compile(r"(?<=\d)[\s'\u2019](?=\d)")
 _TWO_MEANINGS = re.compile(r"[1-9]\d{0,2}[.,]\d{3}")
-_GROUPED = re.compile(r"\d*|[1-9]\d{0,2}(_\d{3})+|[1-9]\d?(_\d\d)+_\d{3}")  # The last is Indian.
+_GROUPED = re.compile(r"\d*|[1-9]\d{0,2}(_\d{3})+|[1-9]\d?(_\d\d)+_\d{3}")  # Last: 1,00,000.
 
 _MONTHS = (
     "january", "february", "march", "april", "may", "june",
@@ -53,11 +54,7 @@ class Notation(NamedTuple):
 
 
 def boolean(text: str) -> bool:
-    """Read `true`, `No`, `1`, `WAHR` and the like.
-
-    Raises:
-        ValueError: here and below, with a message that follows the cell's text.
-    """
+    """Read `true`, `No`, `1`, `WAHR` and the like."""
     found = _BOOLEANS.get(text.casefold())
     if found is None:
         raise ValueError("is not a boolean: write true or false")
@@ -84,7 +81,7 @@ def integer(text: str, notation: Notation) -> int:
     """Read a whole number, which may end with zeros after the decimal mark."""
     written = number(text, notation)
     whole, _, fraction = written.partition(".")
-    if "e" in written:  # A spreadsheet writes long numbers so, and drops their last digits.
+    if "e" in written:  # A spreadsheet writes long numbers with an exponent, and drops digits.
         raise ValueError("may have been rounded: write all its digits")
     if fraction.strip("0"):
         raise ValueError("is not a whole number")

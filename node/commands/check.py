@@ -1,4 +1,4 @@
-"""`quorate check`: try new code against what waits in the cluster."""
+"""`quorate check`: try new code against the cluster's unfinished tasks and schedules."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ from quorate.runtime.terminal import echo, echo_heading, echo_progress, echo_tex
 from quorate.worker.loading.declared import load_objects
 from quorate.worker.loading.handlers import load_handlers
 
-PROBLEMS = 1
-INCOMPLETE = 3
+EXIT_PROBLEMS = 1
+EXIT_INCOMPLETE = 3
 BAR_CHARACTERS = 30
 BAR_SECONDS = 0.2
 
@@ -151,7 +151,9 @@ def _report(survey: Survey, accepted: Collection[str], *, wants_json: bool) -> i
         by_level["accepted" if is_known else LEVELS[group.kind]].append(group)
     leftovers = survey.leftovers.all()
     if wants_json:
-        findings = [{"level": level, **asdict(e)} for level, each in by_level.items() for e in each]
+        findings = [
+            {"level": level, **asdict(group)} for level in by_level for group in by_level[level]
+        ]
         report = {
             "checked": dict(survey.counts),
             "dead_letters_left_out": survey.dead_letters,
@@ -164,7 +166,9 @@ def _report(survey: Survey, accepted: Collection[str], *, wants_json: bool) -> i
             _print_section(_HEADINGS[level], [_lines_of(each) for each in groups])
         _print_section("Former names and patches", [_advice_on(each) for each in leftovers])
         echo_text(_summary(survey, by_level))
-    return PROBLEMS if by_level["problem"] else INCOMPLETE if by_level["unchecked"] else 0
+    if by_level["problem"]:
+        return EXIT_PROBLEMS
+    return EXIT_INCOMPLETE if by_level["unchecked"] else 0
 
 
 def _print_section(heading: str, entries: list[list[str]]) -> None:
@@ -210,4 +214,4 @@ def _summary(survey: Survey, by_level: dict[str, list[Group]]) -> str:
 
 
 def _counted(count: int, noun: str) -> str:
-    return f"{count:,} {noun}" + "s" * (count != 1)
+    return f"{count:,} {noun}" + ("" if count == 1 else "s")

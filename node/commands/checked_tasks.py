@@ -41,9 +41,9 @@ class Application:
         return self._handlers[type_]
 
     def prepare(self, task: dict[str, Any], options: Mapping[str, Any]) -> None:
-        """Check a request body as a worker does, and encrypt in it what the handler wants so.
+        """Check a request body as a worker would, and encrypt its `Encrypted` arguments in place.
 
-        *options* are those that the user has chosen.
+        *options* are the task options that the user has set.
 
         Raises:
             Unreadable: the worker would refuse the task.
@@ -80,7 +80,7 @@ class Application:
         notation: Notation,
         skipped: Collection[str] = (),
     ) -> list[PlacedTask]:
-        """Return a task for each record if all of them fit. Cells get the handler's types.
+        """Return a task for each record if all are valid. CSV cells get the handler's types.
 
         Raises:
             Unreadable: with the first mistakes, each on its own line.
@@ -94,7 +94,7 @@ class Application:
                 task = task_of(type_, rows.data_of(value) if is_row else value, options)
                 self.prepare(task, options)
             except (ValueError, Unreadable) as error:
-                mistakes.setdefault(str(error), f"{place}: {error}")  # A wrong header is told once.
+                mistakes.setdefault(str(error), f"{place}: {error}")  # Each message only once.
             else:
                 tasks.append((place, task))
         _refuse(list(mistakes.values()))

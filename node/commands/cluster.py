@@ -27,7 +27,7 @@ from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
 ADD_SECONDS = 60.0  # How long each request waits for a new node to catch up.
-PROGRESS_SECONDS = 5.0  # Between two lines about its progress.
+PROGRESS_SECONDS = 5.0  # The interval between two progress lines of `add`.
 LEAD_SECONDS = 10.0  # How long the contacted node may take to learn of the new leader.
 
 
@@ -45,10 +45,11 @@ def cluster(context: click.Context, *, url: str, patience: float, wants_json: bo
     async def work(client: Client) -> int:
         view = await client.cluster()
         _show(view, wants_json=wants_json)
-        is_recent = view.get("lost_backups") is not None  # Older nodes lack what follows.
+        is_recent = view.get("lost_backups") is not None  # Older nodes lack the details below.
         nodes = (await client.call("nodes"))["nodes"] if is_recent else ()
         views = [node["cluster"] for node in nodes if node["cluster"]]
-        for lines in (*dict.fromkeys(map(_exception, views)), *map(_findings, views)):
+        exceptions = dict.fromkeys(map(_exception, views))  # Several nodes may report the same one.
+        for lines in (*exceptions, *map(_findings, views)):
             for line in lines:
                 echo(line, err=wants_json)
         for each in views:
@@ -194,18 +195,17 @@ cluster.add_command(roll)
 
 
 async def _add(client: Client, node_id: str, raft: str) -> None:
-    """Repeat the request for as long as the leader goes on copying to the node."""
+    """Add the node. Repeat the request while the leader is still copying data to the node."""
     clock = asyncio.get_running_loop()
     while True:
         began = clock.time()
         try:
             await client.call("add_member", {"id": node_id, "raft": raft}, wait=ADD_SECONDS)
         except RequestRefused as error:
-            # A refusal at once has another reason, such as another request for the same node.
+            # An immediate refusal has another cause, such as a second request for the same node.
             has_waited = clock.time() - began > ADD_SECONDS / 2
-            if not (
-                error.code == "change_refused" and has_waited and await _copier(client, node_id)
-            ):
+            has_timed_out = error.code == "change_refused" and has_waited
+            if not (has_timed_out and await _copier(client, node_id)):
                 raise
         else:
             return
@@ -220,7 +220,7 @@ async def _show_progress(client: Client, node_id: str) -> None:
 
 
 async def _copier(client: Client, node_id: str) -> Object | None:
-    """The view of the leader, if it is copying to this node."""
+    """Return the leader's view of the cluster, if the leader is copying data to this node."""
     views = (node["cluster"] or {} for node in (await client.call("nodes"))["nodes"])
     return next((view for view in views if (view.get("joining") or {}).get("id") == node_id), None)
 
@@ -253,7 +253,7 @@ def _exception(view: Object) -> tuple[str, ...]:
 
 
 def _findings(view: Object) -> Iterator[str]:
-    """What the operator must know about the node whose own view is *view*."""
+    """Yield the problems that a node reports about itself in its *view* of the cluster."""
     node = view["node_id"]
     if view.get("majority_lost"):
         new_disks = (each["id"] for each in view["members"] if each["new_disk"])

@@ -1,4 +1,4 @@
-"""`quorate copy`: submits ended tasks once more."""
+"""`quorate copy`: submit tasks that have ended once more, as new tasks."""
 
 from __future__ import annotations
 

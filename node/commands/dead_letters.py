@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from quorate.client.client import Client
+from quorate.client.submissions import without_none
 from quorate.node.commands.calls import (
     ListGroup,
     hand_down,
@@ -32,7 +33,7 @@ LEAST_FIRST = ("queue", "attempts", "finished_at")
 
 
 def _filters(**given: str | None) -> Any:
-    return {name: value for name, value in given.items() if value is not None}
+    return without_none(given)
 
 
 queue_option = click.option("--queue", cls=Filter, help="Only tasks in this queue.")

@@ -1,4 +1,4 @@
-"""`--disk-bytes-max`. It is not in `options.py`, because it loads the nodes' storage."""
+"""The option `--disk-bytes-max`, kept out of `options.py` because it imports the storage code."""
 
 from __future__ import annotations
 
@@ -9,13 +9,12 @@ from quorate.node.commands.options import F, option
 
 
 def disk_option(user: str) -> Callable[[F], F]:
-    """The option `disk_bytes_max`. *user* says who uses the space."""
+    """Make the option. Its help names *user* as the user of the space, such as "this node"."""
     return option(
         "--disk-bytes-max",
         variable=disk.VARIABLE,
         type=disk.parse_limit,
         metavar="SIZE",
         default=f"{disk.DEFAULT.number}%",
-        show_default=True,
         help=f"Disk space for {user}: a size such as 10GB, or a percentage of the free space.",
     )

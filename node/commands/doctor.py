@@ -24,7 +24,9 @@ from quorate.node.doctor.findings import Finding, Level
 from quorate.node.doctor.survey import survey
 from quorate.runtime.terminal import echo
 
-_LEVEL_WIDTH, _CHECK_WIDTH, _TEXT_WIDTH_MIN = 9, 14, 40
+_LEVEL_WIDTH = 9
+_CHECK_WIDTH = 14
+_TEXT_WIDTH_MIN = 40
 
 
 @click.command()

@@ -1,4 +1,8 @@
-"""Compares the work of an old disk with that of a cluster. It neither submits nor cancels."""
+"""Reports how the tasks of a backup or an old disk differ from a cluster's, for `resubmit`.
+
+The backup or disk is the *source*, and *here* means the cluster. A *twin* is a task that the
+cluster has under another id (see `twins.py`). This module neither submits nor cancels tasks.
+"""
 
 from __future__ import annotations
 
@@ -36,6 +40,7 @@ from quorate.protocol.wire.encoding import decode_stored
 from quorate.protocol.wire.timestamps import format_ms
 from quorate.runtime.terminal import echo
 
+# The kinds of difference. Each text follows a number of tasks, as the heading of their list.
 _OPEN = "completed or cancelled in the source, but STILL TO RUN here; `quorate cancel ID` stops one"
 _FINISHED = (
     "ended in the source as workflows, but STILL TO RUN here; end them by force, because a plain"
@@ -104,7 +109,7 @@ async def compare(
             twin = twins.ids.get(task.id)
             kind = _difference(task, found.get(twin or task.id), has_twin=twin is not None)
             if kind in (_UNDONE, _HALF_UNDONE):
-                with suppress(TaskUnknown):  # Its repair here may be under way already.
+                with suppress(TaskUnknown):  # The cluster may already be repairing the task.
                     kind = None if _lead(task, await client.steps_page(task.id)) < 0 else kind
             if kind:
                 id_here = twin or task.id
@@ -114,7 +119,7 @@ async def compare(
 
 
 def _print(kind: str, listed: list[tuple[str, str]]) -> None:
-    """Print the lines of `describe`, each given with its task's id, and the commands that mend."""
+    """Print the (task id, description) pairs of one *kind*, and the commands that repair them."""
     if listed:
         echo(f"{number_of_tasks(len(listed))} {kind}:", *(line for _, line in listed), err=True)
     if kind in _REMEDIES:
@@ -122,7 +127,7 @@ def _print(kind: str, listed: list[tuple[str, str]]) -> None:
 
 
 def print_commands(ids: list[str], command: str) -> None:
-    """Print *command* with the *ids* in place of `{ids}`, as often as it takes."""
+    """Print *command* with the *ids* in place of `{ids}`. Many ids take several commands."""
     for start in range(0, len(ids), _IDS_A_COMMAND):
         some = " ".join(ids[start : start + _IDS_A_COMMAND])
         echo(f"quorate {some.join(command.rsplit('{ids}', 1))}", err=True)
@@ -155,7 +160,10 @@ async def list_stale(client: Client, state: State, tasks: Iterator[Task], source
 
 
 async def _with_descendants(client: Client, task_id: str) -> list[str]:
-    """Those that are unfinished. In maintenance mode, a cancellation reaches no child."""
+    """Return the ids of the task and its descendants, as far as they are unfinished.
+
+    The caller must cancel each of them, because in maintenance mode a cancel reaches no child.
+    """
     if (await client.steps_page(task_id))["status"] in FINAL:
         return []
     found = [task_id]
@@ -167,7 +175,7 @@ async def _with_descendants(client: Client, task_id: str) -> list[str]:
 
 
 def _is_before_compensations(here: list[types.Step], own: Steps) -> bool:
-    """Whether the cluster lacks a compensation of the source, and has done nothing of its own."""
+    """Whether the cluster lacks a compensation of the source, and has completed no extra step."""
     done = {e.name for e in own.by_name.values() if e.status is StepStatus.COMPLETED}
     work = (e for e in here if e["kind"] in ("function", "task") and ":" not in e["name"])
     if not done.issuperset(e["name"] for e in work if e["status"] == "completed"):
@@ -177,7 +185,7 @@ def _is_before_compensations(here: list[types.Step], own: Steps) -> bool:
 
 
 def _lead(task: Task, here: types.StepPage) -> int:
-    """Positive if the source has started *task* over more lately, negative if the cluster has."""
+    """Positive if the source has started *task* over more recently, negative if the cluster has."""
     own = steps_of(task) or Steps(0)
     return (own.discarded or {}).get(RETRIES_FROM, 0) - here["discarded"].get(RETRIES_FROM, 0)
 
@@ -198,12 +206,12 @@ async def list_ahead(client: Client, state: State, twins: Twins, tasks: list[Tas
         ahead = [each for each in made if (each.name, each.task_id) not in here]
         line = describe(state, task, twins.ids.get(task.id))
         goes_on = page["status"] not in FINAL and _lead(task, page) >= 0
-        if compensations.ends_with_compensation(own) and any(
-            map(compensations.is_compensation, ahead)
-        ):
-            undone += [(twins.ids.get(task.id) or task.id, line)] * goes_on
+        is_compensating = compensations.ends_with_compensation(own)
+        if is_compensating and any(map(compensations.is_compensation, ahead)):
+            if goes_on:
+                undone.append((twins.ids.get(task.id) or task.id, line))
         elif names := [each.name for each in ahead]:
-            named = as_json(names[:_NAMED_MAX]) + " and more" * (len(names) > _NAMED_MAX)
+            named = as_json(names[:_NAMED_MAX]) + (" and more" if len(names) > _NAMED_MAX else "")
             signals = (_signal(state, task_id, own, e) for e in ahead if e.kind is StepKind.SIGNAL)
             lines.append((f"{line}  {named}", *filter(None, signals)))
     if lines:
@@ -244,7 +252,7 @@ async def list_unfinished(client: Client, ids: list[str]) -> None:
 def describe(
     state: State, task: Task, twin: str | None = None, here: types.Task | None = None
 ) -> str:
-    """A line by which a person knows the task. It begins with its id in the cluster."""
+    """Describe the task in one line, which begins with the task's id in the cluster."""
     spec, data = task.spec, "(large)"
     try:
         if not spec.plain.is_large:
@@ -262,7 +270,7 @@ def describe(
 
 def _brief(value: object) -> str:
     text = as_json(value)
-    return text[:_DATA_CHARACTERS_MAX] + "..." * (len(text) > _DATA_CHARACTERS_MAX)
+    return text[:_DATA_CHARACTERS_MAX] + ("..." if len(text) > _DATA_CHARACTERS_MAX else "")
 
 
 async def _look_up(client: Client, ids: list[str]) -> dict[str, types.Task | None]:
@@ -298,8 +306,8 @@ def _still_open(task: Task) -> str | None:
 
 
 def _is_same_end(task: Task, here: types.Task) -> bool:
-    """Durations are compared, because a correction of a cluster's clock shifts its dates."""
+    """Whether both sides show the same run. It compares durations: a clock fix shifts dates."""
     start, end = map(datetime.fromisoformat, (here["created_at"], here["finished_at"] or ""))
-    if start == end and task.spec.is_child:  # `--workflows` has brought it.
+    if start == end and task.spec.is_child:  # `resubmit --workflows` has copied this child.
         return True
     return round((end - start).total_seconds() * 1000) == finished_ms(task) - task.created.wall_ms

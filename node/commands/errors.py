@@ -1,8 +1,9 @@
-"""`quorate errors`: failed tasks of all types, by their error and its step, code or name."""
+"""`quorate errors`: group failed tasks by their error, and by the step, code or name in it."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from itertools import chain
 from typing import Any
 
 import click
@@ -45,7 +46,7 @@ def list_errors(
     async def work(client: Client) -> int:
         answer = await client.error_groups(**options, **filters)
         groups = answer["groups"]
-        rows: list[Row] = [*groups] if wants_json else [r for each in groups for r in _rows(each)]
+        rows: Iterable[Row] = groups if wants_json else chain.from_iterable(map(_rows, groups))
         print_table(rows, COLUMNS, wants_json=wants_json)
         if answer["others"]:
             note_more_groups(len(groups), tasks=answer["others"], otherwise="add a filter")

@@ -15,6 +15,7 @@ from quorate.client.credentials import Credentials
 from quorate.client.errors import EntriesGone, EventsGone
 from quorate.client.events import EventSource
 from quorate.client.failover import Object
+from quorate.client.submissions import without_none
 from quorate.client.urls import parse_urls
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options
@@ -29,6 +30,7 @@ PAGE_ENTRIES = 200
 INDEX_MAX = (1 << 63) - 1
 LOOK_EVERY_SECONDS = 0.2  # The interval at which `monitor` asks for new entries.
 SHOWN_KEYS = 3  # How many example names `keys` prints for each kind of record.
+# The fields of an event that `events` prints, in this order.
 TOLD = (
     "task_id",
     "step",
@@ -42,7 +44,7 @@ TOLD = (
     "error",
     "by",
 )
-UNTOLD = ("op", "origin", "namespace", "content_type", "policy")  # `monitor` omits these fields.
+UNTOLD = ("op", "origin", "namespace", "content_type", "policy")  # Omitted by `monitor`.
 KIND_WIDTH = 16  # Length of the longest event kind.
 
 
@@ -77,7 +79,7 @@ def events(
         from_oldest=from_start,
         patience_seconds=patience,
         credentials=Credentials.given(),
-        **{name: value for name, value in filters.items() if value is not None},
+        **without_none(filters),
     )
 
     async def follow() -> None:
@@ -141,7 +143,8 @@ def keys(*, pattern: str, url: str, patience: float, wants_json: bool) -> int:
 def event_line(event: Row) -> str:
     """Return an event as text: date, kind, and the fields that are set."""
     # Nodes that run an older version do not send the newer fields.
-    about = " ".join(f"{name}={_word(event[name])}" for name in TOLD if event.get(name) is not None)
+    names = [name for name in TOLD if event.get(name) is not None]
+    about = " ".join(f"{name}={_word(event[name])}" for name in names)
     return f"{when(event)}  {event['kind']:<{KIND_WIDTH}}  {about}".rstrip()
 
 
@@ -231,10 +234,7 @@ def _word(value: object) -> str:
 
 
 def _until_stopped(follow: Callable[[], Coroutine[Any, Any, None]]) -> int:
-    """Run *follow* until SIGTERM or SIGINT.
-
-    Return 0, because a signal is the normal way to stop it.
-    """
+    """Run *follow* until SIGTERM or SIGINT. That is the normal way to stop it, so return 0."""
 
     async def work() -> int:
         await unless_set(stop_signal(), follow())

@@ -9,6 +9,8 @@ from typing import Any
 
 import click
 
+from quorate.client.submissions import without_none
+from quorate.node.commands.options import combine
 from quorate.node.commands.repeats import Filter
 
 IF_COMPENSATED = (
@@ -80,9 +82,7 @@ _OPTIONS = (
         " a whole error message, its status code or name must match too.",
     ),
     click.option(
-        "--error-variant",
-        cls=Filter,
-        help="Only tasks whose error has this step, code or name.",
+        "--error-variant", cls=Filter, help="Only tasks whose error has this step, code or name."
     ),
     click.option(
         "--created-after",
@@ -107,7 +107,7 @@ _OPTIONS = (
         help="Only tasks that ended before this time.",
     ),
 )
-_PAIRS = {"meta": "meta", "arguments": "argument"}  # These filters, and their options.
+_PAIRS = {"meta": "meta", "arguments": "argument"}  # The flags of the NAME=VALUE filters.
 _NAMES = (
     "status",
     "queue",
@@ -144,19 +144,17 @@ def filter_options(
         def with_filters(**given: Any) -> int:
             filters = {name: given.pop(name, None) for name in _NAMES}
             filters |= {name: _entries(flag, filters[name]) for name, flag in _PAIRS.items()}
-            given["filters"] = {name: value for name, value in filters.items() if value is not None}
+            given["filters"] = without_none(filters)
             return command(**given)
 
-        added = with_filters
-        for option in reversed((_STATUS, _SIGNAL, _LIMIT, *_OPTIONS) if has_status else _OPTIONS):
-            added = option(added)
-        return added
+        options = (_STATUS, _SIGNAL, _LIMIT, *_OPTIONS) if has_status else _OPTIONS
+        return combine(*options)(with_filters)
 
     return add
 
 
 def as_arguments(filters: Mapping[str, Any]) -> list[str]:
-    """The words of a command line that give these *filters*."""
+    """Convert *filters* back to command-line arguments."""
     pairs = [(name, value) for name, value in filters.items() if name not in _PAIRS]
     for field, flag in _PAIRS.items():
         pairs += [(flag, f"{name}={value}") for name, value in filters.get(field, {}).items()]

@@ -35,13 +35,7 @@ from quorate.runtime.event_loop import run
     required=True,
     help="HTTP addresses of all nodes: node1=http://127.0.0.1:5000,node2=http://…",
 )
-@option(
-    "--http",
-    variable="QUORATE_HTTP",
-    default="127.0.0.1:5000",
-    show_default=True,
-    help="Address to listen on.",
-)
+@option("--http", variable="QUORATE_HTTP", default="127.0.0.1:5000", help="Address to listen on.")
 @protection_option(
     "--secret-file",
     variable="QUORATE_SECRET_FILE",

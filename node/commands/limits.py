@@ -13,7 +13,7 @@ from quorate.client.failover import Object
 from quorate.cluster.constants import COUNT_MAX
 from quorate.node.commands.calls import ListGroup, hand_down, with_client
 from quorate.node.commands.options import client_options, rate
-from quorate.node.commands.output import Row, print_object, print_table
+from quorate.node.commands.output import Row, print_object, print_row, print_table
 from quorate.node.commands.repeats import Filter
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
@@ -100,9 +100,7 @@ def delete(*, name: str, url: str, patience: float, wants_json: bool) -> int:
 
     async def work(client: Client) -> int:
         await client.delete_limit(name)
-        print_table(
-            [{"name": name, "change": "deleted"}], ("name", "change"), wants_json=wants_json
-        )
+        print_row({"name": name, "change": "deleted"}, wants_json=wants_json)
         return 0
 
     return with_client(url, patience, work)
@@ -142,19 +140,20 @@ def with_rates_in_words(settings: Row) -> Object:
 
 
 def report_removed(before: Row, given: Row) -> None:
-    """Name the settings that a command has not repeated, as the options that would restore them."""
+    """Print the settings that a `set` command has removed, as the options that restore them."""
     kept = _as_options(given)
     removed = [
         f"--{name.replace('_', '-')} {shlex.quote(f'{prefix}{value}')}"
         for (name, prefix), value in _as_options(before).items()
-        if (name, prefix) not in kept and not (value == 1 and name.endswith(("burst", "weight")))
+        if (name, prefix) not in kept
+        if not (value == 1 and name.endswith(("burst", "weight")))  # 1 is their default.
     ]
     if removed:
         echo(f"Removed these settings: {' '.join(removed)}", err=True)
 
 
 def _as_options(settings: Row) -> dict[tuple[str, str], object]:
-    """The value of each option, by its name and by the `TENANT=` that comes before the value."""
+    """Map (option name, prefix of its value) to the value. The prefix is `TENANT=` or empty."""
     options: dict[tuple[str, str], object] = {}
     for name, value in settings.items():
         if name == "tenant_weights":

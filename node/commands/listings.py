@@ -1,4 +1,4 @@
-"""Lists that may be long: their options `--limit` and `--all`, and the note that one is cut.
+"""Print long lists: the options `--limit` and `--all`, and the note that a list is incomplete.
 
 Notes never go to standard output, which a script may read.
 """
@@ -59,12 +59,13 @@ async def print_pages(
 ) -> Row:
     """Print up to *limit* items of a list, and say if there are more. Returns the last page.
 
-    `read(limit=…, cursor=…)` gives a page, whose *member* has the items. JSON is printed page by
-    page. A table must wait for all rows, so it keeps only their cells. But a terminal gets the
-    rows of a long search as they are found.
+    `read(limit=…, cursor=…)` returns a page, with the items in its field *member*. JSON is printed
+    page by page. A table needs all rows first, so only their cells are kept. During a long search,
+    however, a terminal gets the rows as they are found.
     """
     rows: list[Row] = []
-    shown, cursor, progress, kept = 0, None, "", (*columns, "body_unavailable")
+    kept = (*columns, "body_unavailable")
+    shown, cursor, progress = 0, None, ""
     while shown < limit:
         page = await read(limit=min(limit - shown, PAGE_LIMIT), cursor=cursor)
         shown += len(page[member])
@@ -85,20 +86,20 @@ async def print_pages(
             echo_progress(progress, is_last=False)
     if not wants_json and (rows or not shown):
         print_table(rows, columns, least_first=least_first)
-    if cursor is not None:  # This says only that the search has not ended.
+    if cursor is not None:  # The search has not ended, but it may have no more matches.
         _note_rest(shown, await read(limit=1, cursor=cursor), member)
     return page
 
 
 def note_more_groups(shown: int, *, tasks: int | None = None, otherwise: str) -> None:
-    """Say that further groups have *tasks*. *otherwise* is the advice if a node gives no more."""
+    """Say that there are more groups. *otherwise* is the advice if `--all` would not show more."""
     size = "" if tasks is None else f", with {number_of_tasks(tasks)}"
     advice = _ADVICE if shown < PAGE_LIMIT else otherwise
     echo(f"quorate: {shown:,} shown, and there are more{size}; {advice}", err=True)
 
 
 def _note_rest(shown: int, following: Row, member: str) -> None:
-    """One more page takes seconds at most, while a search to the end could take minutes."""
+    """Say whether there are more items, judging by one more page: a full search takes minutes."""
     if following[member] and following.get("total", 0) > shown:
         echo(f"quorate: {shown:,} of {following['total']:,} shown; {_ADVICE}", err=True)
     elif following[member] or following["next"] is not None:

@@ -142,7 +142,7 @@ def _chosen(urls: Sequence[str], wanted: str | None) -> str:
 
 
 def _has_browser() -> bool:
-    """Over SSH, a browser would open on a screen that the user does not see."""
+    """Whether a browser can be opened. Over SSH, it would open on a screen the user cannot see."""
     try:
         webbrowser.get()
     except webbrowser.Error:

@@ -76,7 +76,7 @@ def accept(*, task_type: str, url: str, patience: float, wants_json: bool) -> in
 
 
 def prepare_maintenance(machine: StateMachine, *, is_asked: bool, date_ms: int) -> None:
-    """For `quorate restore`: hold a backup's state if asked to, and say what will be stopped."""
+    """For `quorate restore`: turn maintenance mode on if requested, and print what is on hold."""
     version = machine.version
     if is_asked:
         new_cluster.hold(machine, "restored from a backup", date_ms=date_ms)
@@ -105,7 +105,8 @@ def _run(
             echo(as_json(answer))
             return 0
         mode = answer["mode"]
-        echo(f"maintenance mode is {'off' if mode is None else f'on {_in_words(mode)}'}")
+        state = "off" if mode is None else f"on {_in_words(mode)}"
+        echo(f"maintenance mode is {state}")
         for each in answer["refused_types"]:
             echo(f"the type {each['type']} is refused {_in_words(each)}")
         return 0

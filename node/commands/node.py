@@ -82,7 +82,6 @@ _SINGLE_RAFT = "127.0.0.1:0"  # Nobody connects to it, so any free port will do.
     "--http",
     variable="QUORATE_HTTP",
     default="127.0.0.1:5000",
-    show_default=True,
     help="HTTP address for clients and workers. :5000 means all addresses of IPv4 and IPv6, and "
     "needs tokens.",
 )
@@ -130,7 +129,6 @@ _SINGLE_RAFT = "127.0.0.1:0"  # Nobody connects to it, so any free port will do.
     variable="QUORATE_SNAPSHOT_BYTES",
     type=Size(1, BYTES_MAX),
     default=LOG_BYTES,
-    show_default=True,
     help="Bytes of new log entries after which the node takes a snapshot and removes old "
     "entries. Under a small quota of disk or memory, it does so sooner.",
 )
@@ -139,7 +137,6 @@ _SINGLE_RAFT = "127.0.0.1:0"  # Nobody connects to it, so any free port will do.
     variable="QUORATE_SCRUB_SECONDS",
     type=Number(1, SECONDS_MAX),
     default=SCRUB_SECONDS,
-    show_default=True,
     help="How often the node reads all its files, and repairs those that are damaged.",
 )
 @option(
@@ -147,7 +144,6 @@ _SINGLE_RAFT = "127.0.0.1:0"  # Nobody connects to it, so any free port will do.
     variable="QUORATE_COMPARE_SECONDS",
     type=Number(1, SECONDS_MAX),
     default=COMPARE_SECONDS,
-    show_default=True,
     help="How often the nodes compare their whole states. Give all nodes the same value.",
 )
 @option(
@@ -155,7 +151,6 @@ _SINGLE_RAFT = "127.0.0.1:0"  # Nobody connects to it, so any free port will do.
     variable="QUORATE_LEASE_SECONDS",
     type=Number(LEASE_SECONDS_MIN, SECONDS_MAX),
     default=15.0,
-    show_default=True,
     help="Seconds without a heartbeat after which a worker loses its tasks.",
 )
 @option(
@@ -163,7 +158,6 @@ _SINGLE_RAFT = "127.0.0.1:0"  # Nobody connects to it, so any free port will do.
     variable="QUORATE_IDEMPOTENCY_SECONDS",
     type=Number(1, YEAR_SECONDS),
     default=REMEMBERED_MS / 1000,
-    show_default=True,
     help="Seconds for which an idempotency key is remembered.",
 )
 @option(
@@ -171,7 +165,6 @@ _SINGLE_RAFT = "127.0.0.1:0"  # Nobody connects to it, so any free port will do.
     variable="QUORATE_ELECTION_SECONDS",
     type=Number(0.05, SECONDS_MAX),
     default=ELECTION_SECONDS,
-    show_default=True,
     help="Shortest election timeout in seconds; the longest is twice as long.",
 )
 @option(
@@ -179,7 +172,6 @@ _SINGLE_RAFT = "127.0.0.1:0"  # Nobody connects to it, so any free port will do.
     variable="QUORATE_LEADER_PRIORITY",
     type=click.IntRange(0, PRIORITY_MAX),
     default=0,
-    show_default=True,
     help="The leadership passes to a healthy node with a higher priority.",
 )
 @option(
@@ -244,7 +236,7 @@ def _settings(
     allowed_hosts: str,
     **others: Any,
 ) -> NodeSettings:
-    """The settings that the options describe."""
+
     tuning = {name: others.pop(name) for name in _REPLICA_OPTIONS}
     unchanged = {name: others.pop(name) for name in ("reports", "backups", "shared")}
     raft_addresses = {node_id: _SINGLE_RAFT} if members is None else _members_with(node_id, members)
@@ -285,7 +277,7 @@ def _announced(http: Address, *, is_https: bool) -> str:
 
 
 def _refuse_open(http: Address, raft: Address, access: Authenticator, *, is_proved: bool) -> None:
-    """If other hosts can reach only HTTP, tokens are enough. `:PORT` always needs them."""
+    """Refuse unprotected addresses. Tokens suffice if Raft is on loopback. `:PORT` needs tokens."""
     has_tokens = not access.is_open
     if not (http.host or has_tokens):
         raise ConfigurationError(

@@ -23,11 +23,8 @@ def operations(context: click.Context, *, url: str, patience: float, wants_json:
 
     async def work(client: Client) -> int:
         found = await client.operations()
-        rows = (
-            found
-            if wants_json
-            else [{"over": None, "held": False, "by": None, **each} for each in found]
-        )
+        defaults = {"over": None, "held": False, "by": None}
+        rows = found if wants_json else [{**defaults, **operation} for operation in found]
         print_table(rows, COLUMNS, wants_json=wants_json)
         return 0
 

@@ -65,7 +65,10 @@ class Span(Number):
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> float:
         found = _SPAN.fullmatch(str(value).strip().lower())
-        seconds = float(found[1]) * _UNIT_SECONDS[found[2][:1] or "s"] if found else math.nan
+        seconds = math.nan
+        if found:
+            number, unit = found.groups()
+            seconds = float(number) * _UNIT_SECONDS[unit[:1] or "s"]
         if not (self.min or 0) <= seconds <= (self.max or math.inf):
             limits = f"from {self.min:g} to {self.max:,.0f} seconds"
             self.fail(f"{value!r} is not a time {limits}, such as 90s, 10m or 2h.", param, ctx)
@@ -131,14 +134,16 @@ def json_value(data: str | None) -> Any:
 
 
 def option(*names: str, variable: str, **settings: Any) -> Callable[[F], F]:
-    """Make an option that can also be set by an environment variable, which its help shows."""
+    """Make an option that *variable* can also set. Its help shows the variable and the default."""
+    if settings.get("default") not in (None, ""):
+        settings["show_default"] = True
     return click.option(*names, envvar=variable, show_envvar=True, **settings)
 
 
 def protection_option(*names: str, variable: str, **settings: Any) -> Callable[[F], F]:
-    """Make an `option` without which a protection is off. It rejects an empty value.
+    """Make an `option` that turns on a protection, such as TLS. It rejects an empty value.
 
-    Click takes an empty variable for one that is not set, but a failed script may have left it.
+    Click treats an empty variable as unset, so a failed script could turn the protection off.
     """
 
     def check(context: click.Context, _option: click.Parameter, value: object) -> object:
@@ -152,6 +157,17 @@ def protection_option(*names: str, variable: str, **settings: Any) -> Callable[[
         return value
 
     return option(*names, variable=variable, callback=check, **settings)
+
+
+def combine(*decorators: Callable[[Any], Any]) -> Callable[[F], F]:
+    """Merge several decorators into one, as if they were stacked in this order."""
+
+    def decorate(function: F) -> F:
+        for decorator in reversed(decorators):
+            function = decorator(function)
+        return function
+
+    return decorate
 
 
 def _url_or_local(context: click.Context, _option: click.Parameter, url: str) -> str:
@@ -171,7 +187,6 @@ _url_option = partial(
     "--url",
     variable="QUORATE_URL",
     default=DEFAULT_URL,
-    show_default=True,
     help="HTTP addresses of the nodes, comma-separated; if one fails, the next is used.",
 )
 url_option = _url_option(callback=_url_with_login)
@@ -182,7 +197,6 @@ patience_option = option(
     variable="QUORATE_PATIENCE",
     type=Number(0, SECONDS_MAX),
     default=10.0,
-    show_default=True,
     help="Retry deadline: seconds to keep trying the nodes in turn until one responds. With 0, "
     "each request is sent once.",
 )
@@ -196,11 +210,7 @@ json_option = option(
 )
 
 
-def client_options(function: F) -> F:
-    """Add the options that all client commands take: `url`, `patience` and `wants_json`."""
-    return url_option(patience_option(json_option(function)))
-
-
+client_options = combine(url_option, patience_option, json_option)  # For all client commands.
 memory_option = option(
     "--memory-bytes-max",
     variable="QUORATE_MEMORY_BYTES_MAX",
@@ -221,12 +231,11 @@ log_level_option = option(
     "--log-level",
     variable="QUORATE_LOG_LEVEL",
     default="info",
-    show_default=True,
     type=click.Choice(["debug", "info", "warning", "error"]),
     help="Lowest level to log to standard error. QUORATE_LOG=json logs JSON lines.",
 )
 
-_HTTP_TLS_OPTIONS = (
+http_tls_options = combine(  # Their values are passed to `server_tls`.
     protection_option(
         "--http-tls-cert",
         variable="QUORATE_HTTP_TLS_CERT",
@@ -247,10 +256,3 @@ _HTTP_TLS_OPTIONS = (
         " need no certificate.",
     ),
 )
-
-
-def http_tls_options(function: F) -> F:
-    """Add the HTTPS options, whose values are passed to `server_tls`."""
-    for add in reversed(_HTTP_TLS_OPTIONS):
-        function = add(function)
-    return function

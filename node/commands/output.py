@@ -23,14 +23,19 @@ def as_json(value: Any) -> str:
 
 
 def as_value(value: Any) -> str:
-    """A user's value as JSON. A text needs no quotes if it cannot be mistaken for anything else."""
+    """Format a user's value as JSON, but leave the quotes off a string that is unambiguous."""
     if isinstance(value, str) and _PLAIN_TEXT.fullmatch(value) and value.isprintable():
         return value
     return as_json(value)
 
 
+def truncated(text: str, length: int) -> str:
+    """Cut *text* after *length* characters, and mark the cut with an ellipsis."""
+    return text if len(text) <= length else f"{text[:length]}…"
+
+
 def abridged(text: str, option: str) -> str:
-    """The start of a long *text*, and the *option* that prints all of it."""
+    """Shorten a long *text*, and add a note that *option* prints all of it."""
     if len(text) <= CHARACTERS_MAX:
         return text
     return f"{text[:CHARACTERS_MAX]}… ({len(text):,} characters; {option} prints all)"
@@ -41,11 +46,8 @@ def print_object(value: Row, *, wants_json: bool = False) -> None:
     if wants_json:
         echo(as_json(value))
         return
-    shown = {
-        escaped_line(name): member
-        for name, member in value.items()
-        if member not in (None, [], {}, "")
-    }
+    empty: tuple[object, ...] = (None, [], {}, "")
+    shown = {escaped_line(name): member for name, member in value.items() if member not in empty}
     width = max(map(len, shown), default=0)
     for name, member in shown.items():
         echo(f"{name:<{width}}  {_written(member)}")
@@ -75,12 +77,13 @@ def print_table(
         echo(line)
 
 
+def print_row(row: Row, *, wants_json: bool) -> None:
+    """Print one object as a table with a single row, or as a line of JSON."""
+    print_table([row], tuple(row), wants_json=wants_json)
+
+
 def table_lines(
-    rows: Sequence[Row],
-    columns: Sequence[str],
-    *,
-    least_first: Sequence[str],
-    width: int | None,
+    rows: Sequence[Row], columns: Sequence[str], *, least_first: Sequence[str], width: int | None
 ) -> list[str]:
     """Return the table's lines, header first, within *width* characters if possible.
 

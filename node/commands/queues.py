@@ -64,10 +64,7 @@ def queues(context: click.Context, *, url: str, patience: float, wants_json: boo
 @click.argument("name")
 @click.option("--max-concurrency", type=COUNT, help="How many tasks may run at once.")
 @click.option(
-    "--rate",
-    type=rate,
-    metavar="COUNT/PERIOD",
-    help="How many tasks may start in a period.",
+    "--rate", type=rate, metavar="COUNT/PERIOD", help="How many tasks may start in a period."
 )
 @click.option("--burst", type=COUNT, help="How many tasks may start at once after an idle period.")
 @click.option(
@@ -186,8 +183,7 @@ def _change_pause(
 ) -> int:
     async def work(client: Client) -> int:
         await change(client, name)
-        queue = await client.queue(name)
-        print_object(queue, wants_json=wants_json)
+        print_object(await client.queue(name), wants_json=wants_json)
         return 0
 
     return with_client(url, patience, work)

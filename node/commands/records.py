@@ -37,7 +37,9 @@ class Unreadable(Exception):
     """The file does not have the expected form. The message says where."""
 
 
-Line = tuple[int, bytes]
+class Line(NamedTuple):
+    number: int
+    content: bytes
 
 
 def json_records(file: Iterable[bytes]) -> Iterator[Record]:
@@ -51,8 +53,8 @@ def json_records(file: Iterable[bytes]) -> Iterator[Record]:
     if first is None:
         return iter(())
     if not _begins_json(first):
-        start = first[1].decode(errors="replace").strip()[:40]
-        raise Unreadable(f"line {first[0]} is not a JSON object: {start}; for CSV, give a TYPE")
+        start = first.content.decode(errors="replace").strip()[:40]
+        raise Unreadable(f"line {first.number} is not a JSON object: {start}; for CSV, give a TYPE")
     return _json_records(chain([first], lines))
 
 
@@ -63,7 +65,8 @@ def rows_or_json_records(
 ) -> Iterator[Record]:
     """Yield JSON records if the file begins with an object or array, else the rows of CSV.
 
-    The rows lack the *skipped* columns. If *is_column* knows the names, a title may precede them.
+    The *skipped* columns are left out. With *is_column*, which recognizes a column's name, title
+    lines above the header are skipped.
 
     Raises:
         Unreadable: the file is neither JSON nor CSV.
@@ -73,16 +76,15 @@ def rows_or_json_records(
     if first is None:
         return iter(())
     if not _begins_json(first):
-        return _rows(
-            chain([first], lines), {each.strip().casefold() for each in skipped}, is_column
-        )
+        skipped_names = {name.strip().casefold() for name in skipped}
+        return _rows(chain([first], lines), skipped_names, is_column)
     if skipped:
         raise Unreadable("--skip-column needs a CSV file, and this is JSON")
     return _json_records(chain([first], lines))
 
 
 def _begins_json(line: Line) -> bool:
-    return line[1].lstrip().startswith((b"{", b"["))
+    return line.content.lstrip().startswith((b"{", b"["))
 
 
 def _lines(file: Iterable[bytes]) -> Iterator[Line]:
@@ -108,13 +110,13 @@ def _lines(file: Iterable[bytes]) -> Iterator[Line]:
     for number, line in enumerate(lines, start=1):
         is_blank = is_blank and not line.strip()
         if not is_blank:
-            yield number, line
+            yield Line(number, line)
 
 
 def _json_records(lines: Iterator[Line]) -> Iterator[Record]:
     first = next(lines)
-    if first[1].lstrip().startswith(b"["):
-        yield from _items(b"".join(line for _, line in chain([first], lines)), first[0])
+    if first.content.lstrip().startswith(b"["):
+        yield from _items(b"".join(line for _, line in chain([first], lines)), first.number)
         return
     for number, line in chain([first], lines):
         if line.strip():
@@ -154,17 +156,16 @@ def _rows(
         )
         first = next(lines)
     header = _text(*first)
-    separator = stated[1] if stated else _separator(header, first[0])
+    separator = stated[1] if stated else _separator(header, first.number)
     texts = chain([header], (_text(*line) for line in lines))
-    before = first[0] - 1
+    before = first.number - 1
     csv.field_size_limit(PAYLOAD_BYTES_MAX)
     reader = csv.reader(texts, delimiter=separator, skipinitialspace=True, strict=True)
     try:
-        names = _names(next(reader), first[0])
+        names = _names(next(reader), first.number)
         if missing := skipped.difference(map(str.casefold, names)):
-            raise Unreadable(
-                f"line {first[0]}: --skip-column {min(missing)!r} is not among {names}"
-            )
+            problem = f"--skip-column {min(missing)!r} is not among {names}"
+            raise Unreadable(f"line {first.number}: {problem}")
         start = before + reader.line_num + 1
         for cells in reader:
             row = _row(names, cells, start) if any(map(str.strip, cells)) else {}
@@ -177,7 +178,7 @@ def _rows(
 
 
 def _from_header(lines: Iterator[Line], is_column: Callable[[str], bool]) -> Iterator[Line]:
-    """Skip to the first of the top lines that names the most columns."""
+    """Skip to the header: the first of the top lines that has the most known column names."""
     top = list(islice(lines, TITLE_LINES_MAX + 1))
     words = (
         {each.strip('" \r\n') for each in re.split(f"[{SEPARATORS}]", _text(*line))} for line in top

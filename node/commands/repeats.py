@@ -1,7 +1,4 @@
-"""Finds options that take one value and were given several. Click would silently use the last.
-
-It changes no value.
-"""
+"""Reports single-value options that were given several times. Click silently uses the last."""
 
 from __future__ import annotations
 
@@ -19,7 +16,7 @@ class Filter(click.Option):
 
 
 def check_repeats(command: click.Command, arguments: Sequence[str]) -> None:
-    """Warn of each setting with different values, also in subcommands.
+    """Warn about each option that is repeated with different values, also in subcommands.
 
     A script may override a setting on purpose, as in `quorate node $DEFAULTS --log-level debug`.
 
@@ -56,7 +53,8 @@ def _collecting(option: click.Parameter) -> click.Parameter:
 
 
 def _check(option: click.Parameter, values: list[str]) -> None:
-    different, flag = list(dict.fromkeys(values)), option.opts[0]
+    flag = option.opts[0]
+    different = list(dict.fromkeys(values))
     if len(different) <= 1:
         return
     if isinstance(option, Filter):

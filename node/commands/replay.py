@@ -115,14 +115,15 @@ class _Session:
         if (type_ := saved.task["type"]) not in handlers:
             known = format_names(sorted(handlers))
             raise ConfigurationError(f"no handler has the type {type_!r}, only {known}")
-        self.error: BaseException | None = None  # That of the last run.
+        self.error: BaseException | None = None  # The exception of the last run.
         self._modules = modules
         self._handlers = handlers
         self._saved = saved
 
     def run(self, *, dry_run: bool, yes: bool, with_resources: bool) -> int:
-        """Return the exit status."""
-        task, handler = self._saved.task, self._handlers[self._saved.task["type"]]
+        """Check and replay the task, and return the exit status."""
+        task = self._saved.task
+        handler = self._handlers[task["type"]]
         findings = judge_data(Program(self._handlers), task)
         status = _print_findings(findings)
         if not can_start(findings):
@@ -183,7 +184,7 @@ class _Session:
 
 
 def _print_findings(findings: list[Finding]) -> int:
-    """Return 1 if there is a problem among them."""
+    """Print the findings, and return the exit status: 1 if one of them is a problem."""
     for each in findings:
         echo(*each.lines())
     return int(any(LEVELS[each.kind] == "problem" for each in findings))

@@ -52,7 +52,10 @@ _IF_NOT_HELD = (
 
 
 def lines_about(state: State, *, date_ms: int, is_held: bool | None) -> Iterator[str]:
-    """*date_ms* is the present. *is_held* is None if no cluster is made."""
+    """Describe the unfinished workflows at the time *date_ms*.
+
+    *is_held* says whether the new cluster starts in maintenance mode. It is None with `--check`.
+    """
     counts, overdue = Counter[_Row](), Counter[_Row]()
     tasks = state.tables.tasks
     # A task that has not started has no steps yet, so only its type shows that it is a workflow.
@@ -60,10 +63,10 @@ def lines_about(state: State, *, date_ms: int, is_held: bool | None) -> Iterator
     for task in tasks.values():
         if task.spec.type in types and not task.status.is_final:
             own = steps_of(task) or Steps(0)
-            late = [e for e in own.open_steps() if _is_overdue(state, e, date_ms)]
+
             key = task.spec.type, task.status.value, _awaited(own)
             counts[key] += 1
-            overdue[key] += bool(late)
+            overdue[key] += any(_is_overdue(state, step, date_ms) for step in own.open_steps())
     if counts:
         yield from _table(counts, overdue, is_held=is_held)
     if types and is_held is not None:
@@ -100,12 +103,12 @@ def _table(counts: Counter[_Row], overdue: Counter[_Row], *, is_held: bool | Non
         yield f"and {more:,} more rows"
     if is_held is not None:
         yield _RISK
-        words = ["--type", keys[0][0], "--status", keys[0][1]]
-        words = ["--type", "TYPE", "--status", "STATUS"] if keys[1:] else words
-        listing = shlex.join(["quorate", "tasks", *words, "--all", "--json"])
-        yield from (
-            [each.format(listing=listing) for each in _IF_HELD] if is_held else [_IF_NOT_HELD]
-        )
+        type_, status, _ = keys[0] if len(keys) == 1 else ("TYPE", "STATUS", "")
+        words = ["quorate", "tasks", "--type", type_, "--status", status, "--all", "--json"]
+        if is_held:
+            yield from (line.format(listing=shlex.join(words)) for line in _IF_HELD)
+        else:
+            yield _IF_NOT_HELD
 
 
 def _is_overdue(state: State, step: Step, date_ms: int) -> bool:
@@ -115,10 +118,9 @@ def _is_overdue(state: State, step: Step, date_ms: int) -> bool:
 
 
 def _awaited(own: Steps) -> str:
-    """A signal, if it waits for one, or else its first open step."""
+    """Name what a workflow waits for: a signal, or else its first open step, or else a worker."""
     for name in () if own.wait is None else own.wait.lists:
         if name.startswith(SIGNAL_PREFIX):
             return f"the signal {signal_of(name)[0]}"
-    return next(
-        (step.name.rpartition("#")[0] or step.name for step in own.open_steps()), "a worker"
-    )
+    names = (step.name.rpartition("#")[0] or step.name for step in own.open_steps())
+    return next(names, "a worker")

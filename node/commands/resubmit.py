@@ -1,4 +1,7 @@
-"""`quorate resubmit`: submit the tasks of a backup or a data directory that a cluster lacks."""
+"""`quorate resubmit`: submit the tasks of a backup or a data directory that a cluster lacks.
+
+A *twin* is a task that the cluster already has under another id (see `twins.py`).
+"""
 
 from __future__ import annotations
 
@@ -66,6 +69,7 @@ from quorate.protocol.validation.task_options import STORED
 from quorate.protocol.wire.encoding import decode_stored
 from quorate.runtime.terminal import echo
 
+# The reasons for leaving a task out. Each text follows "left out: N tasks" in the report.
 _SCHEDULED = "of schedules; `quorate schedules run` submits a schedule's task"
 _HIDDEN = "of queues for which the token is not valid"
 _DAMAGED = "whose data is damaged in this source"
@@ -92,12 +96,12 @@ _MAY_BE_REMOVED = (
 )
 _UNFINISHED = "quorate: repeat this command with --removed: the cluster may have keys without tasks"
 _IN_MAINTENANCE = "that would run at once; repeat the command after `quorate maintenance off`"
-_ERRORS = (_DAMAGED, _INCOMPLETE, _SURVIVED, _REMOVED, _IN_MAINTENANCE)
+_ERRORS = (_DAMAGED, _INCOMPLETE, _SURVIVED, _REMOVED, _IN_MAINTENANCE)  # The exit status is 1.
 _REASONS = (
     *(_SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _COMPLETED, _DEBOUNCED, _REPLACED),
     *(*_ERRORS, _DEPENDANT, _EARLY, _TWIN),
 )
-# A submission cannot carry these, because only a digest of their key is stored.
+# A submission cannot carry these options, because only a digest of their key is stored.
 _NOT_COPIED = ("unique", "debounce")
 _COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name not in _NOT_COPIED))
 
@@ -113,10 +117,7 @@ _COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name n
 )
 @click.option("--queue", "queues", multiple=True, help="Only tasks of this queue; can be repeated.")
 @click.option(
-    "--id",
-    "ids",
-    multiple=True,
-    help="Only this task, even if it had ended; can be repeated.",
+    "--id", "ids", multiple=True, help="Only this task, even if it had ended; can be repeated."
 )
 @click.option(
     "--finished", "has_finished", is_flag=True, help="Also tasks that had ended; they run again."
@@ -207,10 +208,13 @@ async def _resubmit(
     is_visible = partial(matches, queues_with(await client.call("access"), Role.SUBMIT))
     view = await _view(client)
     twins = Twins(client, machine.state, takes_keys=view.get("rules", 0) >= RESUBMIT_FROM)
-    is_own = view.get("cluster_id") == place.configuration.cluster_id  # As after a purge.
-    flags = flags._replace(has_removed=flags.has_removed or is_own or "cluster_id" not in view)
-    is_held = bool(view.get("maintenance")) and not is_dry_run
-    flags = flags._replace(is_held=is_held, can_resume=view.get("rules", 0) >= RESUME_FROM)
+    # The source may be a backup of the same cluster, for example to undo a purge.
+    is_own = view.get("cluster_id") == place.configuration.cluster_id
+    flags = flags._replace(
+        has_removed=flags.has_removed or is_own or "cluster_id" not in view,
+        is_held=bool(view.get("maintenance")) and not is_dry_run,
+        can_resume=view.get("rules", 0) >= RESUME_FROM,
+    )
     selection = _Selection(client, machine, flags, twins)
     tasks = filter(choice.is_wanted, choice.among(machine, has_archived=has_finished or has_failed))
     async for lacked in selection.among(tasks, is_visible):
@@ -225,7 +229,7 @@ async def _resubmit(
         print_commands(selection.unfinished, "resume {ids}")
     if is_dry_run and counts["new"] and not is_own:
         echo(_MAY_BE_REMOVED, err=True)
-    # A cluster knows of all ends in its own backups, unless it has lost the last entries.
+    # A cluster knows how the tasks in its own backups ended, unless it has lost its last entries.
     if from_index or not is_own:
         await _compare(selection, source, choice, is_visible, is_dry_run=is_dry_run)
     if twins.has_ignored_keys:
@@ -260,6 +264,8 @@ async def _compare(
 
 
 class _Choice(NamedTuple):
+    """The tasks of the source that the user has asked for."""
+
     queues: tuple[str, ...]
     from_index: int
     has_finished: bool
@@ -283,8 +289,8 @@ class _Flags(NamedTuple):
     repeats_steps: bool
     has_debounced: bool
     has_removed: bool
-    is_held: bool = False  # By the maintenance mode.
-    can_resume: bool = False
+    is_held: bool = False  # Whether the cluster is in maintenance mode.
+    can_resume: bool = False  # Whether the cluster's rules are new enough for `quorate resume`.
 
     def keeps_steps(self, task: Task) -> bool:
         return self.has_workflows and task.spec.has_steps
@@ -352,8 +358,8 @@ class _Selection:
     """Finds the tasks that must be submitted, and counts the others by their reason."""
 
     def __init__(self, client: Client, machine: StateMachine, flags: _Flags, twins: Twins) -> None:
-        self.lines: dict[str, list[str]] = defaultdict(list)  # By the same reasons.
-        self.shared: list[Task] = []  # Those with steps or signals that the cluster has too.
+        self.lines: dict[str, list[str]] = defaultdict(list)  # The listed tasks, by reason.
+        self.shared: list[Task] = []  # The tasks with steps or signals that both sides have.
         self.unfinished: list[str] = []  # The selected workflows that had not ended.
         self.counts: Counter[str] = Counter()
         self.client = client
@@ -361,9 +367,9 @@ class _Selection:
         self._flags = flags
         self.twins = twins
         self._exists: dict[str, bool] = {}  # By id. The selected tasks count as existing.
-        self._incomplete: set[str] = set()
-        self._unretried: set[str] = set()  # Workflows from a backup. They would cancel dependants.
-        self._descendants: set[str] = set()  # Those of the selected workflows.
+        self._incomplete: set[str] = set()  # Workflows of which the cluster has only a part.
+        self._unretried: set[str] = set()  # Resubmitted dead letters, which cancel dependants.
+        self._descendants: set[str] = set()  # The descendants of the selected workflows.
 
     async def among(
         self, tasks: Iterator[Task], is_visible: Callable[[str], bool]
@@ -388,7 +394,7 @@ class _Selection:
             yield lacked
 
     async def send(self, tasks: list[Task]) -> list[Task]:
-        """Submit *tasks*, and return those that have not got a twin meanwhile."""
+        """Submit *tasks*, and return them without those that have got a twin in the meantime."""
         try:
             await self.twins.copy_keys(tasks)  # From now on, no application can add a twin.
             sent = [task for task in tasks if not await self._list_twin(task)]
@@ -415,7 +421,7 @@ class _Selection:
             for id_, task in zip(some, found, strict=True):
                 # An id from an outbox may lead to another task.
                 self._exists[id_] = task is not None and task["id"] == id_
-                error = (task and task["status"] == "failed" and task["error"]) or ""
+                error = (task["error"] or "") if task and task["status"] == "failed" else ""
                 if INCOMPLETE.matches(error):
                     self._incomplete.add(id_)
                 if INCOMPLETE.matches(error) or RESUBMITTED.matches(error):
@@ -498,7 +504,7 @@ def _is_debounced(task: Task) -> bool:
 
 
 def _dependencies(task: Task, twins: Twins) -> list[str]:
-    """The ids of the tasks that it waits for. They differ from `depends_on` for duplicates."""
+    """The ids of the tasks that *task* waits for. For duplicates, they differ from `depends_on`."""
     own = steps_of(task)
     if own is None:
         return []

@@ -84,25 +84,28 @@ def resume(*, task_ids: tuple[str, ...], url: str, patience: float, **given: Any
     if given["signals"] == "discard" and (given["keep_keys"] or given["from_step"] is None):
         raise click.UsageError("--signals discard requires --from, without --keep-keys")
     request = _Resume(paced(given.pop("over"), task_ids), **given)
-    return with_client(
-        url, patience, partial(request.by_ids, task_ids) if task_ids else request.many
-    )
+    work = partial(request.by_ids, task_ids) if task_ids else request.many
+    return with_client(url, patience, work)
 
 
 class _Resume:
-    """One call of the command."""
+    """One invocation of `quorate resume`: shows a preview, asks if needed, and resumes."""
 
     def __init__(self, pace: dict[str, Any], *, filters: Any, **given: Any) -> None:
         self._filters: Any = filters | ({"all": True} if given["all"] else {})
-        self._selection = as_arguments(filters) + ["--all"] * given["all"]
-        self._options: Any = {e: given[e] for e in _OPTIONS if given[e] not in (None, False)}
+        self._selection = as_arguments(filters) + (["--all"] if given["all"] else [])
+        self._options: Any = {
+            key: given[key] for key in _OPTIONS if given[key] not in (None, False)
+        }
         self._named: tuple[str, ...] = ()
         self._pace = pace
-        self._is_dry, self._wants_json = given["dry_run"], given["wants_json"]
-        self._asks, self._waits = not given["yes"] and is_terminal(), given["waits"]
+        self._is_dry = given["dry_run"]
+        self._wants_json = given["wants_json"]
+        self._asks = not given["yes"] and is_terminal()
+        self._waits = given["waits"]
 
     async def by_ids(self, task_ids: tuple[str, ...], client: Client) -> int:
-        """Resume each task by itself, so that a refusal stops no other."""
+        """Resume the tasks one by one, so that one refusal does not stop the others."""
         self._named = task_ids
         one = partial(self._one, client)
         return await each(task_ids, one, wants_json=self._wants_json, is_quiet=self._is_dry)
@@ -120,7 +123,7 @@ class _Resume:
             await self._confirm(client, "Resume them?")
         elif self._asks:
             return 0  # The operation would search again, and resume new failures unconfirmed.
-        # The group keeps the operation to what the user has seen.
+        # Naming the group limits the operation to the tasks that the user has seen.
         has_group = "from_step" in self._options and found["matching"]
         seen = {"group": found["groups"][0]["group"]} if has_group else {}
         operation_id = await client.resume_tasks(
@@ -156,11 +159,9 @@ class _Resume:
         if found["other_groups"]:
             lines += ["", f"{found['other_groups']:,} more groups are not shown: add a filter."]
         if found["compensated"] or (needs_commands and "keep_keys" not in self._options):
-            lines += [
-                "",
-                "For STEP, name the first step that the compensations have undone.",
-            ]
-        lines += ["", f"Left out, for example: {found['reason']}"] if found["reason"] else []
+            lines += ["", "For STEP, name the first step that the compensations have undone."]
+        if found["reason"]:
+            lines += ["", f"Left out, for example: {found['reason']}"]
         for text in filter(None, (found["warning"], found["signals_advice"])):
             lines += ["", text]
         # Nodes of 0.8 send neither of these.
@@ -173,7 +174,7 @@ class _Resume:
     def _commands(
         self, selection: list[str], group: types.ResumeGroup, *, is_refused: bool
     ) -> Iterator[str]:
-        """Other ways to repair *group*. Only the user knows which step was undone."""
+        """Yield other commands that repair *group*. Only the user knows which step was undone."""
         words = [*selection, *(["--group", group["group"] or ""] if self._selection else [])]
         words += [f"--over={self._pace['over']:g}s"] if self._pace else []
         is_forward = "keep_keys" in self._options and "from_step" in self._options
@@ -182,13 +183,14 @@ class _Resume:
             command = advised_resume(*words, "--from", step, "--keep-keys")
             yield f"  To go forward instead, if nothing was undone: {command}"
         if (is_refused and not is_forward) or not group["resumed"]:
-            words += ["--signals", "keep"] * (self._options.get("signals") == "keep")
+            if self._options.get("signals") == "keep":
+                words += ["--signals", "keep"]
             command = advised_resume(*words, "--from", "STEP")
             yield f"  To start over, if the work is still wanted: {command}"
 
 
 def _of_waiting_runs(runs: types.WaitingRuns) -> Iterator[str]:
-    more = ", …" * (runs["count"] > len(runs["tasks"]))
+    more = ", …" if runs["count"] > len(runs["tasks"]) else ""
     yield f"The schedule {runs['schedule']} allows no overlap, so these failed runs are left out:"
     yield f"  {', '.join(runs['tasks'])}{more}"
     yield "Repeat this command each time that its run has ended. A resume by id starts one at once."
@@ -206,15 +208,17 @@ def _lists(group: types.ResumeGroup) -> Iterator[str]:
     which = example if count == 1 else f"{count:,} tasks, such as {example}"
     yield f"{group['type']}: {which}" + ("" if group["resumed"] else " (left out)")
     begun = [f"{name} (unfinished)" for name in group["unfinished_compensations"]]
-    rows = {
-        **({"cause": group["causes"]} if group.get("causes") else {}),
-        **({"run again": group["again"]} if group["resumed"] else {}),
-        "stay" if group["resumed"] else "steps": group["stay"],
-        "compensations": [*group["compensations"], *begun],
-        **({"discarded signals": group["discarded_signals"]} if group["discarded_signals"] else {}),
-        **({"reused signals": group["reused_signals"]} if group.get("reused_signals") else {}),
-        **({"of the tasks": group["signalled"]} if group["signalled"] and count > 1 else {}),
+    optional_rows = {
+        "discarded signals": group["discarded_signals"],
+        "reused signals": group.get("reused_signals", []),
+        "of the tasks": group["signalled"] if count > 1 else [],
     }
+    rows = {"cause": group["causes"]} if group.get("causes") else {}
+    if group["resumed"]:
+        rows["run again"] = group["again"]
+    rows["stay" if group["resumed"] else "steps"] = group["stay"]
+    rows["compensations"] = [*group["compensations"], *begun]
+    rows |= {title: names for title, names in optional_rows.items() if names}
     width = max(map(len, rows)) + 1
     for title, names in rows.items():
         yield f"  {f'{title}:':<{width}}  {', '.join(names) or 'none'}"

@@ -1,4 +1,4 @@
-"""What the commands that retry say about children, repeated steps and new keys."""
+"""The warnings and previews of the retry commands, about children, steps and new step keys."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from quorate.node.commands.step_keys import ask_to_keep_keys
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
-_ASKED_MAX = 20  # The children that a question lists.
+_ASKED_MAX = 20  # How many children a confirmation prompt lists.
 _CHILD_COLUMNS = ("id", "type", "tenant", "status", "action", "completed_steps", "step")
-_SAMPLED_MAX = 100
+_SAMPLED_MAX = 100  # How many matching tasks are searched for a workflow.
 _NO_FILTERS = ("all", "children", "alone", "keep_keys")
 
 
@@ -67,16 +67,15 @@ class Previewer(NamedTuple):
     wants_json: bool = False
 
     async def announce(self, client: Client, task_id: str, *, asks: bool) -> bool:
-        """Speak up if the retry concerns other tasks, or repeats steps. Return `keep_keys`."""
+        """Warn or ask if the retry affects other tasks, or repeats steps. Return `keep_keys`."""
         keeps_keys = bool(self.keeps_keys)
         try:
             found = await client.retry_preview(task_id, from_step=self.from_step, anew=self.anew)
         except RequestRefused:  # The retry reports the reason, unless the node is only too old.
             return keeps_keys
-        is_refused = found["needs_alone"] and not self.is_alone
-        is_weighty = found["children"] or found["discarded_steps"] or found["undone"]
-        if is_refused:
+        if found["needs_alone"] and not self.is_alone:  # The retry will be refused.
             return keeps_keys
+        is_weighty = found["children"] or found["discarded_steps"] or found["undone"]
         if not (is_weighty or self.from_step):
             return ask_to_keep_keys() if asks and self._has_choice(found) else keeps_keys
         if not asks:
@@ -88,7 +87,7 @@ class Previewer(NamedTuple):
         return ask_to_keep_keys() if self._has_choice(found) else keeps_keys
 
     async def show(self, client: Client, task_ids: tuple[str, ...]) -> int:
-        """Print the answer of a dry run."""
+        """Print the previews for a dry run."""
         previews = {}
         for each in task_ids:
             try:
@@ -102,7 +101,8 @@ class Previewer(NamedTuple):
                 previews[each] = found
         if self.wants_json:
             echo(as_json({**await client.preview("retry", *task_ids), "retries": previews}))
-        for each, found in () if self.wants_json else previews.items():
+            return 0
+        for each, found in previews.items():
             echo(f"{each} would be retried: {found['summary']}", *self._details(found, None))
             if self._has_choice(found):
                 echo(f"To keep the step keys: {self._command(each)}")
@@ -116,13 +116,13 @@ class Previewer(NamedTuple):
         return lines
 
     def _has_choice(self, found: types.RetryPreview) -> bool:
-        """`new_keys` covers only the first children, so any child counts."""
+        """Whether the user can choose the keys. `new_keys` omits later children, so all count."""
         is_open = self.keeps_keys is None and self.from_step is None
         return is_open and bool(found["new_keys"] or found["children"])
 
     def _command(self, task_id: str) -> str:
         anew = [word for each in self.anew for word in ("--anew", each)]
-        rare = [*anew, *["--alone"] * self.is_alone]
+        rare = [*anew, *(["--alone"] if self.is_alone else [])]
         if rare:
             return shlex.join(["quorate", "retry", task_id, *rare, "--keep-keys"])
         return advised_resume(task_id)

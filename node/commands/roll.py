@@ -108,7 +108,7 @@ def _typed(**words: Sequence[str]) -> list[str]:
 
 
 class Rolling:
-    """One rolling restart. The command that resumes it must repeat *options*."""
+    """One rolling restart. If it stops, it prints a command with *options* that continues it."""
 
     def __init__(
         self,
@@ -184,8 +184,7 @@ class Rolling:
 
         def not_restarted(nodes: Sequence[MemberStatus]) -> str | None:
             view = next(each.view for each in nodes if each.id == node.id)
-            # Nodes of version 0.1 do not report their uptime, so they are assumed to have
-            # restarted.
+            # Nodes of version 0.1 report no uptime, so they are assumed to have restarted.
             is_old = view is not None and view.get("uptime_seconds", 0) > clock.time() - began
             return f"{node.id} was not restarted by the --restart command" if is_old else None
 
@@ -204,14 +203,14 @@ class Rolling:
         """Wait until the cluster is healthy and *problem_of* finds no problem either.
 
         All nodes must have applied what was committed when the wait began. The time starts again
-        if a node has moved towards that.
+        if a lagging node has made progress.
 
         Raises:
             TimeoutError: this took too long. The message says what the problem is.
         """
         problem: str | None = None
         committed = 0
-        behind: dict[str, tuple[int, int]] = {}  # The applied index and disk use of such nodes.
+        behind: dict[str, tuple[int, int]] = {}  # The applied index and disk use of lagging nodes.
         has_moved = False
         clock = asyncio.get_running_loop()
         told_at = clock.time()
@@ -248,10 +247,9 @@ class Rolling:
         """All members, each with its own view."""
         members = (await self._client.cluster())["members"]
         hosts = {member["id"]: member["raft"].rpartition(":")[0].strip("[]") for member in members}
-        answers = (await self._client.call("nodes"))["nodes"]
         return [
-            MemberStatus(each["id"], hosts.get(each["id"], ""), each["cluster"], each["error"])
-            for each in answers
+            MemberStatus(node["id"], hosts.get(node["id"], ""), node["cluster"], node["error"])
+            for node in (await self._client.call("nodes"))["nodes"]
         ]
 
     def _command(self, node: MemberStatus) -> str:
@@ -302,7 +300,7 @@ def _problem(nodes: Sequence[MemberStatus], committed: int) -> str | None:
 
 
 def _behind(nodes: Sequence[MemberStatus], committed: int) -> dict[str, tuple[int, int]]:
-    """How far the nodes that catch up have come. While one copies bodies, only its files grow."""
+    """The progress of each lagging node. While a node copies bodies, only its disk use grows."""
     return {
         node.id: (node.view["applied_index"], node.view.get("disk_bytes", 0))
         for node in nodes

@@ -37,7 +37,7 @@ class Column(NamedTuple):
 
 
 class Rows:
-    """Reads rows for one handler."""
+    """Converts CSV rows to the data of one handler's tasks."""
 
     def __init__(self, handler: Handler[..., Any], notation: Notation) -> None:
         self._usual = _Columns(handler.name, handler.reading, notation)
@@ -46,7 +46,7 @@ class Rows:
         self._has_others = bool(handler.parameters)
 
     def is_column(self, header: str) -> bool:
-        """Whether this name shows that a line is the header."""
+        """Whether *header* names a known column, which shows that its line is the header."""
         return self._usual.knows(header) or self._widest.knows(header)
 
     def data_of(self, row: Mapping[str, str]) -> dict[str, Any]:
@@ -60,7 +60,7 @@ class Rows:
 
 
 class _Columns:
-    """Reads rows for one reading of a handler's signature."""
+    """Converts rows for one `Reading`, which is one way to map data to a handler's parameters."""
 
     def __init__(self, name: str, reading: Reading, notation: Notation) -> None:
         self._name = name
@@ -134,14 +134,15 @@ class _Columns:
                 return _read(text, option, self._notation)
             except ValueError as error:
                 reasons.append(error)
-                if isinstance(error, Ambiguous):  # Another type must not settle the doubt.
+                if isinstance(error, Ambiguous):  # Trying another type would be a guess.
                     break
         raise ValueError(f"column {header!r}: {shown(text)} {reasons[-1]}")
 
 
 def _column(key: str, aliases: tuple[str, ...], shape: Shape, *, is_required: bool) -> Column:
     needs_none = is_required and isinstance(shape, Choice) and shape.holds(None)
-    options = sorted(_options(shape), key=lambda each: each.hint is not int)  # 5 is no float.
+    # Try `int` first, so that "5" does not become a float.
+    options = sorted(_options(shape), key=lambda each: each.hint is not int)
     return Column(key, (key, *aliases), options, needs_none)
 
 
@@ -157,9 +158,9 @@ def _takes_text(options: list[Shape]) -> bool:
 
 def _found(header: str, columns: list[Column]) -> Column | None:
     """The column of this name, or else the only one that differs just in case or in separators."""
-    found = [column for column in columns if header in column.names] or [
-        column for column in columns if _folded(header) in map(_folded, column.names)
-    ]
+    found = [column for column in columns if header in column.names]
+    if not found:
+        found = [column for column in columns if _folded(header) in map(_folded, column.names)]
     return found[0] if len(found) == 1 else None
 
 
@@ -192,7 +193,8 @@ def _read(text: str, shape: Shape, notation: Notation) -> Any:
 
 def _number(text: str, kind: type, notation: Notation) -> float:
     value = cells.integer(text, notation) if kind is int else float(cells.number(text, notation))
-    if not (INTEGER_MIN <= value <= INTEGER_MAX if kind is int else math.isfinite(value)):
+    fits = INTEGER_MIN <= value <= INTEGER_MAX if kind is int else math.isfinite(value)
+    if not fits:
         raise ValueError("does not fit into 64 bits")
     return value
 

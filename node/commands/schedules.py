@@ -11,7 +11,7 @@ from quorate.client.failover import Object
 from quorate.cluster.errors import ConfigurationError
 from quorate.node.commands.calls import ListGroup, hand_down, with_client
 from quorate.node.commands.options import client_options
-from quorate.node.commands.output import Row, print_object, print_table
+from quorate.node.commands.output import Row, print_object, print_row, print_table
 from quorate.protocol import types
 from quorate.worker.loading.declared import load_schedules
 from quorate.worker.schedules import Stated
@@ -93,9 +93,7 @@ def delete(*, name: str, url: str, patience: float, wants_json: bool) -> int:
 
     async def work(client: Client) -> int:
         await client.delete_schedule(name)
-        print_table(
-            [{"name": name, "change": "deleted"}], ("name", "change"), wants_json=wants_json
-        )
+        print_row({"name": name, "change": "deleted"}, wants_json=wants_json)
         return 0
 
     return with_client(url, patience, work)

@@ -1,4 +1,4 @@
-"""The options of `quorate node` that all nodes of a cluster should have alike."""
+"""The options of `quorate node` that should have the same values on all nodes of a cluster."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ class _Names(click.ParamType):  # type: ignore[type-arg]  # In Click 8.1, it is 
 
 
 def _joined(lists: Iterable[Iterable[str]]) -> tuple[str, ...]:
-    """Sorted, so that the nodes' lists can be compared."""
+    """Merge the lists, and sort the names so that the nodes can compare their settings."""
     return tuple(sorted({name for names in lists for name in names}))
 
 
@@ -100,6 +100,6 @@ def _check_member(name: str) -> None:
 
 
 def _check_caller(name: str) -> None:
-    """A switch would be taken for a name, and nothing would be recorded."""
+    """Refuse a value such as `true`: it would be read as a name, and nothing would be recorded."""
     if name.lower() in _SWITCHES:
         raise click.BadParameter(f"list names of tokens, or '*' for all readers, not {name!r}")

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from collections.abc import Sequence
+from typing import Any
 
 import click
 
@@ -12,32 +12,26 @@ from quorate.client.client import Client
 from quorate.gateway.statistics.window import RANGES
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.listings import limit_options, note_more_groups
-from quorate.node.commands.options import client_options
+from quorate.node.commands.options import client_options, combine
 from quorate.node.commands.output import Row, print_table
 from quorate.node.commands.repeats import Filter
 from quorate.runtime.terminal import echo
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 FIGURES = ("completed", "failed", "failure_rate", "wait", "wait_p95", "run", "run_p95")
 LEAST_FIRST = ("wait_p95", "failed", "first_seen", "wait", "run_p95")
 
 
-def _selecting(command: F) -> F:
-    options = (
-        click.argument("name", required=False),
-        click.option(
-            "--range",
-            type=click.Choice(RANGES),
-            default="24h",
-            show_default=True,
-            help="How far to look back.",
-        ),
-        click.option("--queue", cls=Filter, help="Only tasks in this queue."),
-    )
-    for option in reversed(options):
-        command = option(command)
-    return command
+_selecting = combine(
+    click.argument("name", required=False),
+    click.option(
+        "--range",
+        type=click.Choice(RANGES),
+        default="24h",
+        show_default=True,
+        help="How far to look back.",
+    ),
+    click.option("--queue", cls=Filter, help="Only tasks in this queue."),
+)
 
 
 @click.command()

@@ -52,7 +52,7 @@ def ask_to_keep_keys() -> bool:
 
 
 def choose_keys(*, asks: bool) -> bool:
-    """Whether a retry of many tasks keeps the keys, if no option has chosen. No script does."""
+    """Whether a bulk retry without either option keeps the keys. In a script, it does not."""
     if asks:
         return ask_to_keep_keys()
     echo(

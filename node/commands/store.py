@@ -20,7 +20,7 @@ from quorate.node.commands.calls import (
     yes_option,
 )
 from quorate.node.commands.options import SECONDS_MAX, Number, client_options, json_value
-from quorate.node.commands.output import as_json, print_table
+from quorate.node.commands.output import as_json, print_row, print_table, truncated
 from quorate.node.commands.repeats import Filter
 from quorate.protocol.wire import timestamps
 from quorate.runtime.terminal import echo
@@ -67,7 +67,8 @@ def list_keys(*, bucket: str, prefix: str, url: str, patience: float, wants_json
             if wants_json:
                 echo(as_json(_fields(entry)))
             else:
-                rows.append(_fields(entry) | {"value": _brief(entry.value)})
+                value = truncated(as_json(entry.value), VALUE_CHARACTERS_MAX)
+                rows.append(_fields(entry) | {"value": value})
         print_table(rows, COLUMNS, wants_json=wants_json)
         return 0
 
@@ -121,11 +122,8 @@ def put(
     async def work(client: Client) -> int:
         written = await client.bucket(bucket).put(key, value, **options)
         if wants_json:
-            echo(
-                as_json(
-                    {"stored": written.stored, "version": written.version, "count": written.count}
-                )
-            )
+            fields = {"stored": written.stored, "version": written.version, "count": written.count}
+            echo(as_json(fields))
         elif written:
             echo(str(written.version))
         final = "is final, and " if options["if_version"] is None else ""
@@ -148,7 +146,7 @@ def delete(
         if not await client.bucket(bucket).delete(key, if_version=if_version):
             version = "" if if_version is None else f" with version {if_version}"
             return _failed(f"there is no key {key}{version} in {bucket}")
-        print_table([{"key": key, "change": "deleted"}], ("key", "change"), wants_json=wants_json)
+        print_row({"key": key, "change": "deleted"}, wants_json=wants_json)
         return 0
 
     return with_client(url, patience, work)
@@ -165,8 +163,7 @@ def clear(*, bucket: str, yes: bool, url: str, patience: float, wants_json: bool
 
     async def work(client: Client) -> int:
         await client.bucket(bucket).clear()
-        row = {"name": bucket, "change": "cleared"}
-        print_table([row], ("name", "change"), wants_json=wants_json)
+        print_row({"name": bucket, "change": "cleared"}, wants_json=wants_json)
         return 0
 
     return with_client(url, patience, work)
@@ -193,11 +190,6 @@ def watch(
 def _fields(entry: Entry) -> Object:
     expires = entry.expires_at and timestamps.format_ms(round(entry.expires_at.timestamp() * 1000))
     return asdict(entry) | {"expires_at": expires}
-
-
-def _brief(value: object) -> str:
-    text = as_json(value)
-    return text if len(text) <= VALUE_CHARACTERS_MAX else f"{text[:VALUE_CHARACTERS_MAX]}…"
 
 
 def _failed(message: str) -> int:

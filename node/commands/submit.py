@@ -177,7 +177,7 @@ def _submit_one(
         try:
             task = await client.call("submit", body)
         except UnicodeError:
-            raise  # An argument that is not UTF-8 is misuse.
+            raise  # An argument that is not UTF-8 is reported as a usage error.
         except ValueError as error:  # The client itself refuses oversized values.
             raise click.ClickException(str(error)) from None
         if task.get("duplicate") and not wants_json:

@@ -12,6 +12,7 @@ import click
 from quorate.client.calls import SignalChoice
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
+from quorate.client.submissions import without_none
 from quorate.cluster.state_machine.records.error_groups import NO_VARIANT, cause_of
 from quorate.cluster.state_machine.step_values import DORMANT, advice_for_failed
 from quorate.node.commands.calls import (
@@ -38,8 +39,8 @@ from quorate.runtime.terminal import echo
 
 ActionName = Literal["cancel", "retry", "run_now", "wake", "delete"]
 
-_PREVIEWED_MAX = 100  # The ids in one request.
-_OTHER_VERBS = {"retrying": "run-now", "completed": "copy"}  # What a retry does not take.
+_PREVIEWED_MAX = 100  # How many ids one preview request takes.
+_OTHER_VERBS = {"retrying": "run-now", "completed": "copy"}  # Use these instead of `retry`.
 
 ids_argument = click.argument("task_ids", metavar="[ID]...", nargs=-1)
 all_option = click.option(
@@ -54,7 +55,7 @@ class _Action(NamedTuple):
     """An action on tasks, and the client's methods that carry it out."""
 
     name: ActionName
-    done: str
+    done: str  # The participle for messages, such as "cancelled".
     one: Callable[[Client, str], Awaitable[Row]]
     many: Callable[..., Awaitable[str]]
     dry: Callable[[Client, tuple[str, ...]], Awaitable[int]] | None = None  # For a dry run by ids.
@@ -166,8 +167,8 @@ def retry(
     if alone and not (given["task_ids"] or children or "parent" in given["filters"]):
         raise click.UsageError("--alone requires IDs, --parent or --children")
     if not given["task_ids"] and (given["filters"] or given["all"]):
-        given["filters"] |= dict.fromkeys(["children"] * children + ["alone"] * alone, True)
-        given["filters"] |= {} if keep_keys is None else {"keep_keys": keep_keys}
+        flags = {"children": children or None, "alone": alone or None, "keep_keys": keep_keys}
+        given["filters"] |= without_none(flags)
     preview = Previewer(from_step, anew, alone, keep_keys, given["wants_json"])
     asks = not given["yes"] and is_terminal()
 
@@ -179,7 +180,7 @@ def retry(
         tell_of_retry(task, has_chosen=choice is not None)
         return task
 
-    given["yes"] = bool(given["task_ids"]) or not asks
+    given["yes"] = bool(given["task_ids"]) or not asks  # With ids, `one` asks for each task.
     return _run(_RETRY._replace(one=one, dry=preview.show), **given)
 
 
@@ -303,7 +304,7 @@ def _run(
 
 
 async def _prepare(client: Client, action: _Action, filters: Any, *, asks: bool) -> bool | None:
-    """Warn of what an action by *filters* does, and ask if wanted. Returns what `_ask` does."""
+    """Print the warnings for a bulk action, and confirm it if *asks*. Returns as `_ask` does."""
     if action.name == "retry" and (verb := _OTHER_VERBS.get(filters.get("status"))):
         raise click.UsageError(f"for {filters['status']} tasks, use `quorate {verb}`")
     if (variant := cause_of(filters.get("error")).variant) != NO_VARIANT:
@@ -332,14 +333,16 @@ async def _dry(
 
 
 async def _ask(client: Client, action: _Action, filters: Any) -> bool | None:
-    """Return None if the user agrees. If there is nothing to do, return whether tasks are left.
+    """Ask the user to confirm a bulk action, and return None if the action should go ahead.
 
-    The choice of step keys is added to *filters*.
+    If it would change no task, return whether it would skip any. The user's choice of step keys is
+    added to *filters*.
     """
     found = await client.preview(action.name, **filters)
     skips = action is _DELETE and await _warn_of_running(client, filters)
     if found["matching"] == 0:
-        echo(f"no task can be {action.done}{_in_words(found)[1]}", err=True)
+        _, notes = _in_words(found)
+        echo(f"no task can be {action.done}{notes}", err=True)
         return skips or "reach" in found
     is_broad = cause_of(filters.get("error")).variant != NO_VARIANT
     if action.name != "retry" or "reach" in found or is_broad:
@@ -358,12 +361,15 @@ def _in_words(found: types.Matching) -> tuple[str, str]:
 
 def _question(action: ActionName, found: types.Matching) -> str:
     what, notes = _in_words(found)
-    return f"{action.capitalize()} {what}{f' ({notes[2:]})' if notes else ''}?"
+    remark = f" ({notes[2:]})" if notes else ""  # The notes begin with "; ".
+    return f"{action.capitalize()} {what}{remark}?"
 
 
 async def confirm_children(client: Client, action: ActionName, task_ids: tuple[str, ...]) -> None:
-    """Ask before an action on these tasks if it reaches their children. No script is asked."""
-    for start in range(0, len(task_ids) if is_terminal() else 0, _PREVIEWED_MAX):
+    """On a terminal, ask for confirmation if an action on these tasks affects their children."""
+    if not is_terminal():
+        return
+    for start in range(0, len(task_ids), _PREVIEWED_MAX):
         try:
             found = await client.preview(action, *task_ids[start : start + _PREVIEWED_MAX])
         except RequestRefused:  # The action reports the reason, unless the node is only too old.
@@ -373,7 +379,7 @@ async def confirm_children(client: Client, action: ActionName, task_ids: tuple[s
 
 
 async def removed(task_id: str, delete: Callable[[str], Awaitable[types.Reach | None]]) -> Row:
-    """Delete a task, and say what has gone with it."""
+    """Delete a task, and print what else was deleted with it."""
     reach = await delete(task_id)
     if reach is None:
         return {"id": task_id, "status": "removed"}
@@ -382,7 +388,7 @@ async def removed(task_id: str, delete: Callable[[str], Awaitable[types.Reach | 
 
 
 async def _warn_of_running(client: Client, filters: Any) -> bool:
-    """Say so if a deletion would skip tasks, and return whether it would."""
+    """Warn if a deletion would skip running tasks, and return whether it would."""
     task = await _first_match(client, filters, status="processing")
     if task is not None:
         echo(f"running tasks match, such as {task['id']}; they are not deleted", err=True)
@@ -390,7 +396,7 @@ async def _warn_of_running(client: Client, filters: Any) -> bool:
 
 
 async def _warn_of_ended(client: Client, filters: Any) -> None:
-    """Say so if a cancel skips tasks that are likely to run again."""
+    """Warn if a bulk cancel skips ended tasks that are likely to run again."""
     with suppress(RequestRefused):  # The token may lack the role `read`.
         if task := await _first_match(client, filters, status="failed"):
             told = f"failed tasks match, and are not cancelled. One is {task['id']}"

@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
-from quorate.node.commands.options import Number, share
+from quorate.node.commands.options import F, Number, combine, share
 from quorate.protocol.validation.task_options import OF_USERS, OPTIONS, Option
 
-F = TypeVar("F", bound=Callable[..., Any])
 Schema = Mapping[str, Any]
 
 
@@ -72,16 +71,13 @@ _HELP: Mapping[str, str] = {
 
 def flags_except(left_out: Collection[str]) -> Callable[[F], F]:
     """Add a flag for each other task option. `chosen_options` converts their values."""
-
-    def add_flags(function: F) -> F:
-        for option in reversed([each for each in OF_USERS if each.name not in left_out]):
+    flags = []
+    for option in OF_USERS:
+        if option.name not in left_out:
             settings = {**_settings(option.check.schema), **_SPECIAL.get(option.name, {})}
             text = _help(option) + (" Can be repeated." if settings.get("multiple") else "")
-            add = click.option(flag_of(option.name), option.name, help=text, **settings)
-            function = add(function)
-        return function
-
-    return add_flags
+            flags.append(click.option(flag_of(option.name), option.name, help=text, **settings))
+    return combine(*flags)
 
 
 def task_flags(function: F) -> F:
@@ -146,7 +142,7 @@ def _word_or_number(written: str) -> str | float:
 
 
 class _Member(click.types.StringParamType):
-    """One member of an object, written as NAME=VALUE."""
+    """One field of an option whose value is an object, written as NAME=VALUE."""
 
     name = "member"
 

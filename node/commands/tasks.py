@@ -1,4 +1,4 @@
-"""`quorate task`, `tasks` and `failures`."""
+"""`quorate task`, `tasks` and `failures`: show one task, list tasks, or group the failed ones."""
 
 from __future__ import annotations
 
@@ -38,11 +38,10 @@ COLUMNS = ("id", "type", "queue", "priority", "status", "attempts", "created_at"
 LEAST_FIRST = ("error", "attempts", "queue", "priority", "created_at")
 FAILURE_COLUMNS = ("count", "type", "error", "first_at", "last_at", "last_task_id")
 FAILURE_LEAST_FIRST = ("first_at", "last_task_id")
-# The values of a task, and the options that print them whole.
-_VALUES = {"data": "--data", "result": "--result"} | dict.fromkeys(
-    ("progress", "last_progress", "checkpoint"), "--json"
-)
-_FIELD = re.compile(r'"([^"]+)": ?"?([^"]+?)"?,?')  # As a row shows it.
+# The fields with a user's values, each with the option that prints it in full.
+_VALUES = {"data": "--data", "result": "--result"}
+_VALUES |= dict.fromkeys(("progress", "last_progress", "checkpoint"), "--json")
+_FIELD = re.compile(r'"([^"]+)": ?"?([^"]+?)"?,?')  # A JSON field, pasted into --text.
 EVENT_COLUMNS = ("date", "kind", "status", "by", "worker_id", "lease_token", "attempt", "error")
 
 
@@ -112,9 +111,12 @@ async def _show(
     if wants_events:
         _print_events(await client.call("task_events", {"id": task["id"]}), wants_json=wants_json)
     elif wants_data or wants_result:
-        echo(as_json(await (client.data if wants_data else client.result)(task["id"])))
-    elif wants_steps or wants_tree:
-        await (print_steps if wants_steps else print_tree)(client, task, wants_json=wants_json)
+        download = client.data if wants_data else client.result
+        echo(as_json(await download(task["id"])))
+    elif wants_steps:
+        await print_steps(client, task, wants_json=wants_json)
+    elif wants_tree:
+        await print_tree(client, task, wants_json=wants_json)
     else:
         logs = await _logs_of(client, task)
         if wants_json:
@@ -231,11 +233,9 @@ def list_failures(
     types_seen: set[str] = set()
 
     async def show(client: Client, *, of_children: bool) -> None:
-        body = {
-            "limit": limit,
-            **as_parameters(filters),
-            **({"children": True} if of_children else {}),
-        }
+        body = {"limit": limit, **as_parameters(filters)}
+        if of_children:
+            body["children"] = True
         answer = await client.call("failures", body, answer_seconds=SEARCH_SECONDS)
         rows = answer["failures"]
         if of_children and not children:

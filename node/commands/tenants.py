@@ -1,4 +1,4 @@
-"""`quorate tenants`: lists tenants, or erases one."""
+"""`quorate tenants`: list tenants, or erase one."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _NOT_REACHED = (
 
 
 class _ListingByDefault(click.Group):
-    """Passes arguments that begin with no subcommand to `list`, which takes a name too."""
+    """A group that runs `list` if no subcommand is given. Unlike `ListGroup`, it passes a name."""
 
     def parse_args(self, context: click.Context, arguments: list[str]) -> list[str]:
         is_own = bool(arguments) and arguments[0] in (*self.commands, *context.help_option_names)
@@ -86,8 +86,9 @@ def erase(*, name: str, yes: bool, waits: bool, url: str, patience: float, wants
 
 
 async def _follow(client: Client, operation_id: str, patience: float) -> types.Erasure:
-    """Wait for the end, or until only nodes with a problem were left for *patience* seconds."""
-    loop, told = asyncio.get_running_loop(), ""
+    """Wait for the erasure. Give up if all remaining nodes have problems for *patience* seconds."""
+    loop = asyncio.get_running_loop()
+    told = ""
     deadline = loop.time() + patience
     while (erasure := await client.erasure(operation_id))["stage"] in _STAGES:
         left = [each for each in erasure["nodes"] if not each["erased"]]
@@ -96,10 +97,12 @@ async def _follow(client: Client, operation_id: str, patience: float) -> types.E
         elif loop.time() >= deadline:
             break
         doing = _STAGES[erasure["stage"]]
-        if awaited := [each["id"] for each in left] or erasure["workers"]:
-            doing += "" if erasure["stage"] == "tasks" else f": {', '.join(awaited)}"
+        awaited = [each["id"] for each in left] or erasure["workers"]
+        if awaited and erasure["stage"] != "tasks":
+            doing += f": {', '.join(awaited)}"
         if doing != told:
-            echo(told := doing, err=True)
+            echo(doing, err=True)
+            told = doing
         await asyncio.sleep(PAUSE_SECONDS)
     return erasure
 

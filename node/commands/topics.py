@@ -1,4 +1,4 @@
-"""`quorate publish` and `quorate subscribe`."""
+"""`quorate publish` and `quorate subscribe`: send and follow the messages of topics."""
 
 from __future__ import annotations
 
@@ -49,7 +49,8 @@ def subscribe(
         )
         echo("quorate: waiting for messages", err=True)
         for _ in islice(count(), limit):
-            topic, data = message = await anext(messages)
+            message = await anext(messages)
+            topic, data = message
             echo(as_json(message._asdict()) if wants_json else f"{topic} {as_json(data)}")
         return 0
 

@@ -1,4 +1,8 @@
-"""Copies the keys of a backup to a cluster, and finds the tasks that it has under other ids."""
+"""Copies the keys of a backup to a cluster, and finds the backup's tasks under other ids.
+
+A *twin* is a task of the cluster that has another id than a task of the backup, but the same
+idempotency key, `unique` digest or occurrence of a schedule. Submitting both would repeat the work.
+"""
 
 from __future__ import annotations
 
@@ -26,13 +30,15 @@ SETTLED = (TaskStatus.COMPLETED, TaskStatus.CANCELLED)  # Such a task must not r
 
 
 class Twins:
-    """A twin has the idempotency key, the `unique` or the occurrence of a task of the backup."""
+    """The twins that have been found so far."""
 
     def __init__(self, client: Client, state: State, *, takes_keys: bool) -> None:
-        self.ids: dict[str, str] = {}  # By the id in the backup.
-        self.remembered: set[str] = set()  # The ids that the cluster's own keys stand for.
-        self.has_ignored_keys = False  # Set if the cluster is too old for them.
-        self._client, self._state, self._takes_keys = client, state, takes_keys
+        self.ids: dict[str, str] = {}  # The twin's id, by the task's id in the backup.
+        self.remembered: set[str] = set()  # The tasks whose keys the cluster already has.
+        self.has_ignored_keys = False  # Set if the cluster is too old to take keys.
+        self._client = client
+        self._state = state
+        self._takes_keys = takes_keys
         self._occurrences: dict[str, dict[str | None, str]] = {}
         self._keys: dict[str, list[KeyRecord]] = defaultdict(list)
         for key in _all_keys(state):
@@ -59,7 +65,7 @@ class Twins:
         await self._send(self._unique(tasks))
 
     async def copy_keys_of_removed(self, queues: Iterable[str], *, is_dry_run: bool) -> list[str]:
-        """Copy the keys that have outlived their tasks in the backup. Returns their tasks here."""
+        """Copy the keys that have outlived their tasks in the backup. Return the twins' ids."""
         chosen = set(queues)
         orphans = [
             SavedKey(task_id, key.queue, _digest_of(key), key.slot)
@@ -89,7 +95,7 @@ class Twins:
                     self.remembered.add(owner)
 
     def _note(self, task_id: str, other: str | None) -> None:
-        """Two tasks that the backup has side by side are no twins."""
+        """Record *other* as the twin of *task_id*, unless the backup has both tasks."""
         if other and self._state.answer(lookups.read_task, other, {}) is None:
             self.ids[task_id] = other
 
@@ -113,7 +119,7 @@ class Twins:
         return max(0, calendar.date_ms(self._state, until_ms) - wall_ms())
 
     def _unique(self, tasks: list[Task]) -> Iterator[SavedKey]:
-        """Only those that would still keep an equal task out."""
+        """Yield the `unique` keys of *tasks* that would still block an equal task."""
         for task in tasks:
             unique, spec = (task.extras or NO_EXTRAS).unique, task.spec
             if unique is None or task.status is TaskStatus.CANCELLED:
@@ -126,7 +132,7 @@ class Twins:
 
 
 def _digest_of(key: KeyRecord) -> bytes:
-    """Only the digest of the whole body, which the rules of any cluster can compare."""
+    """Return only the digest of the whole body, which a cluster of any version can compare."""
     return key.body[:DIGEST_BYTES]
 
 

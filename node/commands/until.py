@@ -16,7 +16,7 @@ _INDEX_MIN = 2  # Every log begins with an entry that changes nothing.
 def parse_until(
     _context: click.Context, _option: click.Parameter, text: str | None
 ) -> Until | None:
-    """The callback of the option."""
+    """Parse the value of `--until`. Click calls this as the option's callback."""
     if text is None:
         return None
     if re.fullmatch("[0-9]{1,19}", text) and int(text) >= _INDEX_MIN:

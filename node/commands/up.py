@@ -31,7 +31,6 @@ from quorate.runtime.child_process import PROGRAM
     variable="QUORATE_NODES",
     type=click.IntRange(1, 9),
     default=3,
-    show_default=True,
     help="Number of nodes. With 3 nodes, 1 may fail; with 5 nodes, 2 may fail.",
 )
 @option(
@@ -39,7 +38,6 @@ from quorate.runtime.child_process import PROGRAM
     variable="QUORATE_WORKERS",
     type=click.IntRange(0, 100),
     default=3,
-    show_default=True,
     help="Number of workers.",
 )
 @option(
@@ -47,7 +45,6 @@ from quorate.runtime.child_process import PROGRAM
     variable="QUORATE_PORT",
     type=click.IntRange(1, 65_535),
     default=5000,
-    show_default=True,
     help="First HTTP port; the Raft ports begin 2600 higher. Ports in use are skipped.",
 )
 @option(

@@ -6,16 +6,13 @@ import asyncio
 import contextlib
 import math
 from collections.abc import Callable
-from typing import Any, TypeVar
 
 import click
 
 from quorate.client.client import Client
-from quorate.node.commands.options import SECONDS_MAX, Number, option
+from quorate.node.commands.options import SECONDS_MAX, F, Number, combine, option
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 FINAL = frozenset({"completed", "failed", "cancelled", "expired"})
 FIRST_SECONDS = 2.0  # Delay before the command first prints why the task has not ended.
@@ -31,7 +28,7 @@ def wait_options(*, help: str) -> Callable[[F], F]:  # noqa: A002 - As in `click
         type=Number(0, SECONDS_MAX),
         help="Wait at most this many seconds; the exit status is 1 if the task has not ended.",
     )
-    return lambda function: waits(timeout(function))
+    return combine(waits, timeout)
 
 
 async def finished(client: Client, task_id: str, *, timeout: float | None) -> types.Task:  # noqa: ASYNC109 - On timeout, it reports why the task has not ended.

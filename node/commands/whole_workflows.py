@@ -27,7 +27,7 @@ def time_of(state: State) -> str:
 
 
 def parts(state: State, root: Task) -> Iterator[Resubmit]:
-    """The workflow with its descendants.
+    """Yield the commands that recreate the workflow *root* and its descendants.
 
     Raises:
         StorageDamaged: the backup lacks one of its values.
@@ -36,7 +36,7 @@ def parts(state: State, root: Task) -> Iterator[Resubmit]:
 
 
 async def send(client: Client, state: State, root: Task) -> None:
-    """Send all parts. The cluster skips those that it has."""
+    """Send all parts of the workflow *root*. The cluster skips the parts that it already has."""
     for part in parts(state, root):
         uploads = Uploads(client._caller)
         try:

@@ -42,12 +42,7 @@ from quorate.tracing.active import WORKER, finish
 from quorate.tracing.active import start as start_tracing
 from quorate.worker.handler import Handler
 from quorate.worker.loading.declared import limits_in
-from quorate.worker.loading.handlers import (
-    Surroundings,
-    load_handlers,
-    queue_of,
-    surroundings_in,
-)
+from quorate.worker.loading.handlers import Surroundings, load_handlers, queue_of, surroundings_in
 from quorate.worker.loading.unapplied import Declarations
 from quorate.worker.loading.unserved import (
     load_overlooked,
@@ -86,7 +81,7 @@ BUILT_IN = "quorate.worker.builtin_tasks"
 
 
 class ProcessOptions(NamedTuple):
-    """The options of the command that are no `WorkerSettings`."""
+    """The options of the command that are not part of `WorkerSettings`."""
 
     workers: int
     log_level: str
@@ -95,7 +90,7 @@ class ProcessOptions(NamedTuple):
 
 
 class _Lines(click.types.StringParamType):
-    """Text. A variable with several values has one on each line."""
+    """A string type whose environment variable has one value on each line."""
 
     def split_envvar_value(self, rv: str) -> Sequence[str]:
         return [line for line in rv.splitlines() if line.strip()]
@@ -119,7 +114,6 @@ class _Lines(click.types.StringParamType):
     variable="QUORATE_WORKER_PROCESSES",
     type=click.IntRange(1, WORKERS_MAX),
     default=1,
-    show_default=True,
     help="Number of worker processes, to use several cores. The other options apply to each.",
 )
 @option(
@@ -127,7 +121,6 @@ class _Lines(click.types.StringParamType):
     variable="QUORATE_SLOTS",
     type=click.IntRange(1, SLOTS_MAX),
     default=4,
-    show_default=True,
     help="Concurrency: the number of tasks to run at once.",
 )
 @option(
@@ -136,7 +129,6 @@ class _Lines(click.types.StringParamType):
     type=bool,
     metavar="on|off",
     default="on",
-    show_default=True,
     help="Prefetch up to 200 ms worth of short tasks while all slots are busy.",
 )
 @option(
@@ -167,7 +159,6 @@ class _Lines(click.types.StringParamType):
     variable="QUORATE_DRAIN_SECONDS",
     type=Number(0, SECONDS_MAX),
     default=20.0,
-    show_default=True,
     help="Graceful shutdown: seconds that tasks may still run after SIGTERM. Unfinished tasks "
     "then return to their queues.",
 )
@@ -264,7 +255,7 @@ def worker(
 
 
 def _load(modules: Sequence[str], queues: Sequence[str] | None) -> dict[str, Handler[..., Any]]:
-    """Import the handlers to serve, and name those that the program has besides."""
+    """Import the handlers to serve, and warn about other handlers that the import has defined."""
     overlooked = [e for e in load_overlooked(modules) if queues is None or queue_of(e) in queues]
     caveat = "unless other workers serve them, "  # They may be the stubs of a TypeScript worker.
     warn_of_overlooked("this worker does not serve", overlooked, modules, caveat=caveat)
@@ -360,10 +351,8 @@ def serve(
     )
     mark_all_records()
     try:
-        restarts = run(
-            _work(task_worker, settings, Declarations(handlers, declared, apply_command)),
-            new_users_loop,
-        )
+        declarations = Declarations(handlers, declared, apply_command)
+        restarts = run(_work(task_worker, settings, declarations), new_users_loop)
     except BaseException:
         kill_abandoned()
         raise
@@ -389,7 +378,8 @@ async def _work(task_worker: Worker, settings: WorkerSettings, declarations: Dec
             await task_worker.run()
         if not (asked.is_set() or task_worker.wants_restart):
             announce_drained()
-        status, restarts = 0, task_worker.wants_restart and not (asked.is_set() or is_supervised)
+        status = 0
+        restarts = task_worker.wants_restart and not (asked.is_set() or is_supervised)
     except Exception:
         if settings.burst:  # A replacement would fail too, and the command would never end.
             announce_drained()

@@ -32,8 +32,7 @@ def workers(
             rows = [row for row in rows if row["status"] == "active"]
         least = ("queues", "slots", "tasks_processed", "node", "current_tasks")
         given = [name for name in WHERE_GIVEN if any(row.get(name) for row in rows)]
-        columns = (*COLUMNS, *given)
-        print_table(rows, columns, least_first=least, wants_json=wants_json)
+        print_table(rows, (*COLUMNS, *given), least_first=least, wants_json=wants_json)
         return 0
 
     return with_client(url, patience, work)

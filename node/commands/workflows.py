@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, DEPENDENCY_P
 from quorate.node.commands.calls import LOOKUPS_MAX, task_if_known, with_client
 from quorate.node.commands.listings import limit_options, note_more_groups
 from quorate.node.commands.options import client_options, json_value
-from quorate.node.commands.output import Row, as_json, print_table
+from quorate.node.commands.output import Row, as_json, print_table, truncated
 from quorate.node.commands.repeats import Filter
 from quorate.node.commands.task_flags import chosen_options, flags_except
 from quorate.protocol import types
@@ -28,6 +28,7 @@ STEP_COLUMNS = ("name", "kind", "status", "created_at", "finished_at", "task_id"
 STEP_LEAST_FIRST = ("created_at", "task_id", "kind", "finished_at")
 TREE_COLUMNS = ("step", "type", "status", "id", "detail")
 WAIT_COLUMNS = ("type", "kind", "step", "count", "first_at", "until", "first_task_id")
+WAIT_LEAST_FIRST = ("first_task_id", "until")
 DETAIL_CHARACTERS_MAX = 100
 
 
@@ -45,16 +46,14 @@ def list_waits(*, url: str, patience: float, wants_json: bool, **selection: Any)
 
     async def work(client: Client) -> int:
         answer = await client.waits(**selection)
-        least_first = ("first_task_id", "until")
-        if answer["waits"] or wants_json:
-            print_table(
-                answer["waits"], WAIT_COLUMNS, least_first=least_first, wants_json=wants_json
-            )
+        waits = answer["waits"]
+        if waits or wants_json:
+            print_table(waits, WAIT_COLUMNS, least_first=WAIT_LEAST_FIRST, wants_json=wants_json)
         else:
             echo("no workflow is blocked")
         if answer["others"]:
             advice = "add a filter, or list the tasks with `quorate tasks --status blocked --all`"
-            note_more_groups(len(answer["waits"]), tasks=answer["others"], otherwise=advice)
+            note_more_groups(len(waits), tasks=answer["others"], otherwise=advice)
         return 0
 
     return with_client(url, patience, work)
@@ -158,11 +157,11 @@ def send_message(
 
 
 async def print_steps(client: Client, task: types.Task, *, wants_json: bool) -> None:
-    """Print the task's steps in the order of adding, and what it waits for."""
+    """Print the task's steps, oldest first, and what the task waits for."""
     steps = await _steps_of(client, task)
     rows = steps if wants_json else [{**step, "detail": _detail_of(step)} for step in steps]
     print_table(rows, STEP_COLUMNS, least_first=STEP_LEAST_FIRST, wants_json=wants_json)
-    if task["status"] == "blocked" and not wants_json:  # A signal is no step until it arrives.
+    if task["status"] == "blocked" and not wants_json:  # An awaited signal has no step yet.
         echo(f"quorate: {task['waiting_detail']}", err=True)
     for text in () if wants_json else task.get("warnings", ()):
         echo(f"quorate: warning: {text}", err=True)
@@ -190,11 +189,8 @@ async def _below(client: Client, task: types.Task, depth: int) -> AsyncIterator[
         ids = filter(None, (step["task_id"] for step in some))
         found = await asyncio.gather(*(task_if_known(client, each) for each in ids))
         for step, other in zip(some, found, strict=True):
-            kept: Object = {
-                name: value
-                for name, value in step.items()
-                if name in ("status", "result", "result_bytes", "error")
-            }
+            fields = ("status", "result", "result_bytes", "error")
+            kept: Object = {name: value for name, value in step.items() if name in fields}
             yield {"id": step["task_id"], **(other or kept), "depth": depth, "step": step["name"]}
             if other is not None and other["parent"] == task["id"]:
                 async for row in _below(client, other, depth + 1):
@@ -208,7 +204,7 @@ def _branch_of(row: Object) -> str:
 
 
 def _detail_of(row: Row) -> str:
-    """What a step or a task waits for, or the start of what it has ended with."""
+    """Say what a step or a task waits for, or show the start of its result or error."""
     if (name := row.get("name", "")).startswith(BEGUN_PREFIX):
         return f"a note: {name.removeprefix(BEGUN_PREFIX)} had begun before a resume or retry"
     if row.get("until") and row["kind"] == "sleep":
@@ -223,4 +219,4 @@ def _detail_of(row: Row) -> str:
         text = row.get("waiting_detail") or row["error"] or ""
     if row.get("until"):
         text = f"attempt {row.get('failed_attempts', 0) + 1} at {row['until']}, after {text}"
-    return text if len(text) <= DETAIL_CHARACTERS_MAX else f"{text[:DETAIL_CHARACTERS_MAX]}…"
+    return truncated(text, DETAIL_CHARACTERS_MAX)

@@ -22,9 +22,9 @@ from quorate.worker.resources import Resource
 from quorate.worker.worker import Worker, WorkerSettings, stop_requested
 
 LOOK_SECONDS = 1.0
-QUEUES_MAX = 64  # A worker cannot register more. The queues that were found first are left.
-CLOSE_SECONDS = 5.0  # How long its tasks may run on after the first worker has ended.
-_TASKS_SEEN = 20  # How many tasks of a queue tell whether the project uses it.
+QUEUES_MAX = 64  # A worker cannot register more. The queues that were found first are dropped.
+CLOSE_SECONDS = 5.0  # How long the second worker's tasks may run after the first worker has ended.
+_TASKS_SEEN = 20  # How many tasks of a queue are checked for a type of this project.
 
 log = logging.getLogger(__name__)
 
@@ -63,7 +63,7 @@ class FurtherQueues:
                 running.cancel()
 
     async def _stop_with_first(self, watch: asyncio.Task[None]) -> None:
-        """A kill may follow before the first worker has ended."""
+        """Stop when the first worker is asked to. The process may be killed before that ends."""
         await stop_requested.get().wait()
         watch.cancel()
         for worker in self._running.values():

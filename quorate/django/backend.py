@@ -63,7 +63,7 @@ _INSIDE_TRANSACTION = (
     ' run although the transaction is rolled back. Set "outbox": True in the OPTIONS of TASKS[%r]'
     ' and run `manage.py migrate`, or set "outbox": False to keep submitting at once'
 )
-_warned: set[str] = set()  # The aliases of the backends that have logged this.
+_warned: set[str] = set()  # The aliases of the backends that have logged that warning.
 
 _UNEVALUATED: dict[str, Any] = {}  # An annotation may use a name that only type checkers import.
 if sys.version_info >= (3, 14):
@@ -91,9 +91,9 @@ class QuorateBackend(BaseTaskBackend):
     @property
     def client(self) -> BlockingClient:
         """The client that all threads share."""
-        get = self.options.get
-        urls = parse_urls(self.urls) if get("url") else None
-        return _client(urls, get("patience", PATIENCE_SECONDS), get("token"))
+        options = self.options
+        urls = parse_urls(self.urls) if options.get("url") else None
+        return _client(urls, options.get("patience", PATIENCE_SECONDS), options.get("token"))
 
     @property
     def outbox(self) -> Outbox | None:
@@ -271,7 +271,7 @@ def _client(
     urls: tuple[str, ...] | None, patience_seconds: float, token: str | None
 ) -> BlockingClient:
     client = BlockingClient(urls, patience_seconds=patience_seconds, token=token)
-    keep_open_at_exit(client)  # An outbox submits its last tasks then.
+    keep_open_at_exit(client)  # An outbox submits its last tasks at exit.
     return client
 
 

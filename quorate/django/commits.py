@@ -1,6 +1,7 @@
 """Transactions and `on_commit`, for a connection in any mode.
 
-With autocommit off, Django refuses callbacks or never calls them. This file calls only its own.
+With autocommit off, Django refuses `on_commit` callbacks or never calls them. This module then
+wraps the connection's `commit`, and calls the callbacks that were registered here, but no others.
 """
 
 from __future__ import annotations
@@ -14,12 +15,13 @@ from django.db import connections, transaction
 
 def is_in_transaction() -> bool:
     """Whether this thread's writes wait for a commit. A `TestCase`'s own blocks do not count."""
-    return any(
-        not all(block._from_testcase for block in each.atomic_blocks)
-        if each.in_atomic_block
-        else each.connection is not None and not each.autocommit
-        for each in connections.all(initialized_only=True)
-    )
+    for connection in connections.all(initialized_only=True):
+        if connection.in_atomic_block:
+            if not all(block._from_testcase for block in connection.atomic_blocks):
+                return True
+        elif connection.connection is not None and not connection.autocommit:
+            return True
+    return False
 
 
 def on_commit(callback: Callable[[], object], database: str) -> None:
@@ -42,6 +44,7 @@ class _Own(partial[object]):
 def _commit_and_call(connection: Any, commit: Callable[[], None]) -> None:
     commit()
     entries = connection.run_on_commit
+    # Each entry is a tuple that begins with the savepoint ids and the callback.
     connection.run_on_commit = [each for each in entries if not isinstance(each[1], _Own)]
     for _savepoints, callback, *_ in entries:
         if isinstance(callback, _Own):

@@ -9,7 +9,7 @@ from quorate.worker.context import Context
 def current_context() -> Context:
     """The `Context` of the running task.
 
-    Outside a worker, as with `ImmediateBackend`, it is a new one as for a test: its steps call
-    their functions, and its sleeps end at once.
+    Outside a worker, as with `ImmediateBackend`, it returns a new `Context` like the one in a test:
+    its steps call their functions, and its sleeps end at once.
     """
     return Context.current() or Context(_around_step=DatabaseThread().around_step)

@@ -98,7 +98,7 @@ def schedule(
 
 
 def _like_a_run(_context: object, args: Any, kwargs: Any) -> None:
-    """Has the parameters of a Django task's handler."""
+    """A placeholder with the signature of a Django task's handler."""
 
 
 def _converted(task: object, decorator: str) -> QuorateTask:

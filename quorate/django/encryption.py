@@ -17,7 +17,7 @@ _ENCRYPTED = Annotation(ENCRYPTED_ANY, owner="a Django task")
 
 
 def of_arguments(task: Task[..., Any]) -> Annotation:
-    """The annotation of the members `args` and `kwargs` of the task's data."""
+    """The annotation of the fields `args` and `kwargs` of the task's data."""
     return _ENCRYPTED if encrypted_parameters(task.func) else _CLEAR
 
 

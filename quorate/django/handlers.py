@@ -29,14 +29,14 @@ from quorate.worker.loading.handlers import handlers_in
 from quorate.worker.middleware import middleware
 from quorate.worker.webhooks import is_webhook
 
-PROCESSES = "quorate.django.processes"  # The module in which a handler's process finds it.
+PROCESSES = "quorate.django.processes"  # A subprocess imports its handler from this module.
 
 
 class _TaskHandler(Handler[..., Any]):
     """Also takes the data that `notify` submits, which becomes the task's only argument."""
 
     def bind(self, payload: Any, argument: str | None = None) -> dict[str, Any]:
-        # Data that is no object must not become `args`.
+        # Data that is not an object must not become `args`.
         return super().bind(as_call(payload), argument or ALL_ARGUMENTS)
 
 
@@ -103,7 +103,8 @@ def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., An
     if in_process:  # A process imports a handler by these names, and splits the second at dots.
         function.__module__ = PROCESSES
         function.__qualname__ = f"{backend.alias}:{task.module_path}".replace(".", "/")
-    options, reports = options_of(task, backend.options), getattr(task, "reports", UNDECLARED)
+    options = options_of(task, backend.options)
+    reports = getattr(task, "reports", UNDECLARED)
     handler = _TaskHandler(
         task.module_path,
         function,

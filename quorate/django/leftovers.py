@@ -1,4 +1,4 @@
-"""Cleans up what Django leaves behind, and what would harm the later tasks of a worker.
+"""Cleans up the cursors and connections that would otherwise harm a worker's later tasks.
 
 - The cursor of an unfinished `QuerySet.iterator` is closed whenever Python collects it. If another
   task has the session by then, that aborts its transaction, and its commit silently rolls back.
@@ -24,13 +24,13 @@ _of_thread = threading.local()  # Python frees its values when their thread ends
 
 
 def watch_connections() -> None:
-    """Look after each connection that this process opens from now on."""
+    """Track the cursors of each connection that this process opens from now on, and clean up."""
     connection_created.connect(_on_connected)
     after_each_job.add(close_broken)
 
 
 def close_cursors(connection: Any) -> None:
-    """Call this before another run can get the session of *connection*."""
+    """Close the cursors of *connection*. Call this before another run can get its session."""
     for each in connection.execute_wrappers:
         while type(each) is _Cursors and each.in_use:
             with suppress(KeyError, connection.Database.Error):  # It was collected, or is closed.
@@ -38,7 +38,7 @@ def close_cursors(connection: Any) -> None:
 
 
 def close_broken() -> None:
-    """Let the next work on this thread connect again, such as a step's next attempt."""
+    """Close this thread's broken connections, so that a step's next attempt can reconnect."""
     for each in connections.all(initialized_only=True):
         is_suspect = each.errors_occurred and each.connection and not each.in_atomic_block
         if is_suspect and not each.is_usable():
@@ -68,12 +68,14 @@ class _Cursors:
 
 
 class _Closer:
+    """Closes a thread's pooled connections when the thread ends and frees its local values."""
+
     def __init__(self) -> None:
         self.connections: set[Any] = set()
 
     def __del__(self) -> None:
         for each in self.connections:
-            # It may have been passed on since. A fork also frees the values of all other threads.
+            # Another thread may own it by now. A fork also frees the values of all other threads.
             if each._thread_ident == threading.get_ident() and not each.allow_thread_sharing:
                 close_cursors(each)
                 each.close()

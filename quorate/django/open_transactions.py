@@ -12,7 +12,7 @@ _OPEN, _FAILED = 2, 3  # PQTRANS_INTRANS and PQTRANS_INERROR of libpq.
 
 
 def warn_of_open_transactions(opened: Iterable[Any]) -> None:
-    """Call this with the connections of a task or step that has returned, before they close."""
+    """Warn of uncommitted work. Call this when a task or step has returned, before closing."""
     for each in opened:
         is_lost = each.in_atomic_block or (is_in_transaction(each) and not _has_only_read(each))
         if is_lost and (context := Context.current()) and context._source is not None:
@@ -42,7 +42,7 @@ def transaction_status(driver: Any) -> int:
 
 
 def _has_only_read(connection: Any) -> bool:
-    """Without autocommit, each query of PostgreSQL begins a transaction."""
+    """Whether a transaction has no writes. Without autocommit, even a read begins one."""
     if connection.vendor == "postgresql":
         with suppress(connection.Database.Error), connection.connection.cursor() as cursor:
             cursor.execute("SELECT txid_current_if_assigned()")

@@ -48,8 +48,8 @@ class Outbox:
     def find(self, task_id: str) -> OutboxRow | None:
         """Return the row of a task, if the current transaction can see one."""
         rows = OutboxRow.objects.using(self._database).filter(backend=self._backend, id=task_id)
-        found: OutboxRow | None = rows.first()
-        return found
+        row: OutboxRow | None = rows.first()
+        return row
 
     def __quorate_resource__(self) -> Resource[None]:
         from quorate.worker.resources import Resource  # noqa: PLC0415 - Only workers need it.
@@ -108,7 +108,7 @@ class _ModelStore:
         """The waiting rows. A new connection gets the relay's modes instead of the project's."""
         connection = connections[self._database]
         if connection.connection is None and not self.is_private:
-            # A worker keeps this connection, which would leave a pool one less for its tasks.
+            # Bypass the pool: a worker keeps this connection, so its tasks would have one fewer.
             options = {k: v for k, v in connection.settings_dict["OPTIONS"].items() if k != "pool"}
             connection.settings_dict = {**connection.settings_dict, "OPTIONS": options}
             connection.set_autocommit(True)

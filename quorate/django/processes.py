@@ -1,4 +1,4 @@
-"""What the process of a task with `process=True` imports: it sets Django up, and has the handlers.
+"""Sets Django up in the subprocess of a task with `process=True`, and provides its handler.
 
 No other process may import it. The settings are named by the environment, as for the worker.
 """

@@ -103,7 +103,7 @@ def in_outbox(task_id: str, submission: Submission[Any], refusal: str | None = N
 
 
 def from_lease(context: Context, data: Mapping[str, Any]) -> Stored:
-    """Describe a running task with what its worker knows, which is nothing of earlier attempts."""
+    """Describe a running task from its lease alone, which says nothing about earlier attempts."""
     known = context._first_attempt or {
         "run_at": None,
         "created_at": context._created_at or _time_of(context.task_id),
@@ -123,7 +123,8 @@ def from_lease(context: Context, data: Mapping[str, Any]) -> Stored:
 
 def as_submitted(task: Task[..., Any], stored: Stored, backend: str) -> Task[..., Any]:
     """Return *task* with the options that *stored* was submitted with."""
-    priority, queue = int(stored["meta"].get(PRIORITY_ENTRY, 0)), stored["queue"]
+    priority = int(stored["meta"].get(PRIORITY_ENTRY, 0))
+    queue = stored["queue"]
     run_after = as_date(stored["run_at"])
     own = task.priority, task.queue_name, task.run_after, task.backend
     if (priority, queue, run_after, backend) == own:  # A copy would check all its options again.
@@ -132,7 +133,7 @@ def as_submitted(task: Task[..., Any], stored: Stored, backend: str) -> Task[...
 
 
 def result_of(stored: Stored, task: Task[..., Any], runs: Runs) -> TaskResult[Any]:
-    """Return the result of *task*."""
+    """Build Django's `TaskResult` from the *stored* form of *task*."""
     # The data may not be a dict if a program other than Django submitted the task.
     data = as_call(stored["data"]) if isinstance(stored["data"], dict) else {}
     arguments = of_arguments(task)

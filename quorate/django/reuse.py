@@ -1,7 +1,7 @@
 """Passes database connections from one run to the next, for `"reuse_connections": True`.
 
-A run takes one idle set, and returns at most one, so there are never more sets than the worker has
-slots. No connection stays on a thread, so the worker may use the thread again too.
+A run takes one idle `ConnectionSet` and returns at most one, so there are never more sets than the
+worker has slots. No connection stays on a thread, so the worker can reuse its threads too.
 """
 
 from __future__ import annotations
@@ -136,7 +136,7 @@ def _forget_in_fork() -> None:
 
 
 def _close_idle() -> None:
-    """Some databases log a warning for each connection that just breaks."""
+    """Close the idle connections, because some databases log a warning for each dropped one."""
     with suppress(IndexError, Error):
         while True:
             for each in _idle.pop()._connections:

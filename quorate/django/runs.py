@@ -46,7 +46,7 @@ _without_reading: set[BlockingClient] = set()
 
 
 class ResultNotJson(GiveUp):
-    """A task's result cannot be stored. Django is told about the cause, as by its own backends."""
+    """A task's result cannot be stored. Django sees the cause's type, as with its own backends."""
 
     def __init__(self, cause: Exception) -> None:
         super().__init__(f"the result is not JSON: {cause}")
@@ -55,7 +55,7 @@ class ResultNotJson(GiveUp):
 
 
 class Run:
-    """One attempt of a task."""
+    """One run of a Django task: calls its function, and sends Django's signals around the call."""
 
     def __init__(
         self,
@@ -67,7 +67,7 @@ class Run:
     ) -> None:
         """Raises `NotStarted` if the function does not take the arguments.
 
-        A newer version of the application may have submitted them, and another worker may have it.
+        A newer version of the application may have submitted them, which another worker may run.
         """
         try:
             check_arguments(task, args, kwargs)
@@ -127,9 +127,8 @@ class Run:
                 once.mark(_without_reading, backend.client)
         stored = results.from_lease(context, {"args": self._args, "kwargs": self._kwargs})
         task = results.as_submitted(self._task, stored, backend.alias)
-        return results.result_of(
-            stored, task, results.only_run(stored) or results.runs_from((), stored)
-        )
+        runs = results.only_run(stored) or results.runs_from((), stored)
+        return results.result_of(stored, task, runs)
 
     def _positional(self) -> list[Any]:
         context = [TaskContext(task_result=self._result)] if self._task.takes_context else []
@@ -157,14 +156,15 @@ class Run:
         return self._context.cancelled.reason not in {None, "cancelled"}
 
     def _fail(self, error: BaseException | None) -> None:
-        reason, of_steps = self._context.cancelled.reason, adapters.failure(self._context)
+        reason = self._context.cancelled.reason
+        of_steps = adapters.failure(self._context)
         if reason == "suspended":  # The attempt goes on in a later run.
             return
         if reason == "failed" and of_steps is not None:
             error, reason = of_steps, None  # The task itself never sees it.
         elif adapters.has_shown_cancel(self._context):
             reason = reason or "cancelled"
-        if isinstance(error, Retry) and not error.counts and reason is None:  # It is no failure.
+        if isinstance(error, Retry) and not error.counts and reason is None:  # Not a failure.
             results.change(self._result, status=TaskResultStatus.READY)
             task_finished.send_robust(type(self._backend), task_result=self._result)
             return

@@ -41,7 +41,7 @@ BACKEND_OPTIONS = {option.name for option in OF_TYPE} - _NOT_OFFERED  # Defaults
 _DEFINITION = Shape("DjangoTask", *OF_USERS)
 PRIORITY_ENTRY = "django_priority"  # The `meta` key that stores the original Django priority.
 
-_warned: set[str] = set()  # The tasks whose keys have changed.
+_warned: set[str] = set()  # The tasks for which `_warn_of_keys` has warned.
 
 
 # `make reference` writes the first block of fields from the table in `task_options.py`.
@@ -155,7 +155,7 @@ def as_stored(owner: str, arguments: Mapping[str, Any]) -> Any:
 
 
 def _warn_of_keys(owner: str) -> None:
-    """Say once for each *owner* that keys have changed. Nothing else in a normalized value does."""
+    """Warn once for each *owner* that JSON has turned keys into strings, its only change here."""
     if owner in _warned:
         return
     warn(
@@ -169,7 +169,8 @@ def submission_of(
     task: Task[..., Any], data: dict[str, Any], defaults: Mapping[str, Any]
 ) -> Submission[Any]:
     """Return the submission of *task* with the arguments in *data*."""
-    options, chosen = options_of(task, defaults), getattr(task, "_chosen", ())
+    options = options_of(task, defaults)
+    chosen = getattr(task, "_chosen", ())
     implicit = {name: value for name, value in options.items() if name not in chosen}
     if task.priority:
         options["meta"] = {**(options.get("meta") or {}), PRIORITY_ENTRY: str(int(task.priority))}

@@ -1,6 +1,6 @@
-"""Forgets the tenant that a library has kept in something that outlives a run.
+"""Resets the current tenant of django-tenants and django-multitenant after a run.
 
-For a request, each library's own middleware does this. This file imports neither of them.
+In a request, each library's own middleware does this. This module imports neither library.
 """
 
 from __future__ import annotations
@@ -10,12 +10,12 @@ from typing import Any
 
 
 def forget_tenant_of_connection(connection: Any) -> None:
-    """django-tenants keeps its tenant in Django's connection."""
+    """Reset the tenant that django-tenants keeps in Django's connection."""
     if hasattr(connection, "set_schema_to_public"):
         connection.set_schema_to_public()
 
 
 def forget_tenant_of_process() -> None:
-    """django-multitenant keeps it in a `threading.local`, and a task's process has one thread."""
+    """Reset django-multitenant's thread-local tenant. A task's subprocess reuses one thread."""
     if (library := sys.modules.get("django_multitenant.utils")) is not None:
         library.unset_current_tenant()

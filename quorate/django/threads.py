@@ -78,7 +78,7 @@ class DatabaseThread:
 
     @contextmanager
     def around_step(self, *, is_moved: bool) -> Iterator[None]:
-        """Wrap the function of a step. Unless it *is_moved*, it runs where its caller waits."""
+        """Wrap a step's function. *is_moved* is false if the step runs where its caller waits."""
         if not is_moved:
             try:
                 yield
@@ -99,7 +99,7 @@ class DatabaseThread:
             self._users += 1
 
     def _leave(self, reusable: ConnectionSet | None = None) -> Future[None] | None:
-        """Returns the closing of the thread's connections, if the caller was its last user."""
+        """If the caller is the last user, close the thread's connections, and return the future."""
         with self._lock:
             self._users -= 1
             thread: Executor | None = SyncToAsync.context_to_thread_executor.get(self._key)
@@ -118,7 +118,7 @@ class DatabaseThread:
 
 @contextmanager
 def moved_here() -> Iterator[None]:
-    """Show the inherited values on this thread or asyncio task, but not the connections."""
+    """Make the run's context values visible on this thread or task, but not its connections."""
     asgiref.sync._restore_context(contextvars.copy_context())
     for alias in caches:
         # Deleting alone would miss another thread's cache, which `sync_to_async` brings back.

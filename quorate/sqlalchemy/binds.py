@@ -1,6 +1,6 @@
 """Chooses the database of a session that gets the outbox's row.
 
-The table has no model, so a session with several engines cannot place it as it places the others.
+The outbox's table has no model, so a session with several engines cannot route it in the usual way.
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ def _bind_for_writing(session: Session, insert: sa.Insert) -> Bind | None:
 
 
 def _among_binds(session: Session, table: Any, engine: sa.Engine) -> Bind | None:
-    """The outbox's engine. If a test has replaced that, the engine of the table's base class."""
+    """Find the outbox's engine among the binds, or else the bind of the table's base class.
+
+    The second case occurs when a test has replaced the engine.
+    """
     # In SQLAlchemy 2.0, the attribute is private.
     binds: dict[Any, Bind] = vars(session).get("_Session__binds") or getattr(session, "binds", {})
     if table in binds:

@@ -1,7 +1,7 @@
-"""A relay's connection: made as the application's engine makes them, but outside of its pool.
+"""The database connection of an outbox's relay, which comes from a copy of the engine's pool.
 
-It never waits for that pool, which the callers of `deliver` may have used up. Only a database in
-memory is reached through it.
+The relay never waits for the application's pool, because the callers of `deliver` may have
+exhausted it. Only an in-memory database is reached through the application's pool.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from quorate.client.outbox.courier import portal
 
 T = TypeVar("T")
 
-BLOCKED_SECONDS = 1.0  # After this time without a turn, the application's loop counts as blocked.
+BLOCKED_SECONDS = 1.0  # The application's loop counts as blocked if a callback waits this long.
 
 
 class Connections:
     """Runs work on a connection. Its methods block, and any thread may call them.
 
     An async engine is used on the outbox's event loop. But a *connector*, which is the engine's
-    `async_creator`, may work only on the application's loop, so that one is preferred for it.
+    `async_creator`, may work only on the application's loop, which is therefore preferred.
     """
 
     def __init__(self, engine: sa.Engine) -> None:
@@ -43,7 +43,7 @@ class Connections:
         sa.event.listen(engine, "engine_disposed", self._on_disposal)
 
     def note_loop(self) -> None:
-        """Take the running event loop for the application's, if that is needed and unknown."""
+        """Remember the running event loop as the application's, if a connector needs it."""
         if self.is_private or not has_connector(self._engine):
             return
         if self._loop_pool is None or not self._loop_pool.loop.is_running():
@@ -77,12 +77,12 @@ class Connections:
             raise DBAPIError.instance(
                 None, None, error, dialect.loaded_dbapi.Error, dialect=dialect
             ) from error
-        # It belongs to the application's engine, so it has that one's options and listeners.
+        # Bind it to the application's engine, so that it has the engine's options and listeners.
         with sa.Connection(self._engine, of_driver) as connection:
             return work(connection)
 
     def _on_disposal(self, _engine: sa.Engine) -> None:
-        """The application may drop its database next, or end its event loop."""
+        """Close the connection now: the application may drop its database or end its loop next."""
         if self._process != os.getpid():  # A fork must not close its parent's connection.
             return
         if not self._engine.dialect.is_async:
@@ -102,7 +102,7 @@ class _LoopUnavailable(Exception):
 
 
 class _LoopPool:
-    """A pool that is used only on the event loop on which this was made."""
+    """A pool that is used only on the event loop that was running when the pool was made."""
 
     def __init__(self, pool: sa.Pool) -> None:
         self.pool = pool

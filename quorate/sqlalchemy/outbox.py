@@ -81,9 +81,10 @@ class Outbox:
             raise TypeError(f"an outbox needs an Engine or an AsyncEngine, not {engine!r}")
         self._engine = sync_engine
         self.table = table_in(metadata, table_name)
-        self._client = (
-            client._original if isinstance(client, BlockingClient) else client or Client()
-        )
+        if isinstance(client, BlockingClient):
+            self._client = client._original
+        else:
+            self._client = client or Client()
         self._insert = self.table.insert()
         # Workers look in one schema, so a connection that translates schemas must not move a row.
         schemas = self._engine.get_execution_options().get("schema_translate_map")
@@ -152,10 +153,9 @@ class Outbox:
         """Return the oldest rows that are neither refused nor deleted yet."""
         columns = self.table.c
         query = sa.select(columns.id, columns.submission, columns.last_error)
-        found = self._execute(
-            query.where(columns.refusal.is_(None)).order_by(columns.id).limit(limit)
-        )
-        return [WaitingRow(id_, text, reason, _age_of(id_)) for id_, text, reason in found.rows]
+        query = query.where(columns.refusal.is_(None)).order_by(columns.id).limit(limit)
+        rows = self._execute(query).rows
+        return [WaitingRow(id_, text, reason, _age_of(id_)) for id_, text, reason in rows]
 
     def refused(self) -> list[RefusedRow]:
         """Return the rows that the cluster has refused, oldest first."""
@@ -169,11 +169,8 @@ class Outbox:
         rows = [row.id for row in self.refused() if not ids or row.id in ids]
         relay = self._relay(self._engine)
         for row_id in rows:
-            self._execute(
-                self.table.update()
-                .where(self._are_refused((row_id,)))
-                .values(refusal=None, last_error=None)
-            )
+            update = self.table.update().where(self._are_refused((row_id,)))
+            self._execute(update.values(refusal=None, last_error=None))
             relay.expect(row_id)
         return len(rows)
 
@@ -208,7 +205,7 @@ class Outbox:
         self._store(connection.engine).connections.note_loop()
         values = {"id": row.id, "submission": row.submission, "trace": row.trace}
         connection.execute(self._insert, values, execution_options=self._options)
-        # SQLAlchemy has no event for the moment after a connection's commit, so the relay asks.
+        # SQLAlchemy has no event for the moment after a connection's commit, so the relay polls.
         transaction = weakref.ref(connection.get_transaction() or connection)
         self._relay(connection.engine).expect(
             row.id, lambda: getattr(transaction(), "is_active", False)
@@ -216,7 +213,7 @@ class Outbox:
         return task_id
 
     def _relay(self, engine: sa.Engine) -> Relay:
-        """The relay for an engine. Tests often give their sessions another one than the outbox."""
+        """The relay for an engine. In tests, a session's engine often differs from the outbox's."""
 
         def create() -> Relay:
             store = TableStore(engine, self.table, self._options)

@@ -12,7 +12,7 @@ from quorate.django.interface import task_backends
 
 
 def add_backend_option(parser: ArgumentParser) -> None:
-    """Add `--backend`."""
+
     parser.add_argument(
         "--backend",
         default="default",

@@ -34,8 +34,7 @@ from quorate.worker.processes.process_exit import end_process
 from quorate.worker.tasks import queues_of
 from quorate.worker.worker import WorkerSettings
 
-# The options of `quorate worker`. The URL and the tasks come from the project, which has its own
-# checks.
+# The options of `quorate worker`, except those that the project's settings and checks replace.
 OPTIONS = [
     option
     for option in worker.params
@@ -64,7 +63,7 @@ class Command(BaseCommand):
             )
 
     def handle(self, *, backend: str, **given: Any) -> None:
-        """Run the worker."""
+
         chosen = backend_of(backend)
         options = _read(given)
         process = ProcessOptions(*map(options.pop, ProcessOptions._fields))
