@@ -28,10 +28,10 @@ from quorate.protocol.wire.ids import wall_ms
 from quorate.runtime.terminal import echo
 
 RENEWAL_SHARE = 0.75  # A token is renewed after this part of its life.
-LOOK_SECONDS = 1.0
-AGAIN_MS = 5_000  # After a renewal has failed.
-ANSWER_SECONDS = 10.0
-_FINAL = frozenset({401, 403, 404})  # After these, a renewal is not tried again.
+POLL_SECONDS = 1.0
+RETRY_MS = 5_000  # After a renewal has failed.
+TIMEOUT_SECONDS = 10.0
+_FINAL_STATUSES = frozenset({401, 403, 404})  # After these, a renewal is not tried again.
 
 _in_use: list[Path] = []  # The folder of this process's login, if it has one.
 
@@ -48,7 +48,7 @@ def use(url: str) -> None:
     if _in_use:  # A subcommand may name another cluster than its group.
         _in_use.clear()
         os.environ.pop(TOKEN_FILE, None)
-    logins = {} if os.environ.get(TOKEN) or os.environ.get(TOKEN_FILE) else _all()
+    logins = {} if os.environ.get(TOKEN) or os.environ.get(TOKEN_FILE) else _read_all()
     for folder, saved in logins.items():
         if set(parse_urls(url)) <= set(saved.urls):
             _renew_if_due(folder)
@@ -73,7 +73,7 @@ def save(urls: Sequence[str], issuer: str, logged_in: Mapping[str, Any]) -> None
 
 def forget(urls: Sequence[str]) -> bool:
     """Delete the logins for any of these nodes. Returns whether there was one."""
-    folders = [folder for folder, saved in _all().items() if set(urls) & set(saved.urls)]
+    folders = [folder for folder, saved in _read_all().items() if set(urls) & set(saved.urls)]
     for folder in folders:
         shutil.rmtree(folder)
     return bool(folders)
@@ -96,28 +96,30 @@ async def ask(urls: Sequence[str], path: str, body: Mapping[str, str] | None = N
         for url in urls:
             try:
                 async with (
-                    asyncio.timeout(ANSWER_SECONDS),
+                    asyncio.timeout(TIMEOUT_SECONDS),
                     session.request(
                         method, url + path, json=body, ssl=tls, allow_redirects=False
-                    ) as answer,
+                    ) as response,
                 ):
-                    value = await answer.json()
+                    value = await response.json()
             except (aiohttp.ClientError, OSError, ValueError) as error:
-                reasons.append(f"{without_password(url)}: {why_not(error, seconds=ANSWER_SECONDS)}")
+                reasons.append(
+                    f"{without_password(url)}: {why_not(error, seconds=TIMEOUT_SECONDS)}"
+                )
                 continue
-            if answer.ok:
+            if response.ok:
                 return value
-            if answer.status < 500:
+            if response.status < 500:
                 if claims := value.get("claims"):
                     echo(*claim_lines(claims), err=True)
-                raise refusal(answer.status, value)
+                raise refusal(response.status, value)
             reasons.append(f"{without_password(url)}: {value.get('detail')}")
     raise NoQuorum("; ".join(reasons))
 
 
 def claim_lines(claims: Mapping[str, str]) -> list[str]:
     """The claims of the user's token, as a node has described them."""
-    return ["The token has these claims:", *(f"  {name} = {each}" for name, each in claims.items())]
+    return ["The token has these claims:", *(f"  {name} = {text}" for name, text in claims.items())]
 
 
 @cache
@@ -127,7 +129,7 @@ def _start_renewing() -> None:
 
 def _keep_renewed() -> None:
     never = threading.Event()
-    while not never.wait(LOOK_SECONDS):
+    while not never.wait(POLL_SECONDS):
         for folder in _in_use[:]:
             _renew_if_due(folder)
 
@@ -146,11 +148,11 @@ def _renew_if_due(folder: Path) -> None:
             _check_same_person((folder / "token").read_text(encoding="utf-8"), renewed["token"])
             _store(folder, saved, renewed)
         except QuorateError as error:
-            if isinstance(error, RequestRefused) and error.status in _FINAL:
+            if isinstance(error, RequestRefused) and error.status in _FINAL_STATUSES:
                 _write(folder / "login", json.dumps(saved._replace(refresh_token=None)))
                 echo(f"cannot renew the login: {error}; run `quorate login`", err=True)
             else:
-                later = saved._replace(renew_at_ms=wall_ms() + AGAIN_MS)
+                later = saved._replace(renew_at_ms=wall_ms() + RETRY_MS)
                 _write(folder / "login", json.dumps(later))
                 echo(f"cannot renew the login now: {error}", err=True)
 
@@ -191,7 +193,7 @@ def _locked(folder: Path) -> Iterator[None]:
         yield
 
 
-def _all() -> dict[Path, _Saved]:
+def _read_all() -> dict[Path, _Saved]:
     try:
         folders = sorted(_home().iterdir())
     except (OSError, RuntimeError):  # Nobody has logged in, or the user has no home.

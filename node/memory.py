@@ -31,8 +31,8 @@ BUFFERS_PER_QUOTA = 2  # This includes what the allocator keeps of freed buffers
 
 def nodes_on_host() -> int:
     """Return how many nodes share this host's memory."""
-    written = os.environ.get(NODES_VARIABLE, "")
-    return max(1, int(written)) if written.isdecimal() else 1
+    text = os.environ.get(NODES_VARIABLE, "")
+    return max(1, int(text)) if text.isdecimal() else 1
 
 
 def memory_bytes_default(*, nodes: int = 1) -> int:

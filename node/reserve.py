@@ -21,7 +21,7 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.replication.status import Usage
 from quorate.cluster.system.files import allocate, open_append
 
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 STEP_BYTES = 4 << 20  # The reserve grows in such steps.
 QUOTA_PARTS = 6  # It is at most this part of the quota, and fits beside the default quota.
 SPARE_BYTES = 256 << 10  # It leaves this much free, for elections and the commands that delete.
@@ -44,7 +44,7 @@ class Reserve:
     @contextlib.asynccontextmanager
     async def kept(self) -> AsyncIterator[None]:
         """Keep the reserve. It stays afterwards, until the next start removes it."""
-        await self._look()  # At once, before the replayed log takes the space.
+        await self._check_space()  # At once, before the replayed log takes the space.
         keeping = asyncio.create_task(self._keep())
         try:
             yield
@@ -54,10 +54,10 @@ class Reserve:
 
     async def _keep(self) -> None:
         while True:
-            await asyncio.sleep(LOOK_SECONDS)
-            await self._look()
+            await asyncio.sleep(POLL_SECONDS)
+            await self._check_space()
 
-    async def _look(self) -> None:
+    async def _check_space(self) -> None:
         try:
             usage = self._replica.usage()
             self._stored_most = max(self._stored_most, usage.stored_bytes)
@@ -67,14 +67,14 @@ class Reserve:
                 self._log_last = -1
             # The reserve grows only while the log does, because only then can a full disk stop the
             # node. A node that waits for a snapshot needs the space itself.
-            may_take = usage.log_last != self._log_last
+            may_grow = usage.log_last != self._log_last
             self._log_last = usage.log_last
             wanted = self._wanted_bytes(usage)
-            room = await asyncio.to_thread(_hold, self._file, wanted if may_take else 0)
+            space = await asyncio.to_thread(_hold, self._file, wanted if may_grow else 0)
         except (OSError, QuorateError) as error:
             _log.debug("cannot keep the reserve of disk space: %s", error)
         else:
-            self._note(room, is_short=room < wanted + wanted // 4)
+            self._set_short(space, is_short=space < wanted + wanted // 4)
 
     def _wanted_bytes(self, usage: Usage) -> int:
         """Space for the next snapshot, which also carries the bodies that are only in the log."""
@@ -89,7 +89,7 @@ class Reserve:
                 pass
         await asyncio.sleep(COLLECT_SECONDS)
 
-    def _note(self, room: int, *, is_short: bool) -> None:
+    def _set_short(self, space: int, *, is_short: bool) -> None:
         if is_short == self._is_short:
             return
         self._is_short = is_short
@@ -99,7 +99,7 @@ class Reserve:
         )
         self._replica.refuse_submissions(problem if is_short else None)
         if is_short:
-            _log.warning("%s (%d bytes are left, with the reserve)", problem, room)
+            _log.warning("%s (%d bytes are left, with the reserve)", problem, space)
         else:
             _log.info("the disk has room again, so this node accepts new tasks")
 

@@ -10,15 +10,15 @@ _PREFIXES = "kmgtp"
 _SIZE = re.compile(rf"(\d{{1,20}}(?:\.\d{{1,20}})?) ?(?:([{_PREFIXES}])(i?))?b?")
 
 
-def parse_size(written: str) -> int | None:
+def parse_size(text: str) -> int | None:
     """Read `1048576`, `10GB` (powers of 1,000) or `1.5GiB` (of 1,024). None if it is no size.
 
     As in Kubernetes, the `B` may be left out.
     """
-    found = _SIZE.fullmatch(written.strip().lower().replace("_", ""))
-    if found is None:
+    match = _SIZE.fullmatch(text.strip().lower().replace("_", ""))
+    if match is None:
         return None
-    number, prefix, binary = found.groups()
+    number, prefix, binary = match.groups()
     if prefix is None:
         return None if "." in number else int(number)
     return int(Fraction(number) * (1024 if binary else 1000) ** (_PREFIXES.index(prefix) + 1))

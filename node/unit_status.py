@@ -12,7 +12,7 @@ from quorate.runtime import systemd
 # After this long without being ready, a node counts as started, unless it is catching up. The first
 # node of a cluster cannot be ready before the operator starts the next.
 ALONE_SECONDS = 15.0
-_LOOK_SECONDS = 0.5
+_POLL_SECONDS = 0.5
 
 
 @contextlib.asynccontextmanager
@@ -41,4 +41,4 @@ async def _report(readiness: Readiness) -> None:
         if message != sent:
             systemd.notify(**message)
             sent = message
-        await asyncio.sleep(_LOOK_SECONDS)
+        await asyncio.sleep(_POLL_SECONDS)

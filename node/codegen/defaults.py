@@ -28,10 +28,12 @@ def default_sources(function: Callable[..., Any]) -> dict[str, ast.expr | None]:
     """The expressions of the defaults by name, or nothing if the source cannot be read."""
     for node in _nodes_of(function):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            own = node.args
-            last = zip(reversed(own.posonlyargs + own.args), reversed(own.defaults), strict=False)
-            named = zip(own.kwonlyargs, own.kw_defaults, strict=True)
-            return {each.arg: written for each, written in (*last, *named)}
+            args = node.args
+            last = zip(
+                reversed(args.posonlyargs + args.args), reversed(args.defaults), strict=False
+            )
+            named = zip(args.kwonlyargs, args.kw_defaults, strict=True)
+            return {arg.arg: source for arg, source in (*last, *named)}
     return {}
 
 

@@ -12,7 +12,7 @@ from enum import Enum
 from types import NoneType
 from typing import Any, NamedTuple, get_args
 
-from quorate.conversion.annotations import shown
+from quorate.conversion.annotations import short_repr
 from quorate.conversion.shapes.base import Composite, Constants, Shape, Simple, Validated
 from quorate.conversion.shapes.making import shape_of
 from quorate.conversion.shapes.records import Record
@@ -136,7 +136,7 @@ class _Columns:
                 reasons.append(error)
                 if isinstance(error, Ambiguous):  # Trying another type would be a guess.
                     break
-        raise ValueError(f"column {header!r}: {shown(text)} {reasons[-1]}")
+        raise ValueError(f"column {header!r}: {short_repr(text)} {reasons[-1]}")
 
 
 def _column(key: str, aliases: tuple[str, ...], shape: Shape, *, is_required: bool) -> Column:

@@ -56,13 +56,13 @@ def _free_space(node: Node) -> Iterator[Finding]:
 
 
 def _node_quotas(node: Node) -> Iterator[Finding]:
-    for what, own_name, name in (
+    for what, node_metric, cluster_metric in (
         ("disk", "disk_max_bytes", "cluster_disk_max_bytes"),
         ("memory", "memory_max_bytes", "state_max_bytes"),
     ):
-        own, applied = node.metric(own_name), node.metric(name)
-        if own and applied and own < SMALL_NODE_SHARE * applied:
-            message = f"has room for {size(own)} of the cluster's {what} quota of {size(applied)}"
+        local, quota = node.metric(node_metric), node.metric(cluster_metric)
+        if local and quota and local < SMALL_NODE_SHARE * quota:
+            message = f"has room for {size(local)} of the cluster's {what} quota of {size(quota)}"
             advice = "Follow QuorateNodeTooSmall in docs/operating/alerts.md."
             yield Finding(Level.WARNING, message, advice, (node.id,))
 
@@ -184,35 +184,37 @@ def protection(survey: Survey) -> Iterator[Finding]:
             yield finding._replace(nodes=(node.id,))
 
 
-def _http_findings(node: Node, known: dict[str, bool | None]) -> Iterator[Finding]:
+def _http_findings(node: Node, flags: dict[str, bool | None]) -> Iterator[Finding]:
     # For a node that listens on all addresses, `node.url` has the host of its Raft address.
-    bound = next((each["http"] for each in node.view["members"] if each["id"] == node.id), None)
+    bound = next(
+        (member["http"] for member in node.view["members"] if member["id"] == node.id), None
+    )
     is_exposed = any(map(_is_exposed, filter(None, (bound, node.url))))
-    if known["tokens"] is False and not known.get("client_certificates"):
+    if flags["tokens"] is False and not flags.get("client_certificates"):
         who = "who can reach it" if is_exposed else "on its host"
         yield Finding(
             Level.ERROR if is_exposed else Level.WARNING,
             f"needs no token, so everybody {who} may read and change everything",
             "Give it --tokens-file: see docs/operating/access.md.",
         )
-    if is_exposed and not known["https"]:
+    if is_exposed and not flags["https"]:
         advice = "Give it --http-tls-cert, unless its network is private or a proxy ends TLS."
         yield Finding(Level.WARNING, "serves plain HTTP, which shows tokens and data", advice)
 
 
-def _raft_findings(node: Node, known: dict[str, bool | None]) -> Iterator[Finding]:
+def _raft_findings(node: Node, flags: dict[str, bool | None]) -> Iterator[Finding]:
     members = node.view["members"]
-    if known.get("second_secret"):
+    if flags.get("second_secret"):
         advice = "Finish replacing the secret: see docs/operating/rotation.md."
         yield Finding(Level.WARNING, "accepts a second secret", advice)
-    if "secret" not in known or len(members) == 1:
+    if "secret" not in flags or len(members) == 1:
         return
     advice = "Stop all nodes, and start them with the same --secret-file."
-    if not known["secret"] and not known["raft_tls"]:
+    if not flags["secret"] and not flags["raft_tls"]:
         yield Finding(Level.WARNING, "has no secret, so any program can pose as a node", advice)
-    elif not known["secret"] and known["tokens"]:
+    elif not flags["secret"] and flags["tokens"]:
         yield Finding(Level.WARNING, "has no secret, so it cannot show the other nodes", advice)
-    if not known["raft_tls"] and any(_is_exposed(f"//{each['raft']}") for each in members):
+    if not flags["raft_tls"] and any(_is_exposed(f"//{member['raft']}") for member in members):
         advice = "Unless their network is private, use --tls-cert: see docs/operating/deploy.md."
         yield Finding(Level.WARNING, "sends tasks to the other nodes without TLS", advice)
 

@@ -25,7 +25,7 @@ class Application:
         self._cluster = cluster
         self._narrator = narrator
 
-    async def apply(self, *, tells_unchanged: bool) -> bool:
+    async def apply(self, *, prints_unchanged: bool) -> bool:
         """Import the modules, apply and prune their declarations; return whether they can run."""
         report = await self._report()
         if "broken" in report:
@@ -34,13 +34,13 @@ class Application:
         self.example = report["example"]
         changes = report["changes"]
         self._print_changes(
-            [row for row in changes if tells_unchanged or row["change"] != "unchanged"]
+            [row for row in changes if prints_unchanged or row["change"] != "unchanged"]
         )
         if reason := report.get("unapplied"):
             self._narrator.say("schedules_failed", f"The declarations were not applied: {reason}")
         return True
 
-    def tell_waiting(self) -> None:
+    def print_waiting(self) -> None:
         """Say why no worker runs."""
         self._narrator.say("waiting", "No worker runs until a file changes.")
 

@@ -321,8 +321,8 @@ class LocalCluster:
                 continue
             reason = child.announcements.get("damaged")
             if reason is None or not self._can_go_on_without(name):
-                last_words = self._last_lines.get(name, "nothing").removeprefix("quorate: ")
-                raise ProcessDied(f"{name} ended during startup; its last output: {last_words}")
+                last_line = self._last_lines.get(name, "nothing").removeprefix("quorate: ")
+                raise ProcessDied(f"{name} ended during startup; its last output: {last_line}")
             self.given_up[name] = reason
 
     def _can_go_on_without(self, name: str) -> bool:

@@ -26,16 +26,16 @@ _COLOURS = ("cyan", "green", "magenta", "blue", "yellow", "bright_cyan", "bright
 
 def is_routine(line: str) -> bool:
     """Whether a line of a child's log has level DEBUG or INFO."""
-    found = _LOG_LINE.match(line)
-    return found is not None and found["level"] in {"DEBUG", "INFO"}
+    match = _LOG_LINE.match(line)
+    return match is not None and match["level"] in {"DEBUG", "INFO"}
 
 
 def _without_repeated_task(message: str) -> str:
     """Remove the task's fields if the message begins with the task's id anyway."""
-    found = _TASK_FIELDS.search(message)
-    if found is None or not message.startswith(f"task {found['id']}"):
+    match = _TASK_FIELDS.search(message)
+    if match is None or not message.startswith(f"task {match['id']}"):
         return message
-    return message[: found.start()] + message[found.end() :]
+    return message[: match.start()] + message[match.end() :]
 
 
 def _without_traceback(message: str) -> str:
@@ -58,7 +58,7 @@ class Narrator(Protocol):
 
 
 @contextlib.contextmanager
-def _told_or_not() -> Iterator[None]:
+def _ignoring_output_errors() -> Iterator[None]:
     """Ignore output errors such as a full disk, but not a broken pipe, which stops the cluster."""
     try:
         yield
@@ -83,13 +83,13 @@ class HumanNarrator:
     def line(self, process: str, line: str) -> None:
         """Print the process's name and the line, without time, logger and traceback."""
         colour = self._colours.setdefault(process, _COLOURS[len(self._colours) % len(_COLOURS)])
-        found = _LOG_LINE.match(line)
-        message = _without_traceback(_without_repeated_task(found["message"])) if found else line
-        style = _STYLES.get(found["level"], "dim") if found else "dim"
+        match = _LOG_LINE.match(line)
+        message = _without_traceback(_without_repeated_task(match["message"])) if match else line
+        style = _STYLES.get(match["level"], "dim") if match else "dim"
         self._print((f"  {process:<8} ", colour), (message, style))
 
     def _print(self, *parts: tuple[str, str]) -> None:
-        with _told_or_not():
+        with _ignoring_output_errors():
             self._console.print(Text.assemble(*((escaped(text), style) for text, style in parts)))
 
 
@@ -104,5 +104,5 @@ class JsonNarrator:
 
     @staticmethod
     def _print(row: dict[str, Any]) -> None:
-        with _told_or_not():
+        with _ignoring_output_errors():
             echo(json_line(row))

@@ -95,8 +95,8 @@ def passed_over(
         ("HTTP", http_port, [place.http_port for place in places.values()]),
         ("Raft", raft_port, [place.raft_port for place in places.values()]),
     ):
-        wanted = [first, *(port + 1 for port in ports)]
-        for node, port, begin in zip(places, ports, wanted, strict=False):
+        starts = [first, *(port + 1 for port in ports)]
+        for node, port, begin in zip(places, ports, starts, strict=False):
             taken = tuple(other for other in range(begin, port) if other not in ours)
             if taken:
                 yield PassedOver(kind, taken, node, port)

@@ -34,7 +34,7 @@ from quorate.runtime.signals import restart_signal, stop_signals
 from quorate.runtime.source_changes import SourceChanges, watched
 
 _BUILT_IN_TASK = {"type": "process", "data": "Hello World"}
-_FORM = "up.json"  # This file in the data directory stores the cluster's number of nodes.
+_SIZE_FILE = "up.json"  # This file in the data directory stores the cluster's number of nodes.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,16 +64,16 @@ class Reporter:
         # The names of the nodes. Their DEBUG and INFO lines are hidden during shutdown.
         self.nodes: set[str] = set()
         self.dead: list[str] = []  # Processes that ended unexpectedly and were not started again.
-        self._has_said_notice = False
+        self._has_printed_notice = False
 
     def on_line(self, name: str, line: str) -> None:
         """Print a line of output. During shutdown, skip the nodes' DEBUG and INFO lines."""
         if self.is_stopping and name in self.nodes and is_routine(line):
             return
         if compiled.NOTICE in line or FOR_DEVELOPMENT in line:  # Each node says the same.
-            if self._has_said_notice:
+            if self._has_printed_notice:
                 return
-            self._has_said_notice = True
+            self._has_printed_notice = True
         self._narrator.line(name, line)
 
     def on_exit(self, name: str, status: int) -> None:
@@ -113,11 +113,11 @@ async def run_up(settings: UpSettings, narrator: Narrator) -> int:
             reporter,
         )
         reporter.nodes.update(cluster.places)
-        _tell_places(cluster, narrator)
+        _print_skipped_ports(cluster, narrator)
         async with cluster, _as_default_cluster(cluster, narrator):
             try:
-                living = _live(settings, cluster, reporter, narrator, asked_to_restart)
-                return await unless_set(asked_to_stop, living) or 0
+                running = _run_cluster(settings, cluster, reporter, narrator, asked_to_restart)
+                return await unless_set(asked_to_stop, running) or 0
             except (QuorateError, TimeoutError) as error:
                 narrator.say("failed", f"{error}.")
                 return 1
@@ -130,7 +130,7 @@ async def run_up(settings: UpSettings, narrator: Narrator) -> int:
                     await cluster.kill_all()
 
 
-async def _live(
+async def _run_cluster(
     settings: UpSettings,
     cluster: LocalCluster,
     reporter: Reporter,
@@ -157,7 +157,7 @@ async def _live(
             elif files := await unless_set(asked_to_restart, changes.next()):
                 narrator.say("reloading", f"{files} changed: reloading.")
                 await _reload(cluster, application, changes, reporter)
-                _tell_processes(cluster, narrator)
+                _print_process_ids(cluster, narrator)
                 if example is None and application.example:
                     example = application.example
                     narrator.say("commands", curl_commands(cluster.urls, example))
@@ -177,7 +177,7 @@ async def _start(
     if settings.modules:
         # Limits must exist before a worker takes the tasks that wait in the data directory.
         leader = await cluster.wait_ready()
-        can_run = await application.apply(tells_unchanged=True)
+        can_run = await application.apply(prints_unchanged=True)
     if not can_run and not settings.wants_reload:
         raise QuorateError("no worker was started")
     if can_run:
@@ -189,20 +189,20 @@ async def _start(
             if not settings.wants_reload:
                 raise
     seconds = time.monotonic() - started
-    _tell_who_is_missing(cluster, narrator)
+    _print_failed_nodes(cluster, narrator)
     nodes = len(cluster.places) - len(cluster.given_up)
     workers = sum(map(cluster.is_running, cluster.worker_names))
     narrator.say(
         "ready",
-        f"{_counted(nodes, 'node')} and {_counted(workers, 'worker')} are ready"
+        f"{_pluralize(nodes, 'node')} and {_pluralize(workers, 'worker')} are ready"
         f" after {seconds:.1f} s; {leader} is the leader.",
         leader=leader,
         seconds=round(seconds, 3),
         urls=list(cluster.urls),
     )
-    _tell_processes(cluster, narrator)
+    _print_process_ids(cluster, narrator)
     if not can_run:
-        application.tell_waiting()
+        application.print_waiting()
 
 
 async def _reload(
@@ -215,10 +215,10 @@ async def _reload(
     reporter.expected.difference_update(workers)
     reporter.dead = [name for name in reporter.dead if name not in workers]
     changes.take()
-    if await application.apply(tells_unchanged=False):
+    if await application.apply(prints_unchanged=False):
         await cluster.start_workers()
     else:
-        application.tell_waiting()
+        application.print_waiting()
 
 
 async def _restart_dead(cluster: LocalCluster, reporter: Reporter, narrator: Narrator) -> None:
@@ -230,7 +230,7 @@ async def _restart_dead(cluster: LocalCluster, reporter: Reporter, narrator: Nar
         narrator.say("restarting", f"Starting {name} again.", process=name)
         start = cluster.start_node if name in cluster.places else cluster.start_worker
         await start(name)
-    _tell_processes(cluster, narrator)
+    _print_process_ids(cluster, narrator)
 
 
 @contextlib.contextmanager
@@ -251,18 +251,18 @@ def _prepare(data: Path, *, nodes: int) -> None:
     Raises:
         ConfigurationError: the directory cannot be used, or has a different number of nodes.
     """
-    form = data / _FORM
+    size_file = data / _SIZE_FILE
     try:
         data.mkdir(parents=True, exist_ok=True)
         made_for = _nodes_in(data)
         if made_for is None:
-            form.write_text(json.dumps({"nodes": nodes}) + "\n")
+            size_file.write_text(json.dumps({"nodes": nodes}) + "\n")
     except OSError as error:
         reason = describe_error(error, own_directory=data)
         raise ConfigurationError(f"--data {data} cannot be used: {reason}") from None
     if made_for is not None and made_for != nodes:
         raise ConfigurationError(
-            f"--data {data} has a cluster of {_counted(made_for, 'node')}, not {nodes}:"
+            f"--data {data} has a cluster of {_pluralize(made_for, 'node')}, not {nodes}:"
             f" use --nodes {made_for} or another directory"
         )
     if not os.access(data, os.W_OK | os.X_OK):
@@ -272,7 +272,7 @@ def _prepare(data: Path, *, nodes: int) -> None:
 def _nodes_in(data: Path) -> int | None:
     """Return the number of nodes that the directory was created for, or None if it is new."""
     with contextlib.suppress(FileNotFoundError, ValueError, KeyError, TypeError):
-        return int(json.loads((data / _FORM).read_text())["nodes"])
+        return int(json.loads((data / _SIZE_FILE).read_text())["nodes"])
     # The file with the number of nodes is damaged, or is missing because an older version made the
     # directory. So count the nodes' directories instead. Do not count a directory that was just
     # restored from a backup, because a cluster of any size can start from it.
@@ -281,7 +281,7 @@ def _nodes_in(data: Path) -> int | None:
     return max((int(number) for number in numbers if number.isdecimal()), default=None)
 
 
-def _tell_places(cluster: LocalCluster, narrator: Narrator) -> None:
+def _print_skipped_ports(cluster: LocalCluster, narrator: Narrator) -> None:
     for passed in cluster.ports_passed_over:
         first, last = passed.ports[0], passed.ports[-1]
         are_taken = f"port {first} is" if first == last else f"ports {first} to {last} are"
@@ -306,17 +306,17 @@ async def _as_default_cluster(cluster: LocalCluster, narrator: Narrator) -> Asyn
         yield
 
 
-def _tell_processes(cluster: LocalCluster, narrator: Narrator) -> None:
+def _print_process_ids(cluster: LocalCluster, narrator: Narrator) -> None:
     pids = {name: child.pid for name, child in cluster.children.items() if child.is_running}
     listed = ", ".join(f"{name} {pid}" for name, pid in pids.items())
     narrator.say("processes", f"Process ids: {listed}.", pids=pids)
 
 
-def _tell_who_is_missing(cluster: LocalCluster, narrator: Narrator) -> None:
+def _print_failed_nodes(cluster: LocalCluster, narrator: Narrator) -> None:
     for name, reason in cluster.given_up.items():
         text = f"{name} cannot start, so the cluster runs without it: {reason}."
         narrator.say("given_up", text, node=name, reason=reason)
 
 
-def _counted(number: int, what: str) -> str:
+def _pluralize(number: int, what: str) -> str:
     return f"{number} {what}" if number == 1 else f"{number} {what}s"

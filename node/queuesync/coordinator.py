@@ -111,7 +111,7 @@ class Coordinator(ABC):
             updates=self._updates,
         )
         try:
-            self._queue.start(on_failure=listener.ring)
+            self._queue.start(on_failure=listener.interrupt)
         except BaseException:
             listener.close()
             raise
@@ -119,12 +119,12 @@ class Coordinator(ABC):
         self._updates.say(f"Listening on {Place(*listener.address)}")
         self._thread = threading.Thread(target=self._run, args=(listener,), name="coordinator")
         self._thread.start()
-        stop_on_signals(listener.ring)
+        stop_on_signals(listener.interrupt)
 
     def stop(self) -> None:
         """Finish the current request, send its response, and stop all threads."""
         if self._listener is not None:
-            self._listener.ring()
+            self._listener.interrupt()
         self.wait()
 
     def wait(self) -> None:
@@ -206,12 +206,12 @@ class Coordinator(ABC):
             raise ValueError(
                 f"the response has {len(content):,} bytes, the limit is {DATA_BYTES_MAX:,}"
             )
-        self._queue.answer(request, RequestOutcome(content))
+        self._queue.complete(request, RequestOutcome(content))
 
     def fail_request(self, request: Request, reason: str) -> None:
         """Complete the request as failed, and send *reason* to the client."""
         reason_bytes = reason.encode(errors="replace")[:DATA_BYTES_MAX]
-        self._queue.answer(request, RequestOutcome(reason_bytes, is_failure=True))
+        self._queue.complete(request, RequestOutcome(reason_bytes, is_failure=True))
 
     # Threads.
 
@@ -222,12 +222,12 @@ class Coordinator(ABC):
         )
         handling.start()
         listener.run()
-        listener.lock()
+        listener.stop_accepting()
         self._queue.close()
         handling.join(STOP_SECONDS)
         listener.close()
         self._queue.stop()
-        forget(listener.ring)
+        forget(listener.interrupt)
         self._updates.say("Stopped")
 
     def _handle(self, listener: ConnectionAcceptor) -> None:
@@ -236,19 +236,19 @@ class Coordinator(ABC):
         except BaseException:  # noqa: BLE001 - An override may call `sys.exit`.
             _log.exception("process_requests failed, the coordinator is stopping")
         finally:
-            listener.ring()
+            listener.interrupt()
 
     def _response_to(self, request: Request) -> Frame:
         """Queue the request and wait for its outcome. Meanwhile, send the client WAITING frames."""
         assert request.client_socket is not None
-        answering = self._queue.ask(request)
-        while not concurrent.futures.wait([answering], timeout=WAITING_SECONDS).done:
+        future = self._queue.ask(request)
+        while not concurrent.futures.wait([future], timeout=WAITING_SECONDS).done:
             frames.send(request.client_socket, Frame(FrameKind.WAITING, request.id))
         try:
-            answer = answering.result()
+            outcome = future.result()
         except AskLater as error:
             return later(str(error))
         except AnotherRequest as error:
             return Frame(FrameKind.REFUSED, request.id, str(error).encode())
-        kind = FrameKind.FAILED if answer.is_failure else FrameKind.RESPONSE
-        return Frame(kind, request.id, answer.content)
+        kind = FrameKind.FAILED if outcome.is_failure else FrameKind.RESPONSE
+        return Frame(kind, request.id, outcome.content)

@@ -95,12 +95,12 @@ def receive(peer: socket.socket, *, silence_seconds: float) -> Frame | None:
     if not first:
         return None
     deadline = Deadline(FRAME_SECONDS)
-    (length,) = _LENGTH.unpack(first + _exactly(peer, _LENGTH.size - 1, deadline))
+    (length,) = _LENGTH.unpack(first + _receive_exactly(peer, _LENGTH.size - 1, deadline))
     if not _HEAD.size <= length <= _BODY_BYTES_MAX:
         raise FrameError(
             f"frame length {length:,} is outside {_HEAD.size} to {_BODY_BYTES_MAX:,} bytes"
         )
-    body = _exactly(peer, length, deadline)
+    body = _receive_exactly(peer, length, deadline)
     number, id_bytes = _HEAD.unpack_from(body)
     try:
         kind = FrameKind(number)
@@ -115,7 +115,7 @@ def _format_id(id_bytes: bytes) -> str:
     return "-".join((digits[:8], digits[8:12], digits[12:16], digits[16:20], digits[20:]))
 
 
-def _exactly(peer: socket.socket, count: int, deadline: Deadline) -> bytes:
+def _receive_exactly(peer: socket.socket, count: int, deadline: Deadline) -> bytes:
     """Receive *count* bytes. Memory grows as data arrives, not by the length that is announced."""
     content = bytearray()
     while len(content) < count:

@@ -30,7 +30,7 @@ from quorate.gateway.delivery.notifier import Notifier, Wakeup
 from quorate.protocol.wire.ids import new_id
 
 QUEUE = "queuesync"
-LOOK_SECONDS = 1.0  # How often a peer checks that it is still the leader while no events arrive.
+POLL_SECONDS = 1.0  # How often a peer checks that it is still the leader while no events arrive.
 PAUSE_SECONDS = 0.1  # The pause after a failure.
 # A request fails after this many deliveries, because it is probably crashing the coordinators.
 DELIVERIES_MAX = 10
@@ -55,7 +55,7 @@ class RequestDispatcher:
         """Hand out requests whenever this peer is the leader, until cancelled."""
         while True:
             try:
-                await self._elected()
+                await self._wait_until_leader()
                 await self._lead()
             except QuorateError as error:
                 _log.info("no longer the leader: %s", error)
@@ -65,7 +65,7 @@ class RequestDispatcher:
         status = self._replica.status()
         return status.leader == self._replica.node_id and status.has_quorum
 
-    async def _elected(self) -> None:
+    async def _wait_until_leader(self) -> None:
         with contextlib.closing(self._replica.watch()) as events:
             if self._leads():
                 return
@@ -76,15 +76,15 @@ class RequestDispatcher:
     async def _lead(self) -> None:
         worker_id = new_id()
         with self._notifier.worker_leasing(worker_id) as wakeup:
-            keeping = asyncio.create_task(self._keep(worker_id))
+            heartbeats = asyncio.create_task(self._send_heartbeats(worker_id))
             try:
                 await self._begin(worker_id)
                 await self._hand_out_all(worker_id, wakeup)
             finally:
-                keeping.cancel()
+                heartbeats.cancel()
                 # End the session now, so that the queue need not wait for the next leader to do it.
                 with contextlib.suppress(QuorateError):
-                    await self._replica.propose(Leave(worker_id), timeout_seconds=LOOK_SECONDS)
+                    await self._replica.propose(Leave(worker_id), timeout_seconds=POLL_SECONDS)
 
     async def _begin(self, worker_id: str) -> None:
         """Register this peer's session and end all others.
@@ -107,10 +107,10 @@ class RequestDispatcher:
         while self._leads() and self._is_active(worker_id):
             for lease in await read_leases(self._replica, WorkerLeases(worker_id, newest)):
                 newest = lease.token
-                await self._consider(lease)
-            await wakeup.wait(loop.time() + LOOK_SECONDS)
+                await self._dispatch(lease)
+            await wakeup.wait(loop.time() + POLL_SECONDS)
 
-    async def _consider(self, lease: Lease) -> None:
+    async def _dispatch(self, lease: Lease) -> None:
         task = (await self._replica.read_now(GetTask(lease.task_id))).value
         if task is None or task.status is not PROCESSING or task.lease_token != lease.token:
             return  # The lease has ended while the task was read.
@@ -120,7 +120,7 @@ class RequestDispatcher:
         reason = f"delivered {DELIVERIES_MAX} times, and each coordinator died before answering"
         await self._replica.propose(Fail(lease.task_id, lease.token, reason, retry=False))
 
-    async def _keep(self, worker_id: str) -> None:
+    async def _send_heartbeats(self, worker_id: str) -> None:
         """Renew all leases of the session, including those that no thread has picked up yet."""
         while True:
             await asyncio.sleep(self._replica.settings.lease_seconds / 3)

@@ -59,17 +59,17 @@ class ConnectionAcceptor:
                     return
                 self._accept()
 
-    def ring(self) -> None:
+    def interrupt(self) -> None:
         """Make `run` return. Never blocks, so it can be called from a signal handler."""
         with contextlib.suppress(OSError):  # It was already called, or the listener is closed.
             self._wake_sender.send(b"!")
 
-    def lock(self) -> None:
+    def stop_accepting(self) -> None:
         self._listener.close()
 
     def close(self) -> None:
         """Disconnect all clients. Responses that are being sent get `FAREWELL_SECONDS` to end."""
-        self.lock()
+        self.stop_accepting()
         with self._lock:
             clients = dict(self._clients)
         for client in clients:
@@ -112,7 +112,7 @@ class ConnectionAcceptor:
     def _receive(self, client: socket.socket, address: Address) -> None:
         self._updates.say(f"{Place(*address)} connected")
         try:
-            _greet(client)
+            _handshake(client)
             self._serve(client, address)
         except FrameError as error:
             _try_to_send(client, Frame(FrameKind.REFUSED, content=str(error).encode()))
@@ -142,7 +142,7 @@ def _listen(host: str, port: int, *, backlog: int) -> socket.socket:
         raise OSError(error.errno, message) from None
 
 
-def _greet(client: socket.socket) -> None:
+def _handshake(client: socket.socket) -> None:
     frame = frames.receive(client, silence_seconds=frames.FRAME_SECONDS)
     if frame != frames.hello():
         raise FrameError(f"the first frame must be HELLO with {frames.PROTOCOL.decode()!r}")

@@ -49,7 +49,7 @@ class EnduringThread(Executor):
 
     def submit(self, work: Callable[P, T], /, *arguments: P.args, **options: P.kwargs) -> Future[T]:
         done: Future[T] = Future()
-        self._work.put(lambda: _do(done, lambda: work(*arguments, **options)))
+        self._work.put(lambda: _run_into_future(done, lambda: work(*arguments, **options)))
         return done
 
     def shutdown(self, wait: bool = True, **_options: Any) -> None:
@@ -62,7 +62,7 @@ class EnduringThread(Executor):
             work()
 
 
-def _do(done: Future[T], work: Callable[[], T]) -> None:
+def _run_into_future(done: Future[T], work: Callable[[], T]) -> None:
     if not done.set_running_or_notify_cancel():
         return
     try:
@@ -152,10 +152,10 @@ class ReplicatedQueue:
         request = self._requests.get()
         return None if self._is_closed else request
 
-    def answer(self, request: Request, answer: RequestOutcome) -> None:
+    def complete(self, request: Request, outcome: RequestOutcome) -> None:
         """Complete the request. This call blocks while no leader can be reached."""
         running = self._running.result()
-        settling = running.shared.settle(request, answer)
+        settling = running.shared.settle(request, outcome)
         completing = asyncio.run_coroutine_threadsafe(settling, running.loop)
         # The call is cancelled if this peer is stopping. Another peer then handles the request.
         with contextlib.suppress(CancelledError):

@@ -59,7 +59,7 @@ class RequestQueue(Protocol):
     def next(self) -> Request | None:
         """Wait for the next request. Returns None after `close`."""
 
-    def answer(self, request: Request, answer: RequestOutcome) -> None:
+    def complete(self, request: Request, outcome: RequestOutcome) -> None:
         """Complete a request that `next` returned."""
 
     def close(self) -> None:
@@ -75,8 +75,8 @@ class MemoryQueue:
     def __init__(self) -> None:
         self._changed = threading.Condition()
         self._waiting: deque[Request] = deque()
-        self._open: dict[str, _Asked] = {}
-        self._answered: OrderedDict[str, _Asked] = OrderedDict()
+        self._open: dict[str, _Entry] = {}
+        self._completed: OrderedDict[str, _Entry] = OrderedDict()
         self._is_closed = False
 
     def start(self, *, on_failure: Callable[[], None]) -> None:
@@ -85,19 +85,19 @@ class MemoryQueue:
     def ask(self, request: Request) -> Future[RequestOutcome]:
         """Add the request. If its id is known, return the future of the earlier request."""
         with self._changed:
-            known = self._open.get(request.id) or self._answered.get(request.id)
-            if known is not None and known.data != request.received_data:
+            earlier = self._open.get(request.id) or self._completed.get(request.id)
+            if earlier is not None and earlier.data != request.received_data:
                 message = f"request id {request.id} was already used with different data"
                 return failed(AnotherRequest(message))
-            if known is not None:
-                return known.future
+            if earlier is not None:
+                return earlier.future
             if self._is_closed:
                 return failed(AskLater("the coordinator is stopping"))
-            asked = _Asked(request.received_data, Future())
-            self._open[request.id] = asked
+            entry = _Entry(request.received_data, Future())
+            self._open[request.id] = entry
             self._waiting.append(request)
             self._changed.notify()
-            return asked.future
+            return entry.future
 
     def next(self) -> Request | None:
         """Wait for the oldest request in the queue."""
@@ -105,13 +105,13 @@ class MemoryQueue:
             self._changed.wait_for(lambda: self._waiting or self._is_closed)
             return None if self._is_closed else self._waiting.popleft()
 
-    def answer(self, request: Request, answer: RequestOutcome) -> None:
+    def complete(self, request: Request, outcome: RequestOutcome) -> None:
         """Complete the request, and keep the outcome for a while in case it is repeated."""
         with self._changed:
-            asked = self._answered[request.id] = self._open.pop(request.id)
-            if len(self._answered) > REMEMBERED_MAX:
-                self._answered.popitem(last=False)
-        asked.future.set_result(answer)
+            entry = self._completed[request.id] = self._open.pop(request.id)
+            if len(self._completed) > REMEMBERED_MAX:
+                self._completed.popitem(last=False)
+        entry.future.set_result(outcome)
 
     def close(self) -> None:
         """Reject waiting requests with AskLater. The one that is being handled still completes."""
@@ -120,14 +120,14 @@ class MemoryQueue:
             rejected = [self._open.pop(request.id) for request in self._waiting]
             self._waiting.clear()
             self._changed.notify_all()
-        for asked in rejected:
-            asked.future.set_exception(AskLater("the coordinator is stopping"))
+        for entry in rejected:
+            entry.future.set_exception(AskLater("the coordinator is stopping"))
 
     def stop(self) -> None:
         """Do nothing: this queue has no resources."""
 
 
-class _Asked(NamedTuple):
+class _Entry(NamedTuple):
     """A request's data, and the future for its outcome. Repeated requests share this future."""
 
     data: bytes
@@ -136,6 +136,6 @@ class _Asked(NamedTuple):
 
 def failed(error: QuorateError) -> Future[RequestOutcome]:
     """Return a future that raises *error*."""
-    answer: Future[RequestOutcome] = Future()
-    answer.set_exception(error)
-    return answer
+    future: Future[RequestOutcome] = Future()
+    future.set_exception(error)
+    return future

@@ -25,7 +25,7 @@ from quorate.node.queuesync.requests import AnotherRequest, AskLater, Request, R
 
 RETENTION_MS = 3_600_000  # How long responses are kept in case a client repeats a request.
 QUORUM_SECONDS = 2.0  # After this time without a leader, clients are told to try another peer.
-_LOOK_SECONDS = 0.5
+_POLL_SECONDS = 0.5
 
 _POLICY = Policy(max_attempts=1, retention_ms=RETENTION_MS)
 # The content types of a request, a response and an error message.
@@ -42,7 +42,7 @@ class SharedQueue:
         self._hand_out = hand_out
         self._notifier = Notifier()
         self._dispatcher = RequestDispatcher(replica, self._notifier, self._lease)
-        self._asked: dict[str, Request] = {}  # Unanswered requests from this peer's clients.
+        self._pending: dict[str, Request] = {}  # Unanswered requests from this peer's clients.
         self._is_closed = False
 
     async def run(self) -> None:
@@ -58,28 +58,28 @@ class SharedQueue:
             AskLater: this peer cannot answer now. Retry later or on another peer.
             AnotherRequest: there is already a request with this id and different data.
         """
-        self._asked[request.id] = request
+        self._pending[request.id] = request
         try:
             with self._notifier.task_ending(request.id) as wakeup:
                 await self._submit(request)
-                return await self._answer(request.id, wakeup)
+                return await self._wait_for_outcome(request.id, wakeup)
         finally:
             # A retry with the same id may have replaced this entry.
-            if self._asked.get(request.id) is request:
-                del self._asked[request.id]
+            if self._pending.get(request.id) is request:
+                del self._pending[request.id]
 
-    async def settle(self, request: Request, answer: RequestOutcome) -> bool:
+    async def settle(self, request: Request, outcome: RequestOutcome) -> bool:
         """Add the outcome to the log, and retry until that succeeds.
 
         Returns False if the outcome was too late, because another peer got the request's lease.
         """
-        content_type = _FAILURE if answer.is_failure else _RESPONSE
-        command = Complete(request.id, request.lease_token, answer.content, content_type)
+        content_type = _FAILURE if outcome.is_failure else _RESPONSE
+        command = Complete(request.id, request.lease_token, outcome.content, content_type)
         while True:
             try:
                 reply = (await self._replica.propose(command)).reply
             except (NotCommitted, OutcomeUnknown):
-                await asyncio.sleep(_LOOK_SECONDS)
+                await asyncio.sleep(_POLL_SECONDS)
             else:
                 return not isinstance(reply, Refused)
 
@@ -106,19 +106,19 @@ class SharedQueue:
             error_type = AnotherRequest if reply.refusal is Refusal.ID_CONFLICT else AskLater
             raise error_type(reply.detail)
 
-    async def _answer(self, task_id: str, wakeup: Wakeup) -> RequestOutcome:
-        clock = asyncio.get_running_loop()
-        heard_at = clock.time()
+    async def _wait_for_outcome(self, task_id: str, wakeup: Wakeup) -> RequestOutcome:
+        loop = asyncio.get_running_loop()
+        heard_at = loop.time()
         while not self._is_closed:
             if self._replica.is_out:
                 raise AskLater("the coordinator is out of service")
             task = self._replica.machine.answer(GetStatus(task_id, skips_archive=True))
             if task is None or task.status.is_final:
                 return await self._outcome(task_id)
-            await wakeup.wait(clock.time() + _LOOK_SECONDS)
+            await wakeup.wait(loop.time() + _POLL_SECONDS)
             if self._replica.status().has_quorum:
-                heard_at = clock.time()
-            elif clock.time() - heard_at > QUORUM_SECONDS:
+                heard_at = loop.time()
+            elif loop.time() - heard_at > QUORUM_SECONDS:
                 raise AskLater(f"no leader for {QUORUM_SECONDS:g} s")
         raise AskLater("the coordinator is stopping")
 
@@ -129,15 +129,15 @@ class SharedQueue:
             raise AskLater(str(error)) from None
         if task is None or not task.status.is_final:
             raise AskLater(f"request {task_id} was deleted before it was answered")
-        return _answer_of(task)
+        return _outcome_of(task)
 
     def _lease(self, lease: Lease, task: TaskView) -> None:
         request_id = lease.task_id
-        here = self._asked.get(request_id)
+        local = self._pending.get(request_id)
         assert task.submitted_by is not None, "a request must have a client address"
         place = parse_address(task.submitted_by)
         request = Request(
-            client_socket=here.client_socket if here else None,
+            client_socket=local.client_socket if local else None,
             client_address=(place.host, place.port),
             received_data=lease.payload,
             id=request_id,
@@ -146,7 +146,7 @@ class SharedQueue:
         self._hand_out(request)
 
 
-def _answer_of(task: TaskView) -> RequestOutcome:
+def _outcome_of(task: TaskView) -> RequestOutcome:
     if task.result is not None:
         return RequestOutcome(task.result, is_failure=task.result_content_type == _FAILURE)
     return RequestOutcome((task.error or "the request was cancelled").encode(), is_failure=True)

@@ -64,7 +64,7 @@ class Worker(ABC):
         self._updates = Updates(are_updates_displayed)
         self._places = Rotation(places)
         self._connection: socket.socket | None = None
-        self._turn = threading.Lock()
+        self._query_lock = threading.Lock()
 
     @abstractmethod
     def run_worker(self) -> None:
@@ -76,7 +76,7 @@ class Worker(ABC):
         Raises:
             CoordinatorUnreachable: no coordinator answered within `patience_seconds`.
         """
-        with self._turn:
+        with self._query_lock:
             self._retry(lambda _connection, _deadline: None)
         try:
             self.run_worker()
@@ -85,7 +85,7 @@ class Worker(ABC):
 
     def stop(self) -> None:
         """Disconnect. A later query connects again."""
-        with self._turn:
+        with self._query_lock:
             self._disconnect()
 
     def __enter__(self) -> Self:
@@ -112,7 +112,7 @@ class Worker(ABC):
                 f"the request has {len(content):,} bytes, the limit is {DATA_BYTES_MAX:,}"
             )
         request = Frame(FrameKind.REQUEST, new_id(), content)
-        with self._turn:
+        with self._query_lock:
             return self._retry(lambda peer, deadline: self._ask(peer, deadline, request))
 
     def _retry(self, query: Callable[[socket.socket, Deadline], T]) -> T:
@@ -138,7 +138,7 @@ class Worker(ABC):
             connection = socket.create_connection(self._places.first, timeout=CONNECT_SECONDS)
             try:
                 frames.send(connection, frames.hello())
-                _check_greeting(_receive(connection))
+                _check_handshake(_receive(connection))
             except BaseException:
                 connection.close()
                 raise
@@ -180,7 +180,7 @@ def _receive(connection: socket.socket) -> Frame:
     return frame
 
 
-def _check_greeting(frame: Frame) -> None:
+def _check_handshake(frame: Frame) -> None:
     if frame.kind is FrameKind.LATER:
         raise _AskAgain(frame.text)
     if frame.kind is FrameKind.REFUSED:

@@ -42,7 +42,7 @@ from quorate.client.submissions import (
 from quorate.client.topics import Topics
 from quorate.client.urls import parse_urls
 from quorate.client.work import Work
-from quorate.conversion.annotations import shown
+from quorate.conversion.annotations import short_repr
 from quorate.conversion.reports import UNDECLARED
 from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.preferences import MINIMAL
@@ -404,7 +404,7 @@ def one_message(
     """Return the task for `send`, and the other fields of the request."""
     if not isinstance(task, Submission):
         raise TypeError(
-            f"a message needs a submission, such as handler.submission(…), not {shown(task)}"
+            f"a message needs a submission, such as handler.submission(…), not {short_repr(task)}"
         )
     name, data = as_sent(name, data)
     unique = copy(task)  # With the option, equal arguments are encrypted alike.

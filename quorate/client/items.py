@@ -16,7 +16,7 @@ import msgpack
 
 from quorate.client.submissions import Submission, Submittable, check_data, submission_of
 from quorate.cluster.system.clocks import monotonic_seconds
-from quorate.conversion.annotations import shown
+from quorate.conversion.annotations import short_repr
 from quorate.conversion.refusals import UNSENDABLE
 from quorate.conversion.values import simplified
 
@@ -41,7 +41,7 @@ class Items:
             if isinstance(iterable, str | bytes) or not _is_iterable(iterable):
                 raise TypeError(
                     f"{self.name}: each argument must be an iterable of items, not"
-                    f" {shown(iterable)}. To give every task the same value, pass"
+                    f" {short_repr(iterable)}. To give every task the same value, pass"
                     " itertools.repeat(value)"
                 )
         if shared := getattr(task, "options", {}).keys() & {"id", "idempotency_key"}:

@@ -9,7 +9,7 @@ from types import GenericAlias, NoneType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from quorate.conversion import results
-from quorate.conversion.annotations import Annotation, Misfit, shown
+from quorate.conversion.annotations import Annotation, Misfit, short_repr
 from quorate.conversion.refusals import placed_plain
 
 T = TypeVar("T")
@@ -60,7 +60,7 @@ class _TypedSignal(GenericAlias):
     def __call__(self, name: str) -> Signal[Any]:
         (hint,) = self.__args__
         if not isinstance(name, str):
-            raise TypeError(f"the name of a signal must be a string, not {shown(name)}")
+            raise TypeError(f"the name of a signal must be a string, not {short_repr(name)}")
         if isinstance(hint, str | tuple):
             raise TypeError(f"the signal {name!r} needs one type, without quotes, not {hint!r}")
         signal: Signal[Any] = object.__new__(Signal)

@@ -21,7 +21,7 @@ from typing import (
 from quorate.client.declarations import LimitUnits, Queue, name_of, units_by_name
 from quorate.client.errors import RequestRefused, may_blame_value
 from quorate.client.other_options import our_options
-from quorate.conversion.annotations import Annotation, shown
+from quorate.conversion.annotations import Annotation, short_repr
 from quorate.conversion.encryption.envelopes import deterministic, is_marked
 from quorate.conversion.refusals import explained
 from quorate.conversion.reports import UNDECLARED
@@ -189,7 +189,7 @@ def requested(options: Mapping[str, Any]) -> dict[str, Any]:
 def _ids_of(tasks: object) -> list[object]:
     # An iterator would be empty the second time, and the task would then wait for nothing.
     if isinstance(tasks, str | bytes) or not isinstance(tasks, Collection):
-        raise TypeError(f"depends_on must be a list of ids or handles, not {shown(tasks)}")
+        raise TypeError(f"depends_on must be a list of ids or handles, not {short_repr(tasks)}")
     if any(isinstance(task, Submission) for task in tasks):
         raise TypeError("depends_on takes ids or handles: give the submission an `id`, and use it")
     return [getattr(task, "id", task) for task in tasks]
@@ -264,7 +264,7 @@ class Submission(Generic[R_co]):
 
     def __repr__(self) -> str:
         options = (f"{name}={value!r}" for name, value in self.options.items())
-        return f"Submission({', '.join((repr(self.type), shown(self.data), *options))})"
+        return f"Submission({', '.join((repr(self.type), short_repr(self.data), *options))})"
 
     def to_json(self) -> str:
         """Return JSON text from which `from_json` makes a submission of the same task.
@@ -296,7 +296,9 @@ class Submission(Generic[R_co]):
         """
         body = from_text(text)
         if type(body) is not dict or type(body.get("type")) is not str:
-            raise ValueError(f"a submission must be an object with a `type`, not {shown(body)}")
+            raise ValueError(
+                f"a submission must be an object with a `type`, not {short_repr(body)}"
+            )
         argument, names = body.pop("argument", None), body.pop("implicit", None)
         submission: Submission[Any] = Submission(body.pop("type"), body.pop("data", None))
         submission.options = body  # No warning of unknown options: the writer has got one.

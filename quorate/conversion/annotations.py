@@ -42,7 +42,7 @@ _JSON = (*_OPEN, *_SCALARS, NoneType, list)
 # Pydantic's reasons that quote nothing. Others may, and so may the path to a value.
 _SAFE_REASON = re.compile(r"(\w+: Field required|Input should be a valid [a-z ,]+)$")
 _UNRESOLVED = "a name that cannot be resolved: define or import it at the top level of the module"
-_FOR_STEPS = (
+_STEP_ADVICE = (
     ". In place of a lambda or a library's function, give the step a `def` of your own with a"
     " return annotation"
 )
@@ -157,7 +157,7 @@ class Annotation:
             # Every string but the empty one would count as true.
             if self._is_of_json and not (is_flag or isinstance(error, Ambiguous)):
                 return value
-            raise Misfit(f"must be {self!r}, not {shown(value)}: {error}") from error.__cause__
+            raise Misfit(f"must be {self!r}, not {short_repr(value)}: {error}") from error.__cause__
 
     def write(self, value: Any) -> Any:
         """Convert a value to a plain value, which `read` converts back.
@@ -194,14 +194,14 @@ class Annotation:
     def finite_form(self, form: Any, owner: str | None) -> Any:
         """A result's *form* with text for NaN and the infinities. It warns if one stays text."""
         numbers = plain(form)
-        written = non_finite.as_text(numbers)
-        back: set[object] = set()
+        text_form = non_finite.as_text(numbers)
+        restored: set[object] = set()
         with suppress(*UNSENDABLE):
-            back.update(non_finite.places(plain(self.read_clear(written))))
-        for path in set(non_finite.places(numbers)) - back:
+            restored.update(non_finite.places(plain(self.read_clear(text_form))))
+        for path in set(non_finite.places(numbers)) - restored:
             place = self._format_place(path)
             self._warn(f"{place}NaN or infinity arrives as str. Annotate it with float", owner)
-        return written
+        return text_form
 
     def _spot_check(self, conversion: Conversion, value: Any, owner: str | None) -> None:
         """Warn if one of the first results of its kind changes. To check all is too slow."""
@@ -214,12 +214,12 @@ class Annotation:
         while not once.mark(self._read_back, (key, number)):
             number += 1
         with suppress(Exception):  # Storing or reading the result reports the same error.
-            written = plain(value)
-            arrived = self.read_clear(written)
+            form = plain(value)
+            arrived = self.read_clear(form)
             if are_equal(value, arrived):
                 return
             if (changed := conversion.change(value, arrived)) is None:
-                self._warn_of_keys(conversion, written, arrived, owner)
+                self._warn_of_keys(conversion, form, arrived, owner)
                 return
             # The log gets no value: the fields that a subclass adds may be private.
             place = self._format_place(changed.path)
@@ -231,15 +231,15 @@ class Annotation:
         return f"in {place_of(path)}, " if path and not self.is_encrypted else ""
 
     def _warn_of_keys(
-        self, conversion: Conversion, written: Any, arrived: Any, owner: str | None
+        self, conversion: Conversion, form: Any, arrived: Any, owner: str | None
     ) -> None:
         if owner in self._warned:
             return
-        for record, key in undeclared_keys(conversion.shape, written):
-            what = "a key" if self.is_encrypted else f"the key {shown(key)}"
+        for record, key in undeclared_keys(conversion.shape, form):
+            what = "a key" if self.is_encrypted else f"the key {short_repr(key)}"
             kind = record.kind
             self._warn(f"{what} is dropped. Declare it in {kind.__name__}, or leave it out", owner)
-        if doubt := next(doubts([conversion.shape], written, arrived), None):
+        if doubt := next(doubts([conversion.shape], form, arrived), None):
             self._warn("a key is dropped" if self.is_encrypted else str(doubt), owner)
 
     def warn_of_losses(self, value: Any, owner: str | None = None) -> None:
@@ -255,7 +255,7 @@ class Annotation:
                 if not self._scalars and are_equal(value, arrived):
                     return
         is_untyped_step = owner is not None and self.hint in _ANYTHING
-        advice = _FOR_STEPS if is_untyped_step and loss.hint else ""
+        advice = _STEP_ADVICE if is_untyped_step and loss.hint else ""
         self._warn(loss.described(is_secret=self.is_encrypted) + advice, owner)
 
     def _warn(self, text: str, owner: str | None = None) -> None:
@@ -288,9 +288,9 @@ class Annotation:
         return self._places.replace(value, encrypt)
 
     def _clear_result(self, value: Any) -> Any:
-        written = placed_plain(self.result_form(value))
+        form = placed_plain(self.result_form(value))
         self.warn_of_losses(value)
-        return written
+        return form
 
     def decrypted(self, value: Any) -> Any:
         """The plain *value* in clear, if the annotation expects encrypted parts."""
@@ -332,49 +332,49 @@ class Annotation:
         if self._is_of_json:
             if type(value) is str and self._refuses_text:
                 self.read_clear(value)
-            written = value
+            form = value
         elif (conversion := self._conversion) is None:
             return self._unconverted(value)
-        elif (written := conversion.one_pass_form(value)) is None:
-            written = self._best_form(conversion, value)
+        elif (form := conversion.one_pass_form(value)) is None:
+            form = self._best_form(conversion, value)
         if self._losses is not None:
             self.warn_of_losses(value)
-        return written
+        return form
 
     def _best_form(self, conversion: Conversion, value: Any, owner: str | None = None) -> Any:
         """The usual plain form, or pydantic's JSON if only that is read back as *value*."""
         try:
-            written, arrived = self._usual_form(conversion, value)
+            form, arrived = self._usual_form(conversion, value)
         except UNSENDABLE as error:
             if forms := conversion.json_forms_of(value):
                 return forms[0]
             if isinstance(error, Misfit):
                 raise
-            may_tell = isinstance(error, TypeError) and not self.is_encrypted
-            if may_tell and (cause := conversion.error_of_serializer(value)):
+            may_quote = isinstance(error, TypeError) and not self.is_encrypted
+            if may_quote and (cause := conversion.error_of_serializer(value)):
                 raise Misfit(f"cannot be sent, because its serializer failed: {cause}") from cause
             raise explained(error, value) or error from None
         if are_equal(value, arrived):
-            return written
+            return form
         if not (conversion.has_serializers and (forms := conversion.json_forms_of(value))):
-            self._warn_of_keys(conversion, written, arrived, owner)
-            return written
-        if not conversion.is_written_form(written, arrived):
+            self._warn_of_keys(conversion, form, arrived, owner)
+            return form
+        if not conversion.is_serialized_form(form, arrived):
             return forms[0]
         self._warn(_LOOKS_ENCODED, owner)
-        return written
+        return form
 
     def _usual_form(self, conversion: Conversion, value: Any) -> tuple[Any, Any]:
         first: Misfit | None = None
-        for written in conversion.forms_of(value):
+        for form in conversion.forms_of(value):
             try:
-                arrived = self.read_clear(written)
+                arrived = self.read_clear(form)
             except Misfit as misfit:
                 first = first or misfit
                 continue
             if (changed := conversion.change(value, arrived)) is None:
-                return written, arrived
-            first = first or Misfit(f"cannot be sent as {self!r}: {_described(changed)}")
+                return form, arrived
+            first = first or Misfit(f"cannot be sent as {self!r}: {_describe_change(changed)}")
         assert first is not None
         raise first
 
@@ -434,8 +434,8 @@ class Annotation:
             return None
 
 
-def _described(changed: Changed) -> str:
-    sent, arrived = shown(changed.sent), shown(changed.arrived)
+def _describe_change(changed: Changed) -> str:
+    sent, arrived = short_repr(changed.sent), short_repr(changed.arrived)
     place = f"in {'.'.join(map(str, changed.path))}, " if changed.path else ""
     return f"{place}{sent} would arrive as {arrived}. {_advice_for_change(changed)}"
 
@@ -513,7 +513,7 @@ def resolved(annotation: Any, function: Callable[..., Any]) -> Any:
     return f"Encrypted[{text}]" if is_encrypted and not has_encrypted(text) else text
 
 
-def shown(value: object) -> str:
+def short_repr(value: object) -> str:
     """The `repr` of *value*, shortened for a message."""
     text = repr(value)
     return text if len(text) <= VALUE_CHARACTERS_MAX else f"{text[:VALUE_CHARACTERS_MAX]}…"

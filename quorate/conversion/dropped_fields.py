@@ -49,7 +49,7 @@ def undeclared_keys(shape: Shape, value: Any) -> Iterator[Dropped]:
 def declares_key(shape: Shape | None, key: str) -> bool:
     """Whether the type, or one in its union, is a class that reads a field from *key*."""
     if isinstance(shape, Choice | Validated):
-        return any(declares_key(each, key) for each in shape.parts)
+        return any(declares_key(part, key) for part in shape.parts)
     return isinstance(shape, Record) and (
         key in shapes_by_key(shape) or key in getattr(shape.kind, "__dataclass_fields__", ())
     )
@@ -58,11 +58,11 @@ def declares_key(shape: Shape | None, key: str) -> bool:
 def drops_key(shape: Shape | None, key: str) -> bool:
     """Whether the type takes objects only as classes that have no use for the key *key*."""
     if isinstance(shape, Choice):
-        options = [each for each in shape.parts if each.may_be({})]
-        return bool(options) and all(drops_key(each, key) for each in options)
-    if not isinstance(shape, Record) or has_own_init(shape):
+        options = [part for part in shape.parts if part.may_be({})]
+        return bool(options) and all(drops_key(option, key) for option in options)
+    if not isinstance(shape, Record) or has_custom_init(shape):
         return False
-    return not (shape.is_root or decides_itself(shape) or declares_key(shape, key))
+    return not (shape.is_root or handles_unknown_keys(shape) or declares_key(shape, key))
 
 
 def _dropped(shape: Shape, value: Any) -> Iterator[Dropped]:
@@ -71,34 +71,34 @@ def _dropped(shape: Shape, value: Any) -> Iterator[Dropped]:
     if isinstance(shape, Record):
         yield from _of_record(shape, value)
     elif isinstance(shape, Choice):
-        options = (list(_dropped(each, value)) for each in shape.parts if may_take(each, value))
+        options = (list(_dropped(part, value)) for part in shape.parts if may_take(part, value))
         yield from min(options, key=len, default=())
     elif isinstance(shape, Entries) and isinstance(value, dict):
-        for each in value.values():
-            yield from _dropped(shape.parts[1], each)
+        for item in value.values():
+            yield from _dropped(shape.parts[1], item)
     elif isinstance(shape, Items) and isinstance(value, dict) and hasattr(shape.kind, "_fields"):
         yield from _of_object(shape, value)  # Pydantic reads an object as a NamedTuple too.
     elif isinstance(shape, Items) and isinstance(value, list):
         parts = shape.parts if len(shape.parts) > 1 else repeat(shape.parts[0])
-        for part, each in zip(parts, value, strict=False):
-            yield from _dropped(part, each)
+        for part, item in zip(parts, value, strict=False):
+            yield from _dropped(part, item)
 
 
 def may_take(shape: Shape, value: Any) -> bool:
     """Whether the plain *value* has the tags and the required fields of the type."""
     if not shape.may_be(value):
         return False
-    if not isinstance(shape, Record) or shape.is_root or decides_itself(shape):
+    if not isinstance(shape, Record) or shape.is_root or handles_unknown_keys(shape):
         return True
     required = (member for member, _ in _members(shape) if member.is_required)
     return all(
-        each.written_as in value or any(path[0] in value for path in each.read_from)
-        for each in required
+        member.written_as in value or any(path[0] in value for path in member.read_from)
+        for member in required
     )
 
 
 def _of_record(record: Record, value: Any) -> Iterator[Dropped]:
-    if decides_itself(record):
+    if handles_unknown_keys(record):
         return
     if record.is_root:
         yield from _dropped(record.members[0][1], value)
@@ -108,26 +108,26 @@ def _of_record(record: Record, value: Any) -> Iterator[Dropped]:
 
 def _of_object(record: Record | Items, value: dict[Any, Any]) -> Iterator[Dropped]:
     shapes = shapes_by_key(record)
-    for key, each in value.items():
+    for key, item in value.items():
         if key not in shapes:
             yield record, key
         elif (shape := shapes[key]) is not None:
-            yield from _dropped(shape, each)
+            yield from _dropped(shape, item)
 
 
 @lru_cache(maxsize=4_096)
-def decides_itself(record: Record) -> bool:
+def handles_unknown_keys(record: Record) -> bool:
     """Whether the class keeps unknown fields, or has code that may read or write them."""
     if config_of(record.kind).get("extra") == "allow":
         return True
     return any(
-        type(each).__name__ == "ModelSerializerDecoratorInfo"
-        or (type(each).__name__ == "ModelValidatorDecoratorInfo" and each.mode != "after")
-        for each in _decorators(record.kind)
+        type(info).__name__ == "ModelSerializerDecoratorInfo"
+        or (type(info).__name__ == "ModelValidatorDecoratorInfo" and info.mode != "after")
+        for info in _decorators(record.kind)
     )
 
 
-def has_own_init(record: Record) -> bool:
+def has_custom_init(record: Record) -> bool:
     """Whether pydantic passes the fields to the user's `__init__`. SQLModel's reads none."""
     is_called = getattr(record.kind, "__pydantic_custom_init__", False)
     return is_called and not record.kind.__init__.__module__.startswith("sqlmodel.")
@@ -135,10 +135,14 @@ def has_own_init(record: Record) -> bool:
 
 def _decorators(kind: type) -> list[Any]:
     """What pydantic knows about the validators and serializers of a class, also of a plain one."""
-    if (own := getattr(kind, "__pydantic_decorators__", None)) is not None:
-        groups = own.model_serializers, own.model_validators, own.field_validators
-        return [each.info for group in groups for each in group.values()]
-    attributes = (each for base in kind.__mro__ for each in vars(base).values())
+    if (decorators := getattr(kind, "__pydantic_decorators__", None)) is not None:
+        groups = (
+            decorators.model_serializers,
+            decorators.model_validators,
+            decorators.field_validators,
+        )
+        return [decorator.info for group in groups for decorator in group.values()]
+    attributes = (value for base in kind.__mro__ for value in vars(base).values())
     proxies = (value for value in attributes if type(value).__name__ == "PydanticDescriptorProxy")
     return [proxy.decorator_info for proxy in proxies]
 
@@ -152,16 +156,16 @@ def _members(record: Record | Items) -> list[tuple[Member, Shape]]:
         return record.members  # Such a TypedDict is converted without its `Annotated` notes.
     else:
         members = record.members
-    return [(_with_own_alias(member, record.kind), shape) for member, shape in members]
+    return [(_with_field_alias(member, record.kind), shape) for member, shape in members]
 
 
-def _with_own_alias(member: Member, kind: type) -> Member:
+def _with_field_alias(member: Member, kind: type) -> Member:
     notes = get_args(member.hint)[1:] if get_origin(member.hint) is Annotated else ()
     defaults = getattr(kind, "_field_defaults", {})
     default: Any = getattr(member.field, "default", defaults.get(member.name))
     options = getattr(member.field, "metadata", {})
     aliases = [
-        *(each.validation_alias for each in (*notes, default) if _is_field(each)),
+        *(note.validation_alias for note in (*notes, default) if _is_field(note)),
         options.get("validation_alias") or options.get("alias"),
     ]
     paths = alias_paths(next(filter(None, reversed(aliases)), None))
@@ -182,14 +186,14 @@ def shapes_by_key(record: Record | Items) -> dict[str, Shape | None]:
     """The shape under each key that the class reads. It is None if a validator may change it."""
     changed = {
         name
-        for each in _decorators(record.kind)
-        if type(each).__name__ == "FieldValidatorDecoratorInfo" and each.mode != "after"
-        for name in each.fields
+        for info in _decorators(record.kind)
+        if type(info).__name__ == "FieldValidatorDecoratorInfo" and info.mode != "after"
+        for name in info.fields
     }
     shapes: dict[str, Shape | None] = {}
     for member, shape in _members(record):
         notes = getattr(member.field, "metadata", ())
-        is_changed = {member.name, "*"} & changed or any(hasattr(each, "func") for each in notes)
+        is_changed = {member.name, "*"} & changed or any(hasattr(note, "func") for note in notes)
         shapes |= dict.fromkeys(path[0] for path in member.read_from)
         shapes |= dict.fromkeys((member.written_as, *member.keys), None if is_changed else shape)
     return shapes

@@ -26,24 +26,24 @@ def evaluated(annotation: Any, function: Callable[..., Any]) -> Any:
     Raises:
         Exception: the annotation, which may be any expression, raised it.
     """
-    written, module = _as_written(function), module_of(function)
+    original, module = _undecorated(function), module_of(function)
     holder = SimpleNamespace(__annotations__={"it": annotation})
     evaluate = partial(get_type_hints, holder, module, include_extras=True)
-    return with_missing_names(evaluate, [_type_parameters(written), module])["it"]
+    return with_missing_names(evaluate, [_type_parameters(original), module])["it"]
 
 
 def module_of(function: Callable[..., Any]) -> dict[str, Any]:
     """The namespace in which the annotations of *function* are written."""
-    return getattr(_as_written(function), "__globals__", {})
+    return getattr(_undecorated(function), "__globals__", {})
 
 
 def hints_of(kind: type) -> dict[str, Any]:
     """The annotations of a class's fields. Empty if one of them cannot be evaluated."""
-    own = {**vars(kind), kind.__name__: kind, **_type_parameters(kind)}
+    class_names = {**vars(kind), kind.__name__: kind, **_type_parameters(kind)}
     try:
         return with_missing_names(
             lambda names: get_type_hints(kind, localns=names or None, include_extras=True),
-            [*modules_of(kind), own],
+            [*modules_of(kind), class_names],
         )
     except Exception:  # noqa: BLE001 - An annotation may be any expression.
         return {}
@@ -53,9 +53,9 @@ def value_of_alias(alias: Any) -> Any:
     """What a `TypeAliasType` stands for. Before Python 3.12, it names itself in quotes."""
     holder = SimpleNamespace(__annotations__={"it": alias.__value__})
     module = vars(sys.modules.get(alias.__module__, holder))
-    own = {alias.__name__: alias, **_type_parameters(alias)}
+    alias_names = {alias.__name__: alias, **_type_parameters(alias)}
     try:
-        return get_type_hints(holder, module, own, include_extras=True)["it"]
+        return get_type_hints(holder, module, alias_names, include_extras=True)["it"]
     except NameError:  # Pydantic looks in more places.
         return alias.__value__
 
@@ -138,13 +138,13 @@ def _for_type_checkers(statements: Iterable[ast.stmt]) -> Iterator[ast.AST]:
                 yield from ast.walk(statement)
 
 
-def _as_written(function: Any) -> Any:
+def _undecorated(function: Any) -> Any:
     """The function in whose definition the annotations stand, without decorators."""
     function = inspect.unwrap(function)
     if isinstance(function, partial):
-        return _as_written(function.func)
+        return _undecorated(function.func)
     return function if inspect.isroutine(function) else inspect.unwrap(type(function).__call__)
 
 
 def _type_parameters(owner: object) -> Namespace:
-    return {each.__name__: each for each in getattr(owner, "__type_params__", ())}
+    return {param.__name__: param for param in getattr(owner, "__type_params__", ())}

@@ -53,12 +53,12 @@ def json_schemas(
     the usual one. *is_public* says whether to show a default, given its class, field and value.
     """
     forms = type("Forms", (_PlainForms,), {"_is_public": staticmethod(is_public)})
-    inputs = [(at, mode, _adapter(each)) for at, (each, mode) in enumerate(annotations)]
+    inputs = [(at, mode, _adapter(annotation)) for at, (annotation, mode) in enumerate(annotations)]
     found, shared = TypeAdapter.json_schemas(inputs, schema_generator=forms)
     schemas = [found[at, mode]["prefixItems"][0] for at, mode, _ in inputs]
-    for schema, (each, _) in zip(schemas, annotations, strict=True):
-        if not each.is_known and each.hint is not inspect.Parameter.empty:
-            schema[UNDESCRIBED] = f"Quorate does not convert {each!r}"
+    for schema, (annotation, _) in zip(schemas, annotations, strict=True):
+        if not annotation.is_known and annotation.hint is not inspect.Parameter.empty:
+            schema[UNDESCRIBED] = f"Quorate does not convert {annotation!r}"
     return schemas, shared.get("$defs", {})
 
 
@@ -94,69 +94,71 @@ class _PlainForms(GenerateJsonSchema):
             self._class = schema.get("cls")
             self._owner = schema["cls"] if has_pydantic_fields(schema.get("cls", dict)) else None
         try:
-            described = super().generate_inner(self._with_written_form(_unskipped(schema)))
+            described = super().generate_inner(self._with_serialized_form(_unskipped(schema)))
         finally:
             self._owner, self._class = outer
         if described.get("type") == "string" and "$bytes" in described.get("properties", ()):
             described["type"] = ["string", "object"]  # A model writes encoded text as bytes.
         return described
 
-    def _with_written_form(self, schema: Any) -> Any:
+    def _with_serialized_form(self, schema: Any) -> Any:
         """Return a union of both forms if a user's serializer may or may not write the value."""
         serializer = schema.get("serialization", {})
         if "function" not in serializer or _is_pydantics(serializer["function"]):
             return schema
-        written, notes = serializer.get("return_schema"), schema.get("metadata", {})
+        serialized, notes = serializer.get("return_schema"), schema.get("metadata", {})
         is_for_json = serializer.get("when_used", "").startswith("json")
-        if written is None:
+        if serialized is None:
             has_hook = notes.get("pydantic_js_functions") and schema["type"] not in _CLASSES
             if has_hook or notes.get(_NOTES):
                 return schema
-            written = _undescribed("its serializer has no return annotation")
+            serialized = _undescribed("its serializer has no return annotation")
         elif self.mode == "serialization" and self._owner and not is_for_json:
             return schema
-        own = {key: each for key, each in schema.items() if key not in ("serialization", "ref")}
+        bare = {key: value for key, value in schema.items() if key not in ("serialization", "ref")}
         reference = {"ref": schema["ref"]} if "ref" in schema else {}
-        return {"type": "union", "choices": [own, written], **reference}
+        return {"type": "union", "choices": [bare, serialized], **reference}
 
     def model_fields_schema(self, schema: Any) -> Schema:
         fields = {
-            name: self._as_sent(name, self._judged(name, each))
-            for name, each in schema["fields"].items()
+            name: self._as_sent(name, self._mark_public(name, field))
+            for name, field in schema["fields"].items()
         }
         return super().model_fields_schema(schema | {"fields": fields})
 
     def dataclass_args_schema(self, schema: Any) -> Schema:
         is_result = self.mode == "serialization"
-        kept = [each for each in schema["fields"] if not (is_result and each.get("init_only"))]
-        fields = [self._as_sent(each["name"], self._judged(each["name"], each)) for each in kept]
+        kept = [field for field in schema["fields"] if not (is_result and field.get("init_only"))]
+        fields = [
+            self._as_sent(field["name"], self._mark_public(field["name"], field)) for field in kept
+        ]
         return super().dataclass_args_schema(schema | {"fields": fields})
 
-    def _judged(self, name: str, field: Any) -> Any:
-        own = field["schema"]
-        if "default" in own and self._is_public(self._class, name, own["default"]):
-            return field | {"schema": own | {"is_public": True}}
+    def _mark_public(self, name: str, field: Any) -> Any:
+        inner = field["schema"]
+        if "default" in inner and self._is_public(self._class, name, inner["default"]):
+            return field | {"schema": inner | {"is_public": True}}
         return field
 
     def _as_sent(self, name: str, field: Any) -> Any:
         """Of the names under which a field is read, choose the one that `Record.trimmed` writes."""
         if self.mode == "serialization" or not (self._owner and field.get("validation_alias")):
             return field
-        member = next((each for each in members_of(self._owner) if each.name == name), None)
+        member = next((item for item in members_of(self._owner) if item.name == name), None)
         if member is None:
             return field
         key, *rest = (member.written_as,) if member.written_as in member.keys else member.path
         if rest:
-            inner, own = _undescribed("it is read by an `AliasPath`"), field["schema"]
+            inner, original = _undescribed("it is read by an `AliasPath`"), field["schema"]
             optional = {"type": "default", "schema": inner}
-            field = field | {"schema": optional if own["type"] == "default" else inner}
+            field = field | {"schema": optional if original["type"] == "default" else inner}
         return field | {"validation_alias": key}
 
     def tagged_union_schema(self, schema: Any) -> Schema:
         """The union needs its tag, also if the classes have defaults for it."""
         described = super().tagged_union_schema(schema)
         keyword = "oneOf" if "discriminator" in described else "anyOf"
-        options = [self._tagged(each, schema["discriminator"]) for each in described.pop("oneOf")]
+        options = [self._tagged(part, schema["discriminator"]) for part in described.pop("oneOf")]
         return {keyword: options, **described}
 
     def _tagged(self, option: Schema, discriminator: Any) -> Schema:
@@ -166,12 +168,12 @@ class _PlainForms(GenerateJsonSchema):
             return option
         fields = (self.get_schema_from_definitions(option["$ref"]) or {}).get("properties", {})
         if callable(discriminator):
-            tags = [name for name, each in fields.items() if "const" in each]
+            tags = [name for name, field in fields.items() if "const" in field]
         elif isinstance(discriminator, str):
             tags = [discriminator]
         else:  # The field's name, and its alias.
             tags = discriminator[-1]
-        tags = [each for each in tags if each in fields or not fields]
+        tags = [tag for tag in tags if tag in fields or not fields]
         return option | {"required": [*option.get("required", ()), *tags]} if tags else option
 
     def function_plain_schema(self, schema: Any) -> Schema:
@@ -257,7 +259,7 @@ class _PlainForms(GenerateJsonSchema):
         if "$ref" in key:
             key = self.get_schema_from_definitions(key["$ref"]) or {}
         if choices := [key["const"]] if "const" in key else key.get("enum"):
-            texts = [each if isinstance(each, str) else json.dumps(each) for each in choices]
+            texts = [value if isinstance(value, str) else json.dumps(value) for value in choices]
             described["propertyNames"] = {"enum": texts}
         elif key.get("type") == "integer":
             described["propertyNames"] = {"format": "integer", "pattern": "^-?[0-9]+$"}
@@ -332,7 +334,7 @@ def _unskipped(schema: Any) -> Any:
     notes = schema.get("metadata", {}).get(_NOTES)
     if not notes:
         return schema
-    kept = [each for each in notes if type(getattr(each, "__self__", None)) is not SkipJsonSchema]
+    kept = [note for note in notes if type(getattr(note, "__self__", None)) is not SkipJsonSchema]
     return schema | {"metadata": schema["metadata"] | {_NOTES: kept}}
 
 

@@ -13,7 +13,7 @@ _TEXTS = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
 def as_text(value: Any) -> Any:
     """A copy of a plain value, with text in the place of such numbers."""
     if type(value) is dict:
-        return {key: as_text(each) for key, each in value.items()}
+        return {key: as_text(item) for key, item in value.items()}
     if type(value) is list:
         return list(map(as_text, value))
     return _TEXTS[str(value)] if type(value) is float and not math.isfinite(value) else value
@@ -22,8 +22,8 @@ def as_text(value: Any) -> Any:
 def places(value: Any, path: tuple[object, ...] = ()) -> Iterator[tuple[object, ...]]:
     """The keys and indexes that lead to each such number in a plain value."""
     if type(value) in (dict, list):
-        for key, each in value.items() if type(value) is dict else enumerate(value):
-            yield from places(each, (*path, key))
+        for key, item in value.items() if type(value) is dict else enumerate(value):
+            yield from places(item, (*path, key))
     elif type(value) is float and not math.isfinite(value):
         yield path
 
@@ -39,11 +39,11 @@ def restored(value: Any, hint: Any) -> Any:
     if type(value) is str:
         is_number = value in _TEXTS.values() and float in options and str not in options
         return float(value) if is_number else value
-    inner = [get_args(each)[-1:] for each in options if get_origin(each) is type(value)]
+    inner = [get_args(option)[-1:] for option in options if get_origin(option) is type(value)]
     if len(inner) != 1 or not inner[0]:
         return value
     if {str, list, dict}.isdisjoint(map(type, value.values() if type(value) is dict else value)):
         return value  # This is quick, even for a long vector.
     if type(value) is dict:
-        return {key: restored(each, *inner[0]) for key, each in value.items()}
-    return [restored(each, *inner[0]) for each in value]
+        return {key: restored(item, *inner[0]) for key, item in value.items()}
+    return [restored(item, *inner[0]) for item in value]

@@ -103,15 +103,15 @@ def json_form(adapter: TypeAdapter[Any], value: object) -> Any:
 
 def _refuse_iterators(value: object) -> None:
     """For JSON, pydantic reads each iterator to its end, which may never come."""
-    found, seen = [value], {id(value)}
-    for each in found:
-        if isinstance(each, Iterator):
+    queue, seen = [value], {id(value)}
+    for item in queue:
+        if isinstance(item, Iterator):
             raise TypeError("an iterator cannot be converted to JSON")
-        is_collection = isinstance(each, list | tuple | Set | deque)
-        parts: Any = each if is_collection else (part for _, part in entries_of(each))
+        is_collection = isinstance(item, list | tuple | Set | deque)
+        parts: Any = item if is_collection else (part for _, part in entries_of(item))
         new = {id(part): part for part in parts if id(part) not in seen}
         seen.update(new)
-        found += new.values()
+        queue += new.values()
 
 
 def dump_by_class(value: Any) -> Any:
@@ -137,16 +137,16 @@ def _adapter_of_class(kind: type) -> TypeAdapter[Any]:
 
 def has_serializers(schema: Any) -> bool:
     """Whether a core schema customizes what pydantic dumps, apart from a model's aliases."""
-    found = [schema]
-    for each in found:
-        if type(each) is list or type(each) is tuple:
-            found += each
-        elif type(each) is dict and type(each.get("type")) is not str:  # Such as fields by name.
-            found += each.values()
-        elif type(each) is dict:
-            if _changes_dump(each):
+    queue = [schema]
+    for node in queue:
+        if type(node) is list or type(node) is tuple:
+            queue += node
+        elif type(node) is dict and type(node.get("type")) is not str:  # Such as fields by name.
+            queue += node.values()
+        elif type(node) is dict:
+            if _changes_dump(node):
                 return True
-            found += [part for key, part in each.items() if key not in ("default", "metadata")]
+            queue += [part for key, part in node.items() if key not in ("default", "metadata")]
     return type(schema) is not dict  # It is a placeholder until the class is fully defined.
 
 
@@ -193,7 +193,7 @@ def _despite_strictness(adapter: TypeAdapter[Any], value: object, error: Validat
 
     In JSON, strict types accept the plain forms of their values and nothing else.
     """
-    if not any(each["type"].endswith(("_type", "_of")) for each in error.errors()):
+    if not any(detail["type"].endswith(("_type", "_of")) for detail in error.errors()):
         raise error
     try:
         # JSON would undo the choice of an `IntEnum` or a `StrEnum` that a shape has put in.
@@ -205,7 +205,7 @@ def _despite_strictness(adapter: TypeAdapter[Any], value: object, error: Validat
         return adapter.validate_json(text)[0]
     except ValidationError as in_json:
         place = error.errors()[0]["loc"]
-        is_same = any(each["loc"] == place for each in in_json.errors())
+        is_same = any(detail["loc"] == place for detail in in_json.errors())
         raise (error if is_same else in_json) from None
     except NotImplementedError:  # The type cannot be read from JSON.
         raise error from None

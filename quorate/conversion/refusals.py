@@ -55,19 +55,19 @@ def place_of(path: Sequence[object]) -> str:
     return ".".join(steps) + ("…" if len(path) > _STEPS_MAX else "")
 
 
-def _check(value: Any, path: list[object], around: list[Any], *, converts_keys: bool) -> None:
-    """If it raises, *path* leads to the cause. *around* has the containers on that path."""
+def _check(value: Any, path: list[object], parents: list[Any], *, converts_keys: bool) -> None:
+    """If it raises, *path* leads to the cause. *parents* has the containers on that path."""
     simple = simplified(value)
     if not isinstance(simple, dict | list | tuple):
         _check_scalar(simple)
         return
-    if any(each is value for each in around):
+    if any(parent is value for parent in parents):
         raise ValueError("the value contains itself: refer to it by an id")
-    if len(around) >= DEPTH_MAX - 1:
+    if len(parents) >= DEPTH_MAX - 1:
         raise ValueError(f"the value is nested deeper than {DEPTH_MAX - 1} levels")
     if isinstance(simple, dict):
         _check_keys([simplified(key) for key in simple], converts_keys=converts_keys)
-    inside = [*around, value]
+    inside = [*parents, value]
     for step, part in simple.items() if isinstance(simple, dict) else enumerate(simple):
         path.append(step)
         _check(part, path, inside, converts_keys=converts_keys)

@@ -19,7 +19,7 @@ class ReportTypes:
 
     def __init__(self, annotations: Mapping[Report, Annotation]) -> None:
         self.annotations = annotations
-        self.encrypted = frozenset(kind for kind, each in annotations.items() if each.is_encrypted)
+        self.encrypted = frozenset(kind for kind, hint in annotations.items() if hint.is_encrypted)
 
     @classmethod
     def of(
@@ -43,12 +43,12 @@ class ReportTypes:
         if annotation is None or (value is None and kind != "output"):
             return value
         try:
-            written = annotation.write(value)
+            form = annotation.write(value)
         except Misfit as error:
             raise TypeError(f"the {kind} {error}") from error
         if kind == "checkpoint" and annotation.is_encrypted:
-            return {kind: written, ARGUMENT: kind}  # Code that expects it in clear must not run.
-        return written
+            return {kind: form, ARGUMENT: kind}  # Code that expects it in clear must not run.
+        return form
 
     def read(self, kind: Report, value: Any) -> Any:
         """Reverse `write`. A workflow's output may have the encrypted values of its children.

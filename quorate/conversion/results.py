@@ -13,7 +13,13 @@ from types import FunctionType, MethodType, NoneType, UnionType
 from typing import Any, Union, get_args, get_origin
 
 from quorate.cluster.errors import EncryptionError
-from quorate.conversion.annotations import Annotation, Misfit, annotations_of, shown, signature_of
+from quorate.conversion.annotations import (
+    Annotation,
+    Misfit,
+    annotations_of,
+    short_repr,
+    signature_of,
+)
 from quorate.conversion.encryption.envelopes import is_envelope
 
 _CACHED_MAX = 4_096
@@ -53,7 +59,7 @@ class ResultType:
         converted = self.annotation.read_clear(value)
         if type(converted) not in self._fitting:
             if not self._fits(converted, self._hint):
-                raise Misfit(f"must be {self.annotation!r}, not {shown(value)}")
+                raise Misfit(f"must be {self.annotation!r}, not {short_repr(value)}")
             if not self._is_exact:
                 self._fitting.add(type(converted))
         return converted
@@ -61,7 +67,7 @@ class ResultType:
     def _fits(self, value: Any, hint: Any) -> bool:
         kind, arguments = get_origin(hint) or hint, get_args(hint)
         if kind in (Union, UnionType):
-            return any(self._fits(value, each) for each in arguments)
+            return any(self._fits(value, option) for option in arguments)
         if kind is float or (kind is int and not self._is_exact):
             return isinstance(value, int | float)
         if kind not in (*_SCALARS, list, dict):
@@ -71,7 +77,7 @@ class ResultType:
         if not (arguments and self._is_exact):
             return True
         items = value.values() if kind is dict else value
-        return all(self._fits(each, arguments[-1]) for each in items)
+        return all(self._fits(item, arguments[-1]) for item in items)
 
 
 ANYTHING = ResultType(Annotation(Any, owner="a step", is_result=True))
@@ -110,13 +116,13 @@ def encrypted_parameters(function: Callable[..., Any]) -> dict[str, Annotation]:
     except (AttributeError, NameError, TypeError):  # It has none, or they have no hash.
         key = None
     try:
-        every = annotations_of("a step", function, signature_of(function).parameters.values())
+        hints = annotations_of("a step", function, signature_of(function).parameters.values())
     except (AttributeError, TypeError, ValueError):  # It has no signature.
         return {}
     if len(_of_parameters) >= _CACHED_MAX:
         _of_parameters.clear()
-    del every["return"]
-    found = _of_parameters[key] = {name: each for name, each in every.items() if each.is_encrypted}
+    del hints["return"]
+    found = _of_parameters[key] = {name: hint for name, hint in hints.items() if hint.is_encrypted}
     return found
 
 

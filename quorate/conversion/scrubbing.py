@@ -47,7 +47,7 @@ class RunSecrets:
     scrubbers: tuple[Callable[[str], str], ...] = ()
     key_id: str | None = None  # Of the first value that the run has decrypted.
     warnings: tuple[str, ...] = ()  # About what the run has stored in clear.
-    _known: _Known | None = None
+    _known: _SecretTexts | None = None
     _reported: tuple[RunSecrets, ...] = ()
 
     @property
@@ -57,21 +57,21 @@ class RunSecrets:
 
     def add(self, value: Any) -> None:
         """Mask the texts and numbers in this plain value from now on."""
-        known = self._own()
+        known = self._ensure_known()
         for text in (value,) if type(value) is str else _texts_in(value):
             known.add(text)
 
     def reporting(self) -> RunSecrets:
         """Where to add encrypted output, progress and checkpoints. Old ones are forgotten."""
-        with self._own().lock:
+        with self._ensure_known().lock:
             known = self._reported[-1]._known if self._reported else None
             if not self._reported or (known is not None and known.size > REPORTED_BYTES_MIN):
                 self._reported = (*self._reported[-1:], RunSecrets())
             return self._reported[-1]
 
-    def _own(self) -> _Known:
+    def _ensure_known(self) -> _SecretTexts:
         # `setdefault` is atomic, and a run may have several threads.
-        known: _Known = self._known or vars(self).setdefault("_known", _Known())
+        known: _SecretTexts = self._known or vars(self).setdefault("_known", _SecretTexts())
         return known
 
     def run(self, function: Callable[[Any], Any], value: Any) -> Any:
@@ -85,13 +85,13 @@ class RunSecrets:
     def scrub(self, text: str) -> str:
         """Return *text* without the run's secrets, and without those in URLs."""
         if self._known is not None:
-            known = [each._known for each in (self, *self._reported) if each._known is not None]
-            text = _masked(text, (span for each in known for span in each.spans(text)))
+            known = [run._known for run in (self, *self._reported) if run._known is not None]
+            text = _masked(text, (span for texts in known for span in texts.spans(text)))
         if "@" in text or "=" in text:
             for pattern in _IN_URLS:
                 text = pattern.sub(rf"\1{MASK}", text)
         for scrubber in self.scrubbers:
-            text = _applied(scrubber, text)
+            text = _run_scrubber(scrubber, text)
         return text
 
     def scrub_value(self, value: Any, around: tuple[int, ...] = ()) -> Any:
@@ -102,7 +102,7 @@ class RunSecrets:
             items = [*value, *value.values()] if isinstance(value, dict) else list(value)
             inner = (*around, id(value))
             is_deep = len(inner) > _DEPTH_MAX
-            clean = [MASK if is_deep else self.scrub_value(each, inner) for each in items]
+            clean = [MASK if is_deep else self.scrub_value(item, inner) for item in items]
             if all(new is old for new, old in zip(clean, items, strict=True)):
                 return value
             if isinstance(value, dict):
@@ -114,7 +114,7 @@ class RunSecrets:
             text = str(value)
         except Exception:  # noqa: BLE001 - The user's class may raise any error.
             return value
-        return value if (shown := self.scrub(text)) == text else shown
+        return value if (masked := self.scrub(text)) == text else masked
 
 
 # The worker sets this for each run. Nothing is ever added to the default.
@@ -134,7 +134,7 @@ def remember(value: Any, key_id: str | None = None) -> None:
         secrets.key_id = secrets.key_id or key_id
 
 
-class _Known:
+class _SecretTexts:
     """The texts of encrypted values. They are indexed only when something is scrubbed."""
 
     def __init__(self) -> None:
@@ -194,7 +194,7 @@ class _Known:
 
     def _add_form(self, form: str) -> None:
         self._forms.add(form)
-        steps = [each for each in _HEAD_LENGTHS if each < len(form)]
+        steps = [length for length in _HEAD_LENGTHS if length < len(form)]
         for length, longer in pairwise([*steps, len(form)]):
             if longer not in (known := self._lengths.get(form[:length], ())):
                 self._lengths[form[:length]] = (*known, longer)
@@ -247,7 +247,7 @@ def _is_name(key: object) -> bool:
     return isinstance(key, str) and key.isidentifier() and key.islower()
 
 
-def _applied(scrubber: Callable[[str], object], text: str) -> str:
+def _run_scrubber(scrubber: Callable[[str], object], text: str) -> str:
     try:
         result = NO_RUN.run(scrubber, text)  # If it logs, it must not be called for its own line.
     except BaseException as error:  # noqa: BLE001 - Its message may quote the text.

@@ -75,7 +75,7 @@ def with_sorted_sets(value: Any) -> Any:
 def _fields(value: Any) -> list[tuple[str, Any]]:
     kind = type(value)
     if dataclasses.is_dataclass(kind):
-        names: Iterable[str] = [each.name for each in dataclasses.fields(kind)]
+        names: Iterable[str] = [field.name for field in dataclasses.fields(kind)]
     else:
         names = getattr(kind, "model_fields", ())
     return [(name, getattr(value, name, None)) for name in names]
@@ -86,7 +86,7 @@ def _sorted(items: list[Any]) -> Iterator[Any]:
     if items:
         first = min(items, key=key)  # `next(iter(…))` needs no more.
         yield first
-        yield from (each for each in sorted(items, key=key) if each is not first)
+        yield from (item for item in sorted(items, key=key) if item is not first)
 
 
 def _key(item: Any) -> tuple[str, Any]:
@@ -102,7 +102,7 @@ def _key(item: Any) -> tuple[str, Any]:
     if isinstance(item, frozenset):
         return " set", sorted(map(_key, item))
     if fields := _fields(item):
-        return type(item).__name__, [_key(each) for _name, each in fields]
+        return type(item).__name__, [_key(value) for _name, value in fields]
     return type(item).__name__, item.isoformat() if isinstance(item, date | time) else str(item)
 
 
@@ -117,6 +117,6 @@ def _keeping_order(method: Callable[..., Any]) -> Callable[..., Any]:
 _SORTED: dict[type, type] = {set: SortedSet, frozenset: SortedFrozenSet}
 _OPERATORS = [f"__{side}{name}__" for name in ("and", "or", "sub", "xor") for side in ("", "r")]
 _METHODS = ["copy", "union", "intersection", "difference", "symmetric_difference"]
-for _plain, _own in _SORTED.items():
+for _plain, _sorted_class in _SORTED.items():
     for _name in _METHODS + _OPERATORS:
-        setattr(_own, _name, _keeping_order(getattr(_plain, _name)))
+        setattr(_sorted_class, _name, _keeping_order(getattr(_plain, _name)))

@@ -12,7 +12,12 @@ from difflib import get_close_matches
 from functools import lru_cache
 from typing import Any, NamedTuple, get_args
 
-from quorate.conversion.dropped_fields import decides_itself, has_own_init, may_take, shapes_by_key
+from quorate.conversion.dropped_fields import (
+    handles_unknown_keys,
+    has_custom_init,
+    may_take,
+    shapes_by_key,
+)
 from quorate.conversion.shapes.base import Shape, Validated
 from quorate.conversion.shapes.containers import Entries, Items
 from quorate.conversion.shapes.records import Record
@@ -42,7 +47,7 @@ class Doubt(NamedTuple):
 def has_rivals(shape: Shape) -> bool:
     """Whether `doubts` can find anything in values of this shape."""
     return any(
-        sum(any(isinstance(part, Record) for part in each.walk()) for each in union.options) > 1
+        sum(any(isinstance(part, Record) for part in option.walk()) for option in union.options) > 1
         for union in shape.walk()
         if isinstance(union, Choice)
     )
@@ -58,7 +63,7 @@ def doubts(shapes: Iterable[Shape | None], data: Any, value: Any) -> Iterator[Do
     if options and type(data) is dict:
         yield from _in_object(options, data, value)
     elif options and isinstance(value, list | tuple | deque) and len(value) == len(data):
-        lists = [each.parts for each in options if isinstance(each, Items) and each.parts]
+        lists = [part.parts for part in options if isinstance(part, Items) and part.parts]
         for at, pair in enumerate(zip(data, value, strict=True)):
             yield from doubts([parts[at % len(parts)] for parts in lists], *pair)
 
@@ -82,7 +87,7 @@ def _unwrapped(shapes: Iterable[Shape | None]) -> Iterator[Shape]:
 
 
 def _in_object(options: list[Shape], data: dict[str, Any], value: Any) -> Iterator[Doubt]:
-    records = [each for each in options if isinstance(each, Record)]
+    records = [option for option in options if isinstance(option, Record)]
     held = [
         record
         for record in records
@@ -90,36 +95,36 @@ def _in_object(options: list[Shape], data: dict[str, Any], value: Any) -> Iterat
     ]
     if not held:
         if isinstance(value, Mapping) and len(value) == len(data):
-            inner = [each.parts[1] for each in options if isinstance(each, Entries)]
+            inner = [option.parts[1] for option in options if isinstance(option, Entries)]
             for pair in zip(data.values(), value.values(), strict=True):
                 yield from doubts(inner, *pair)
         return
-    chosen = min(held, key=lambda each: len(each.members))
-    if decides_itself(chosen) or has_own_init(chosen):
+    chosen = min(held, key=lambda record: len(record.members))
+    if handles_unknown_keys(chosen) or has_custom_init(chosen):
         return
-    own = shapes_by_key(chosen)
-    if not data.keys() <= own.keys():
+    chosen_shapes = shapes_by_key(chosen)
+    if not data.keys() <= chosen_shapes.keys():
         for rival in records:
             if rival is not chosen:
-                yield from _against(chosen, rival, data)
+                yield from _compare_with_rival(chosen, rival, data)
     for member, _ in chosen.members:
         key = next((path[0] for path in member.read_from if path[0] in data), member.written_as)
-        if type(data.get(key)) in (dict, list) and own.get(key):
+        if type(data.get(key)) in (dict, list) and chosen_shapes.get(key):
             rivals = (record for record in records if record is chosen or may_take(record, data))
             shapes = [shapes_by_key(rival).get(key) for rival in rivals]
             yield from doubts(shapes, data[key], chosen.fields_of(value).get(member.name))
 
 
-def _against(chosen: Record, rival: Record, data: dict[str, Any]) -> Iterator[Doubt]:
-    own, other = shapes_by_key(chosen), shapes_by_key(rival)
-    used = data.keys() & {*own, *getattr(chosen.kind, "__dataclass_fields__", ())}
+def _compare_with_rival(chosen: Record, rival: Record, data: dict[str, Any]) -> Iterator[Doubt]:
+    kept, other = shapes_by_key(chosen), shapes_by_key(rival)
+    used = data.keys() & {*kept, *getattr(chosen.kind, "__dataclass_fields__", ())}
     for key in used:
-        ours, theirs = own.get(key), other.get(key)
+        ours, theirs = kept.get(key), other.get(key)
         if ours and theirs and ours.choices and theirs.choices and data[key] not in theirs.choices:
             return  # A tag tells them apart.
     covers = used <= other.keys()
-    omitted = [key.lower() for key in other if key not in data and key not in own]
-    for key in (each for each in data if each not in used):
+    omitted = [key.lower() for key in other if key not in data and key not in kept]
+    for key in (name for name in data if name not in used):
         if key in other and (covers or may_take(rival, data)):
             yield Doubt(chosen, rival, data, key, is_strong=True)
         elif covers and omitted:

@@ -263,18 +263,18 @@ def _tagged(value: object) -> dict[str, str]:
 
 
 def _escaped(pairs: list[tuple[object, object]]) -> dict[str, object]:
-    members = with_text_keys(pairs)
-    if len(members) == 1 and _BYTES_TAG.fullmatch(key := next(iter(members))):
-        return {f"${key}": members[key]}
-    return members
+    fields = with_text_keys(pairs)
+    if len(fields) == 1 and _BYTES_TAG.fullmatch(key := next(iter(fields))):
+        return {f"${key}": fields[key]}
+    return fields
 
 
-def _unescaped(members: dict[str, Any]) -> object:
-    if len(members) != 1 or not _BYTES_TAG.fullmatch(key := next(iter(members))):
-        return members
-    if key == "$bytes" and isinstance(members[key], str):
-        return base64.b64decode(members[key], validate=True)
-    return {key.replace("$$", "$", 1): members[key]}
+def _unescaped(fields: dict[str, Any]) -> object:
+    if len(fields) != 1 or not _BYTES_TAG.fullmatch(key := next(iter(fields))):
+        return fields
+    if key == "$bytes" and isinstance(fields[key], str):
+        return base64.b64decode(fields[key], validate=True)
+    return {key.replace("$$", "$", 1): fields[key]}
 
 
 # `json.dumps` and `json.loads` would create these for each call.
@@ -286,10 +286,10 @@ _DECODER = json.JSONDecoder(object_hook=_unescaped)
 
 def with_text_keys(pairs: list[tuple[object, object]]) -> dict[str, object]:
     """Make a dict of plain keys and values, in which the keys are strings."""
-    members = {key if type(key) is str else _text_key(key): value for key, value in pairs}
-    if len(members) < len(pairs):
+    fields = {key if type(key) is str else _text_key(key): value for key, value in pairs}
+    if len(fields) < len(pairs):
         raise ValueError("two keys of a dict have the same text in JSON")
-    return members
+    return fields
 
 
 def _text_key(key: object) -> str:

@@ -9,7 +9,7 @@ from typing import Any
 
 from pydantic_ai import FunctionToolset, ModelRetry, Tool, ToolDefinition, UserError
 
-from quorate.conversion.annotations import shown
+from quorate.conversion.annotations import short_repr
 from quorate.pydantic_ai.steps import workflow_context
 from quorate.runtime.mistakes import warn
 from quorate.worker.handler import Handler
@@ -34,7 +34,7 @@ def task_tool(handler: Handler[..., Any], /, **options: Any) -> Tool[Any]:
         TypeError: *handler* is not a `@task` function.
     """
     if not isinstance(handler, Handler):
-        raise TypeError(f"task_tool needs a @task handler, not {shown(handler)}")
+        raise TypeError(f"task_tool needs a @task handler, not {short_repr(handler)}")
     name = handler.function.__name__
     if handler.open_parameter:
         warn(ambiguity_warning(handler.name, handler.open_parameter))

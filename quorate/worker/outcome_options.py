@@ -10,7 +10,7 @@ from types import CoroutineType
 from typing import Any
 
 from quorate.cluster.errors import ResourceFailed
-from quorate.conversion.annotations import shown
+from quorate.conversion.annotations import short_repr
 from quorate.worker.context import Context
 
 RetryOn = type[Exception] | Collection[type[Exception]]
@@ -28,7 +28,7 @@ class OutcomeOptions:
         if not all(isinstance(kind, type) and issubclass(kind, BaseException) for kind in kinds):
             raise TypeError(
                 f"retry_on of {name!r} must be an exception class or a list of them, not"
-                f" {shown(retry_on)}"
+                f" {short_repr(retry_on)}"
             )
         self._retried = (*kinds, ResourceFailed)
         self._ignores_result = ignores_result

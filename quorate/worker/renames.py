@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from quorate.conversion.annotations import shown
+from quorate.conversion.annotations import short_repr
 
 STEP_NAME_CHARACTERS_MAX = 200
 
@@ -16,7 +16,9 @@ def checked_types(name: str, former: Iterable[str]) -> tuple[str, ...]:
         TypeError, ValueError: they are not a list of other names.
     """
     if not isinstance(former, list | tuple) or not all(isinstance(e, str) and e for e in former):
-        raise TypeError(f"former_names of {name!r} must be a list of names, not {shown(former)}")
+        raise TypeError(
+            f"former_names of {name!r} must be a list of names, not {short_repr(former)}"
+        )
     if name in former:
         raise ValueError(f"former_names of {name!r} has that name itself: list only earlier ones")
     return tuple(former)
@@ -32,7 +34,9 @@ def checked_steps(name: str, renamed: Mapping[str, str] | None) -> dict[str, str
         return {}
     owner = f"renamed_steps of {name!r}"
     if not isinstance(renamed, Mapping):
-        raise TypeError(f"{owner} must be like {{'former name': 'new name'}}, not {shown(renamed)}")
+        raise TypeError(
+            f"{owner} must be like {{'former name': 'new name'}}, not {short_repr(renamed)}"
+        )
     for former, new in renamed.items():
         check_step_name(former, f"{owner}: a name")
         check_step_name(new, f"{owner}: a name")
@@ -50,5 +54,5 @@ def check_step_name(name: object, what: str) -> None:
     if not is_text or "#" in str(name) or ":" in str(name):
         raise ValueError(
             f"{what} must have 1 to {STEP_NAME_CHARACTERS_MAX} characters, without '#' and ':',"
-            f" not {shown(name)}"
+            f" not {short_repr(name)}"
         )

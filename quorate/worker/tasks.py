@@ -13,7 +13,7 @@ from quorate.client.declarations import name_of
 from quorate.client.other_options import our_options
 from quorate.client.submissions import SubmitOptions, TaskOptions, requested
 from quorate.cluster.constants import DEFAULT_QUEUE
-from quorate.conversion.annotations import shown, signature_of
+from quorate.conversion.annotations import short_repr, signature_of
 from quorate.conversion.reports import Report
 from quorate.runtime.mistakes import suggestion
 from quorate.worker.context import Context
@@ -331,7 +331,9 @@ def _report_hints(owner: str, declared: Mapping[Report, object]) -> dict[Report,
     hints = {kind: hint for kind, hint in declared.items() if hint is not None}
     for kind, hint in hints.items():
         if isinstance(hint, int | float | list | tuple | dict):
-            raise TypeError(f"{kind} of {owner} must be a type, such as str, not {shown(hint)}")
+            raise TypeError(
+                f"{kind} of {owner} must be a type, such as str, not {short_repr(hint)}"
+            )
     return hints
 
 

@@ -32,7 +32,7 @@ def decrypt(value: Any) -> Any:
     Raises:
         EncryptionError: a key is missing or wrong, or a value was changed.
     """
-    return _replaced(value, _opened)
+    return _replaced(value, _decrypt_envelope)
 
 
 def encrypt(value: Any) -> dict[str, str]:
@@ -60,21 +60,21 @@ def is_marked(data: Any) -> bool:
 
 def unmarked(data: Any) -> tuple[Any, str]:
     """The data and the field `argument` that a marked task would have without the mark."""
-    members = dict(data)
-    argument = str(members.pop(ARGUMENT))
-    return members.get(argument, members), argument
+    fields = dict(data)
+    argument = str(fields.pop(ARGUMENT))
+    return fields.get(argument, fields), argument
 
 
 def deterministic(data: Any, *, sorts: bool = False) -> Any:
     """Re-encrypt a task's data so that equal values give equal bytes. *sorts* sorts their keys."""
 
-    def again(envelope: dict[str, Any]) -> dict[str, str]:
+    def reencrypt(envelope: dict[str, Any]) -> dict[str, str]:
         clear = _clear_bytes(envelope)[0]
         if sorts:
             clear = msgpack.packb(msgpack.unpackb(clear, object_pairs_hook=_sorted))
         return {TAG: first_key().encrypt(clear, is_deterministic=True)}
 
-    return _replaced(data, again) if is_marked(data) else data
+    return _replaced(data, reencrypt) if is_marked(data) else data
 
 
 def _sorted(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -89,7 +89,7 @@ def _replaced(value: Any, replace: Callable[[dict[str, Any]], Any]) -> Any:
     return [_replaced(item, replace) for item in value] if type(value) is list else value
 
 
-def _opened(envelope: dict[str, Any]) -> Any:
+def _decrypt_envelope(envelope: dict[str, Any]) -> Any:
     clear, key_id = _clear_bytes(envelope)
     try:
         value = msgpack.unpackb(clear)

@@ -89,25 +89,25 @@ def key_of(key_id: str) -> Key:
 @contextmanager
 def key_of_test() -> Iterator[None]:
     """Set the variable to a new key for a while, unless it is set."""
-    own = new_key()
-    os.environ.setdefault(VARIABLE, own)
+    test_key = new_key()
+    os.environ.setdefault(VARIABLE, test_key)
     try:
         yield
     finally:
-        if os.environ.get(VARIABLE) == own:
+        if os.environ.get(VARIABLE) == test_key:
             del os.environ[VARIABLE]
 
 
 @lru_cache(maxsize=1)
 def _parsed(text: str) -> Mapping[str, Key]:
     keys: dict[str, Key] = {}
-    for number, written in enumerate(dict.fromkeys(text.replace(",", " ").split()), start=1):
-        if (found := _KEY.fullmatch(written)) is None:
+    for number, entry in enumerate(dict.fromkeys(text.replace(",", " ").split()), start=1):
+        if (match := _KEY.fullmatch(entry)) is None:
             raise EncryptionError(
                 f"key {number} in {VARIABLE} must be an id of up to 8 small letters or digits, a"
                 f" colon and 64 hexadecimal digits: {_ADVICE}"
             )
-        if found[1] in keys:
-            raise EncryptionError(f"{VARIABLE} has two keys with the id {found[1]!r}")
-        keys[found[1]] = Key(found[1], bytes.fromhex(found[2]))
+        if match[1] in keys:
+            raise EncryptionError(f"{VARIABLE} has two keys with the id {match[1]!r}")
+        keys[match[1]] = Key(match[1], bytes.fromhex(match[2]))
     return keys

@@ -41,7 +41,7 @@ class Places:
         self.is_clear = not any(map(has_encrypted, hints))
         options = [] if self.is_clear else [part for hint in hints for part in _options_of(hint)]
         # Repetitions would multiply at each level of a type that contains itself.
-        self._options = [each for at, each in enumerate(options) if each not in options[:at]]
+        self._options = [hint for at, hint in enumerate(options) if hint not in options[:at]]
         self.is_whole = any(  # Whether the value is encrypted as a whole.
             has_encrypted(option) and not _has_known_form(option) for option in self._options
         )
@@ -52,7 +52,7 @@ class Places:
             return function(data)
         if self.is_clear or data is None:
             return data
-        if type(data) is dict and (self._members or self._of_values):
+        if type(data) is dict and (self._of_fields or self._of_values):
             return {key: self._at(key).replace(item, function) for key, item in data.items()}
         if type(data) is list and self._of_items:
             return [self._of_items.replace(item, function) for item in data]
@@ -95,8 +95,8 @@ class Places:
         elif self._options in around:
             raise TypeError(f"the type of {name} contains itself: make the whole value Encrypted")
         elif not self.is_whole:
-            members = self._members.items() or [("*", self._of_values)]
-            for step, places in (("[]", self._of_items), *((f".{k}", v) for k, v in members)):
+            fields = self._of_fields.items() or [("*", self._of_values)]
+            for step, places in (("[]", self._of_items), *((f".{k}", v) for k, v in fields)):
                 if places is not None:
                     yield from places.clear_places(name + step, (*around, self._options))
 
@@ -110,47 +110,47 @@ class Places:
         around = (*around, self._options)
         parts = {"items": self._of_items, "values": self._of_values}
         described: dict[str, Any] = {k: v.described(around) for k, v in parts.items() if v}
-        if self._members:
-            described["members"] = {k: v.described(around) for k, v in self._members.items()}
+        if self._of_fields:
+            described["members"] = {k: v.described(around) for k, v in self._of_fields.items()}
         return described or True
 
     def _at(self, key: Any) -> Places:
         if self.is_clear:
             return self
-        return self._members.get(key, _WHOLE) if self._members else (self._of_values or _WHOLE)
+        return self._of_fields.get(key, _WHOLE) if self._of_fields else (self._of_values or _WHOLE)
 
     @cached_property
     def _of_items(self) -> Places | None:
-        hints = [get_args(each)[0] for each in self._options if _is_list(each)]
+        hints = [get_args(option)[0] for option in self._options if _is_list(option)]
         return Places(*hints) if hints else None
 
     @cached_property
     def _of_values(self) -> Places | None:
-        hints = [get_args(each)[1] for each in self._options if _is_dict(each)]
+        hints = [get_args(option)[1] for option in self._options if _is_dict(option)]
         return Places(*hints) if hints else None
 
     @cached_property
-    def _members(self) -> dict[str, Places]:
-        of_any_key = [get_args(each)[1] for each in self._options if _is_dict(each)]
+    def _of_fields(self) -> dict[str, Places]:
+        of_any_key = [get_args(option)[1] for option in self._options if _is_dict(option)]
         hints: dict[str, list[Any]] = {}
         for kind in filter(_is_record, self._options):
             for member in members_of(kind):
                 hint = _fields_of(kind).get(member.name, Any)
                 for key, *deeper in ((member.name,), (member.written_as,), *member.read_from):
-                    own = ENCRYPTED_ANY if deeper and has_encrypted(hint) else hint
-                    hints.setdefault(key, [*of_any_key]).append(own)
-        return {key: Places(*each) for key, each in hints.items()}
+                    key_hint = ENCRYPTED_ANY if deeper and has_encrypted(hint) else hint
+                    hints.setdefault(key, [*of_any_key]).append(key_hint)
+        return {key: Places(*key_hints) for key, key_hints in hints.items()}
 
 
 def has_encrypted(hint: Any) -> bool:
     """Whether `Encrypted` occurs anywhere in an annotation, or in the classes that it names."""
-    found, seen = [hint], {id(hint)}
-    for each in found:
-        if each is Mark.ENCRYPTED or (type(each) is str and _IN_TEXT.search(each)):
+    queue, seen = [hint], {id(hint)}
+    for current in queue:
+        if current is Mark.ENCRYPTED or (type(current) is str and _IN_TEXT.search(current)):
             return True
-        new = {id(part): part for part in _parts_of(each) if id(part) not in seen}
+        new = {id(part): part for part in _parts_of(current) if id(part) not in seen}
         seen.update(new)
-        found.extend(new.values())
+        queue.extend(new.values())
     return False
 
 
@@ -181,8 +181,8 @@ def named_in(hint: Any, namespaces: list[Namespace]) -> Iterator[Any]:
     """What the names in the texts of an annotation stand for, if it cannot be evaluated whole."""
     text = hint.__forward_arg__ if isinstance(hint, ForwardRef) else hint
     if get_origin(hint) is not Literal:
-        for each in get_args(hint)[: 1 if get_origin(hint) is Annotated else None]:
-            yield from named_in(each, namespaces)
+        for argument in get_args(hint)[: 1 if get_origin(hint) is Annotated else None]:
+            yield from named_in(argument, namespaces)
     for name in _NAME.findall(text) if type(text) is str else ():
         first, *others = name.split(".")
         found = next(meanings(first, namespaces), None)
@@ -207,7 +207,7 @@ def _parts_of(hint: Any) -> Iterable[Any]:
 
 
 def _arguments_of_bases(kind: type) -> list[Any]:
-    bases = (base for each in kind.__mro__ for base in vars(each).get("__orig_bases__", ()))
+    bases = (base for cls in kind.__mro__ for base in vars(cls).get("__orig_bases__", ()))
     return [argument for base in bases for argument in get_args(base)]
 
 
@@ -230,8 +230,8 @@ def _fields_of(kind: Any) -> dict[str, Any]:
 
 def _options_of(hint: Any) -> Iterator[Any]:
     if get_origin(hint) in (Union, UnionType):
-        for each in get_args(hint):
-            yield from _options_of(each)
+        for argument in get_args(hint):
+            yield from _options_of(argument)
     else:
         yield hint
 

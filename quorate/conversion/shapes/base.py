@@ -106,7 +106,7 @@ class Simple(Shape):
 
     @property
     def choices(self) -> list[Any]:
-        return [each.value for each in self.hint] if issubclass(self.hint, Enum) else []
+        return [member.value for member in self.hint] if issubclass(self.hint, Enum) else []
 
     @cached_property
     def _by_data(self) -> list[tuple[Any, Any]]:
@@ -115,8 +115,8 @@ class Simple(Shape):
         pairs = []
         for value in choices:
             with suppress(TypeError, ValueError, OverflowError):  # It cannot be sent.
-                if type(value) not in SCALARS and (written := plain(value)) not in choices:
-                    pairs.append((written, value))
+                if type(value) not in SCALARS and (form := plain(value)) not in choices:
+                    pairs.append((form, value))
         return pairs
 
     @property
@@ -124,8 +124,8 @@ class Simple(Shape):
         return bool(self._by_data)
 
     def prepared(self, data: Any) -> Any:
-        for written, value in self._by_data:
-            if written == data:
+        for form, value in self._by_data:
+            if form == data:
                 return value
         return data
 
@@ -153,7 +153,7 @@ class Constants(Shape):
 
     @property
     def choices(self) -> list[Any]:
-        return [written for written, _ in self._by_data]
+        return [form for form, _ in self._by_data]
 
     @cached_property
     def _by_data(self) -> list[tuple[Any, Any]]:
@@ -166,14 +166,14 @@ class Constants(Shape):
         return any(isinstance(value, Enum) for value in get_args(self.hint))
 
     def holds(self, value: Any) -> bool:
-        return any(type(each) is type(value) and each == value for each in get_args(self.hint))
+        return any(type(item) is type(value) and item == value for item in get_args(self.hint))
 
     def may_be(self, data: Any) -> bool:
-        return any(written == data for written, _ in self._by_data)
+        return any(form == data for form, _ in self._by_data)
 
     def prepared(self, data: Any) -> Any:
-        for written, value in self._by_data:
-            if type(written) is type(data) and written == data:
+        for form, value in self._by_data:
+            if type(form) is type(data) and form == data:
                 return value
         return data
 
@@ -254,7 +254,7 @@ def is_equal(sent: Any, arrived: Any) -> bool:
         return False
 
 
-def check_each(parts: Iterable[tuple[object, Shape, Any, Any]]) -> None:
+def check_parts(parts: Iterable[tuple[object, Shape, Any, Any]]) -> None:
     """Check parts, each given as its place, its shape, and its values as sent and arrived."""
     for place, shape, sent, arrived in parts:
         try:

@@ -9,7 +9,7 @@ from functools import cached_property
 from itertools import repeat
 from typing import Any, get_args
 
-from quorate.conversion.shapes.base import Changed, Composite, Shape, check_each, passes
+from quorate.conversion.shapes.base import Changed, Composite, Shape, check_parts, passes
 from quorate.conversion.shapes.members import members_of
 from quorate.conversion.values import plain
 
@@ -23,7 +23,7 @@ class Items(Composite):
     def parts(self) -> Sequence[Shape]:
         if hasattr(self.kind, "_fields"):
             return [self._shape_of(member.hint) for member in members_of(self.hint)]
-        return [self._shape_of(each) for each in get_args(self.hint) or [Any] if each is not ...]
+        return [self._shape_of(arg) for arg in get_args(self.hint) or [Any] if arg is not ...]
 
     @cached_property
     def is_fixed(self) -> bool:
@@ -59,8 +59,8 @@ class Items(Composite):
         if len(value) != len(data):
             return data
         return [
-            shape.trimmed(item, written, keeps_unset=keeps_unset)
-            for shape, item, written in zip(self._shapes(), value, data, strict=False)
+            shape.trimmed(item, form, keeps_unset=keeps_unset)
+            for shape, item, form in zip(self._shapes(), value, data, strict=False)
         ]
 
     def check(self, sent: Any, arrived: Any) -> None:
@@ -79,7 +79,7 @@ class Items(Composite):
         if isinstance(sent, Set) or isinstance(arrived, Set):
             self._check_unordered(sent, arrived)
         else:
-            check_each(zip(range(len(sent)), self._shapes(), sent, arrived, strict=False))
+            check_parts(zip(range(len(sent)), self._shapes(), sent, arrived, strict=False))
 
     def _check_unordered(self, sent: Collection[Any], arrived: Collection[Any]) -> None:
         by_value: dict[Any, Any] = {}
@@ -98,10 +98,10 @@ class Entries(Composite):
 
     @cached_property
     def parts(self) -> Sequence[Shape]:
-        return [self._shape_of(each) for each in (*get_args(self.hint), Any, Any)[:2]]
+        return [self._shape_of(arg) for arg in (*get_args(self.hint), Any, Any)[:2]]
 
     @cached_property
-    def _numbers(self) -> dict[str, int | None]:
+    def _keys_by_text(self) -> dict[str, int | None]:
         """Maps keys, which are sent as text, to the None or the number that pydantic expects."""
         keys = self.parts[0]
         if keys.holds(None) and not keys.holds("null") and not keys.choices:
@@ -111,7 +111,7 @@ class Entries(Composite):
 
     @property
     def is_irregular(self) -> bool:
-        return bool(self._numbers)
+        return bool(self._keys_by_text)
 
     def holds(self, value: Any) -> bool:
         keys, values = self.parts
@@ -127,7 +127,7 @@ class Entries(Composite):
             return data
         keys, values = self.parts
         return {
-            keys.prepared(self._numbers.get(key, key)): values.prepared(item)
+            keys.prepared(self._keys_by_text.get(key, key)): values.prepared(item)
             for key, item in data.items()
         }
 
@@ -150,5 +150,5 @@ class Entries(Composite):
         if list(sent) != list(arrived) and sent.keys() == arrived.keys():  # They were sorted.
             same = {key: key for key in arrived}
             arrived = {same[key]: arrived[key] for key in sent}
-        check_each(zip(sent, repeat(keys), sent, arrived, strict=False))
-        check_each(zip(sent, repeat(values), sent.values(), arrived.values(), strict=False))
+        check_parts(zip(sent, repeat(keys), sent, arrived, strict=False))
+        check_parts(zip(sent, repeat(values), sent.values(), arrived.values(), strict=False))

@@ -48,7 +48,7 @@ class Conversion:
         # Whether the annotation, and not only a value's class, affects how the value is written.
         self.has_serializers = has_serializers(self._adapter.core_schema)
         self._has_rivals = has_rivals(self.shape)
-        self.has_sets = any(issubclass(each, Set) for each in classes_in(self.shape))
+        self.has_sets = any(issubclass(kind, Set) for kind in classes_in(self.shape))
 
     def read(self, data: Any) -> Any:
         """Convert a plain value to the annotated type.
@@ -76,7 +76,7 @@ class Conversion:
             return self._convert(prepared)
         except ValueError:
             # The user's validator may expect the plain form of an enumeration's value.
-            if any(isinstance(each, Simple) and each.is_irregular for each in self.shape.walk()):
+            if any(isinstance(part, Simple) and part.is_irregular for part in self.shape.walk()):
                 with suppress(ValueError):
                     return self._convert(data)
             raise
@@ -92,7 +92,7 @@ class Conversion:
     def one_pass_form(self, value: Any) -> Any:
         """The first of `forms_of`, if *value* is a usual one and arrives unchanged. Else None."""
         try:
-            write, trusts_equality = self._one_pass_way
+            write, trusts_equality = self._one_pass_writer
             data = write(value)
             _encode(data)  # It refuses huge integers and invalid strings.
             arrived = self.read(data)
@@ -127,7 +127,7 @@ class Conversion:
                 forms.insert(0, self.shape.trimmed(value, data, keeps_unset=False))
         except Exception:  # noqa: BLE001 - The user's serializer may raise any error.
             return []
-        return [each for each in forms if self._brings_back(each, value)]
+        return [form for form in forms if self._round_trips(form, value)]
 
     def error_of_serializer(self, value: Any) -> Exception | None:
         """What a serializer of the user raises for *value*."""
@@ -137,7 +137,7 @@ class Conversion:
             return error if str(error).startswith("Error calling function") else None
         return None
 
-    def _brings_back(self, data: Any, value: Any) -> bool:
+    def _round_trips(self, data: Any, value: Any) -> bool:
         try:
             arrived = self.read(data)
         except ValueError:
@@ -148,9 +148,9 @@ class Conversion:
             is_same = type(value) is type(arrived)
         return is_same and self.change(value, arrived) is None
 
-    def is_written_form(self, data: Any, arrived: Any) -> bool:
+    def is_serialized_form(self, data: Any, arrived: Any) -> bool:
         """Whether the sender has done the serializer's work, as with base64 for `Base64Bytes`."""
-        return any(_loosely(each) == _loosely(data) for each in self.json_forms_of(arrived))
+        return any(_normalize(form) == _normalize(data) for form in self.json_forms_of(arrived))
 
     def change(self, sent: Any, arrived: Any) -> Changed | None:
         """The first part of *sent* that has its annotated type, but has arrived changed."""
@@ -163,10 +163,10 @@ class Conversion:
     @cached_property
     def needs_reading_back(self) -> bool:
         """Whether a result must be read back to know that its plain form is right."""
-        return self.has_serializers or any(map(_may_not_come_back, self.shape.walk()))
+        return self.has_serializers or any(map(_may_not_round_trip, self.shape.walk()))
 
     @cached_property
-    def _one_pass_way(self) -> tuple[Writer, bool]:
+    def _one_pass_writer(self) -> tuple[Writer, bool]:
         return writer_of(self.shape), equality_suffices(self.shape)
 
     def _field(self, value: Any, key: str) -> Any:
@@ -182,7 +182,7 @@ class Conversion:
         return getattr(value, next(names, ""), None)
 
 
-def _may_not_come_back(shape: Shape) -> bool:
+def _may_not_round_trip(shape: Shape) -> bool:
     if isinstance(shape, Record):
         return shape.is_table or bool(getattr(shape.kind, "__private_attributes__", None))
     if isinstance(shape, Entries):
@@ -190,12 +190,12 @@ def _may_not_come_back(shape: Shape) -> bool:
     return None in shape.choices
 
 
-def _loosely(data: Any) -> Any:
+def _normalize(data: Any) -> Any:
     """*data* without the differences between bytes and text, or in white space and escapes."""
     if type(data) is dict:
-        return {key: _loosely(each) for key, each in data.items()}
+        return {key: _normalize(item) for key, item in data.items()}
     if type(data) is list:
-        return list(map(_loosely, data))
+        return list(map(_normalize, data))
     text = data.encode() if type(data) is str else data
     if type(text) is not bytes:
         return data

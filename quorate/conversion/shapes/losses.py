@@ -69,7 +69,7 @@ class Losses:
         self._is_converted = is_converted
         self._allows_misfits = allows_misfits
         self._searched = {_ANY} | {
-            each for each in shape.walk() if not is_converted or any(map(_may_lose, each.walk()))
+            part for part in shape.walk() if not is_converted or any(map(_may_lose, part.walk()))
         }
         self.are_possible = shape in self._searched
 
@@ -97,7 +97,9 @@ class Losses:
         else:
             self._in_container(shape, value)
 
-    def _each(self, steps: Iterable[object], shapes: Iterable[Shape], parts: Iterable[Any]) -> None:
+    def _in_parts(
+        self, steps: Iterable[object], shapes: Iterable[Shape], parts: Iterable[Any]
+    ) -> None:
         for step, shape, part in zip(steps, shapes, parts, strict=False):
             kind = type(part)
             if kind in _SCALARS and (kind is shape.hint or type(shape) is Shape):
@@ -111,14 +113,14 @@ class Losses:
     def _in_anything(self, value: Any) -> None:
         if isinstance(value, list):
             if not _SCALARS.issuperset(map(type, value)):
-                self._each(count(), repeat(_ANY), value)
+                self._in_parts(count(), repeat(_ANY), value)
         elif isinstance(value, dict | Mapping):
             _check_keys(value)
             if type(value) is not dict:
                 _check_defaults(value)
                 _check_lookup(value)
             if not _SCALARS.issuperset(map(type, value.values())):
-                self._each(value, repeat(_ANY), value.values())
+                self._in_parts(value, repeat(_ANY), value.values())
         elif isinstance(value, Enum) or not isinstance(value, SCALARS):
             arrived = plain(value)
             is_numpys = isinstance(arrived, Real) and hasattr(value, "dtype")
@@ -147,16 +149,18 @@ class Losses:
         self._in_anything(value)
         if self._allows_misfits:
             return None
-        given = _name(type(value))
-        wanted = " | ".join(_name(getattr(each, "kind", each.hint)) for each in options)
+        actual = _name(type(value))
+        expected = " | ".join(_name(getattr(part, "kind", part.hint)) for part in options)
         raise Loss(
-            f"{wanted} is annotated, but {given} is sent, and is not converted",
-            advice=f"Convert it, or annotate {wanted} | {given}",
+            f"{expected} is annotated, but {actual} is sent, and is not converted",
+            advice=f"Convert it, or annotate {expected} | {actual}",
         )
 
     def _in_container(self, shape: Shape, value: Any) -> None:
         if isinstance(shape, Items) and isinstance(value, COLLECTIONS):
-            self._each(count(), shape.parts if shape.is_fixed else repeat(shape.parts[0]), value)
+            self._in_parts(
+                count(), shape.parts if shape.is_fixed else repeat(shape.parts[0]), value
+            )
         elif isinstance(shape, Entries) and isinstance(value, Mapping):
             keys, values = shape.parts
             if type(value) is not dict:
@@ -164,7 +168,7 @@ class Losses:
             if _is_open(keys) or (isinstance(keys, Choice) and keys.takes_text):
                 _check_keys(value)
             if values in self._searched:
-                self._each(value, repeat(values), value.values())
+                self._in_parts(value, repeat(values), value.values())
 
     def _in_choice(self, choice: Choice, value: Any) -> None:
         if type(value) in _SCALARS:
@@ -172,7 +176,7 @@ class Losses:
         if any(map(_is_open, choice.parts)):
             self._in_anything(value)
             return
-        held = (each for each in choice.options if len(choice.options) == 1 or each.holds(value))
+        held = (part for part in choice.options if len(choice.options) == 1 or part.holds(value))
         if (option := next(held, None)) is None:
             return
         if choice.takes_text and option.hint is not str and type(simplified(value)) is str:
@@ -187,7 +191,7 @@ class Losses:
             return
         for member, shape in record.members:
             if shape in self._searched and member.name in fields:
-                self._each([member.name], [shape], [fields[member.name]])
+                self._in_parts([member.name], [shape], [fields[member.name]])
         if is_instance and record.is_model and value.__pydantic_extra__:
             self._in_anything(value.__pydantic_extra__)
         if is_instance and record.is_table:
@@ -286,5 +290,5 @@ def _change(value: object, arrived: object) -> Loss:
 
 
 def _name(kind: type) -> str:
-    named = next((each for each in _BASES if issubclass(kind, each)), kind)
+    named = next((base for base in _BASES if issubclass(kind, base)), kind)
     return "None" if kind is NoneType else named.__name__

@@ -85,4 +85,4 @@ def _kind_of_shape(kind: Any) -> type[Shape]:
 
 def classes_in(shape: Shape) -> list[type]:
     """The classes with fields or items that occur in a shape."""
-    return [each.kind for each in shape.walk() if isinstance(each, Record | Items)]
+    return [part.kind for part in shape.walk() if isinstance(part, Record | Items)]

@@ -71,14 +71,14 @@ def members_of(hint: Any, alias_generator: Any = None) -> list[Member]:
     if has_pydantic_fields(kind):
         members = _of_pydantic(kind)
     elif dataclasses.is_dataclass(kind):
-        members = [_with_aliases(each, alias_generator) for each in _of_dataclass(kind)]
+        members = [_with_aliases(member, alias_generator) for member in _of_dataclass(kind)]
     elif is_typed_dict(kind):
-        members = [_with_aliases(each, alias_generator) for each in _of_typed_dict(kind)]
+        members = [_with_aliases(member, alias_generator) for member in _of_typed_dict(kind)]
     else:
         hints = hints_of(kind)
         members = [_member(name, hints.get(name, Any), is_required=True) for name in kind._fields]
     arguments = dict(zip(getattr(kind, "__parameters__", ()), get_args(hint), strict=False))
-    return [each._replace(hint=substituted(each.hint, arguments)) for each in members]
+    return [member._replace(hint=substituted(member.hint, arguments)) for member in members]
 
 
 def substituted(hint: Any, arguments: Mapping[Any, Any]) -> Any:
@@ -87,7 +87,7 @@ def substituted(hint: Any, arguments: Mapping[Any, Any]) -> Any:
         return arguments.get(hint, hint)
     if not arguments or get_origin(hint) is None or not getattr(hint, "__parameters__", ()):
         return hint
-    return hint[tuple(arguments.get(each, each) for each in hint.__parameters__)]
+    return hint[tuple(arguments.get(param, param) for param in hint.__parameters__)]
 
 
 def _member(name: str, hint: Any, *, is_required: bool, field: Any = None) -> Member:
@@ -98,17 +98,17 @@ def _with_aliases(member: Member, generator: Any) -> Member:
     if generator is None:
         return member
     if callable(generator):
-        both, read, written = generator(member.name), None, None
+        both, read, dumped = generator(member.name), None, None
     else:
-        both, read, written = generator.generate_aliases(member.name)
+        both, read, dumped = generator.generate_aliases(member.name)
     paths = tuple(alias_paths(read or both or member.name))
-    return member._replace(written_as=written or both or member.name, read_from=paths)
+    return member._replace(written_as=dumped or both or member.name, read_from=paths)
 
 
 def alias_paths(alias: Any) -> list[Path]:
     """The places that a string, an `AliasPath` or an `AliasChoices` names."""
     choices = [] if alias is None else getattr(alias, "choices", [alias])
-    return [(each,) if isinstance(each, str) else tuple(each.path) for each in choices]
+    return [(item,) if isinstance(item, str) else tuple(item.path) for item in choices]
 
 
 def _of_dataclass(kind: Any) -> list[Member]:
@@ -123,9 +123,9 @@ def _of_dataclass(kind: Any) -> list[Member]:
 
 def _of_typed_dict(kind: Any) -> list[Member]:
     members = []
-    for name, written in (hints_of(kind) or kind.__annotations__).items():
+    for name, declared in (hints_of(kind) or kind.__annotations__).items():
         # `__required_keys__` is wrong for a key whose annotation is text and has a qualifier.
-        hint, is_required = written, name in kind.__required_keys__
+        hint, is_required = declared, name in kind.__required_keys__
         inner = get_args(hint)[0] if get_origin(hint) is Annotated else hint
         while (origin := get_origin(inner)) in (Required, NotRequired) or _is_read_only(origin):
             is_required = is_required if _is_read_only(origin) else origin is Required

@@ -56,7 +56,7 @@ def equality_suffices(shape: Shape) -> bool:
 def _equality_suffices_for(shape: Shape) -> bool:
     # Instances of different classes with fields are never equal, but 1, 1.0 and `Level.LOW` are.
     if isinstance(shape, Choice):
-        return sum(not isinstance(each, Record) or each.is_dict for each in shape.options) <= 1
+        return sum(not isinstance(part, Record) or part.is_dict for part in shape.options) <= 1
     if isinstance(shape, Constants):
         return len(set(get_args(shape.hint))) == len(get_args(shape.hint))
     if not isinstance(shape, Record):
@@ -132,7 +132,7 @@ def _is_set_of_models(items: Items) -> bool:
 
 
 def _has_no_records(shape: Shape) -> bool:
-    return not any(isinstance(each, Record) for each in shape.walk())
+    return not any(isinstance(part, Record) for part in shape.walk())
 
 
 def _of_model(record: Record, writers: dict[str, Writer], *, is_option: bool) -> Writer:

@@ -15,7 +15,7 @@ from quorate.conversion.shapes.base import (
     Shape,
     ShapeOf,
     Simple,
-    check_each,
+    check_parts,
     is_equal,
 )
 from quorate.conversion.shapes.members import (
@@ -126,7 +126,7 @@ class Record(Composite):
         if type(data) is not dict:
             return data
         fields = self.fields_of(value)
-        given = value.__pydantic_fields_set__ if self.is_model else fields
+        set_fields = value.__pydantic_fields_set__ if self.is_model else fields
         trimmed = dict(data)
         moved = []
         for member, shape in self.members:
@@ -135,7 +135,7 @@ class Record(Composite):
                 continue
             if shape.has_models:
                 trimmed[key] = shape.trimmed(fields[name], data[key], keeps_unset=keeps_unset)
-            if name not in given:
+            if name not in set_fields:
                 is_tag = is_option and isinstance(shape, Constants) and shape.is_single
                 is_needed = is_tag or (keeps_unset and fields[name] is not None)
                 if not is_needed and is_default(member.field, fields[name], trimmed[key]):
@@ -143,8 +143,8 @@ class Record(Composite):
                     continue
             if self.is_irregular and key not in member.keys:
                 moved.append((member.path, trimmed.pop(key)))
-        for path, written in moved:
-            _put(trimmed, path, written)
+        for path, form in moved:
+            _put(trimmed, path, form)
         return trimmed
 
     def check(self, sent: Any, arrived: Any) -> None:
@@ -185,7 +185,7 @@ class Record(Composite):
             raise Changed(sent, arrived)
         if private := sent.__pydantic_private__:
             others = arrived.__pydantic_private__
-            check_each((key, _OBJECT, item, others.get(key)) for key, item in private.items())
+            check_parts((key, _OBJECT, item, others.get(key)) for key, item in private.items())
 
     def fields_of(self, value: Any) -> Mapping[str, Any]:
         """The fields of an instance, by name."""

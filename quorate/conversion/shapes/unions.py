@@ -28,7 +28,11 @@ class Choice(Composite):
             names = dict(zip(self.kind.__type_params__, get_args(self.hint), strict=False))
             hints = (substituted(value_of_alias(self.kind), names),)
         shapes = map(self._shape_of, hints)
-        return [part for s in shapes for part in (s.parts if isinstance(s, Choice) else [s])]
+        return [
+            part
+            for shape in shapes
+            for part in (shape.parts if isinstance(shape, Choice) else [shape])
+        ]
 
     @cached_property
     def options(self) -> list[Shape]:
@@ -38,7 +42,7 @@ class Choice(Composite):
     @cached_property
     def _is_mixed(self) -> bool:
         """Whether pydantic may prefer an option that `may_be` excludes, such as a NamedTuple."""
-        return len(self.options) > 1 and not all(isinstance(s, Record) for s in self.options)
+        return len(self.options) > 1 and not all(isinstance(part, Record) for part in self.options)
 
     @cached_property
     def takes_text(self) -> bool:
@@ -56,7 +60,7 @@ class Choice(Composite):
             return False
         if self._shape_of.is_result:
             return True
-        return not self.takes_text and not all(isinstance(each, Composite) for each in unusual)
+        return not self.takes_text and not all(isinstance(shape, Composite) for shape in unusual)
 
     def holds(self, value: Any) -> bool:
         return any(shape.holds(value) for shape in self.parts)
@@ -73,13 +77,15 @@ class Choice(Composite):
         if len(options) == 1 and not self._is_mixed:
             return options[0].prepared(data)
         if type(data) is dict:
-            options = [s for s in options if not isinstance(s, Record) or s.knows(data)] or options
+            options = [
+                part for part in options if not isinstance(part, Record) or part.knows(data)
+            ] or options
         # Results and strings always have their complete plain form. Other data may lack fields.
         if self._shape_of.is_result or type(data) is str:
-            return self._by_its_writer(data, options)
+            return self._by_plain_form(data, options)
         return options[0].prepared(data) if len(options) == 1 else data
 
-    def _by_its_writer(self, data: Any, options: list[Shape]) -> Any:
+    def _by_plain_form(self, data: Any, options: list[Shape]) -> Any:
         """Choose the option whose value has exactly this plain form."""
         found = {}
         readings: dict[type, Any] = {}
@@ -136,7 +142,11 @@ class Choice(Composite):
             return  # In a union with `str`, text stays text.
         held = [shape for shape in self.parts if shape.holds(sent)]
         if not held and type(sent) is type(arrived):  # Some of its items are to be converted.
-            held = [s for s in self.parts if isinstance(s, Items | Entries) and s.holds(arrived)]
+            held = [
+                part
+                for part in self.parts
+                if isinstance(part, Items | Entries) and part.holds(arrived)
+            ]
         if held and not any(passes(shape, sent, arrived) for shape in held[1:]):
             try:
                 held[0].check(sent, arrived)

@@ -25,7 +25,7 @@ from quorate.cluster.state_machine.step_values import (
     PATCH_PREFIX,
 )
 from quorate.conversion import results
-from quorate.conversion.annotations import shown
+from quorate.conversion.annotations import short_repr
 from quorate.conversion.encryption.places import is_in_use
 from quorate.conversion.scrubbing import NO_RUN
 from quorate.protocol.validation.field_types import Invalid
@@ -129,10 +129,10 @@ class Workflow:
             self._number(name)  # A missing name is the likelier mistake.
             advice = "pass the function and its arguments, without calling it"
             if isinstance(work, str):
-                advice += f". For a child of this type, pass Submission({shown(work)}, data)"
+                advice += f". For a child of this type, pass Submission({short_repr(work)}, data)"
             raise TypeError(
                 f"step {name!r} needs a function, a @task handler or a Submission, not"
-                f" {shown(work)}: {advice}"
+                f" {short_repr(work)}: {advice}"
             )
         self.replay.unawaited[step] = None
         return step
@@ -332,7 +332,7 @@ class Workflow:
         for step in steps:
             if not isinstance(step, Part) or step.workflow is not self:
                 call = f"context.{kind.__name__.lower()}"
-                raise TypeError(f"{call} takes steps of this context, not {shown(step)}")
+                raise TypeError(f"{call} takes steps of this context, not {short_repr(step)}")
             if kind is First and step.has_lost:
                 mistake = f"step {step.name!r} has lost a race, which cancels it: create a new step"
                 self.reject(GiveUp(mistake))
@@ -365,7 +365,9 @@ def sleep_fields(what: str, duration: object) -> Object:
         return {"until": timestamps.of_caller(duration)}
     seconds = timestamps.in_seconds(duration)
     if isinstance(seconds, bool) or not isinstance(seconds, int | float):
-        raise TypeError(f"{what} needs seconds, a timedelta or a datetime, not {shown(duration)}")
+        raise TypeError(
+            f"{what} needs seconds, a timedelta or a datetime, not {short_repr(duration)}"
+        )
     if not seconds <= SECONDS_MAX:  # This is true for NaN too.
         raise ValueError(f"{what} may last {SECONDS_MAX:,} seconds, not {duration!r}")
     return {"sleep": max(seconds, 0)}

@@ -10,7 +10,7 @@ import threading
 from contextvars import ContextVar
 from typing import Any
 
-from quorate.conversion.annotations import shown
+from quorate.conversion.annotations import short_repr
 from quorate.worker.context import GiveUp
 from quorate.worker.renames import check_step_name
 
@@ -76,7 +76,7 @@ class Branches:
             GiveUp: another branch uses it too.
         """
         if not isinstance(name, str):
-            raise TypeError(f"the first argument must be the step's name, not {shown(name)}")
+            raise TypeError(f"the first argument must be the step's name, not {short_repr(name)}")
         key = prefix + name
         last = self._names.get(key)
         if last is None or ":" in name:
