@@ -30,7 +30,7 @@ def replaces(cluster_id: str, other: str) -> bool:
 
 
 def successor_id(new_part: str, replaced: Iterable[str]) -> str:
-    """The id of a new cluster: *random_part*, the *replaced* clusters, and those they replace."""
+    """The id of a new cluster: *new_part*, the *replaced* clusters, and those they replace."""
     ids = list(replaced)
     parts = [*map(random_part, ids), *(part for old_id in ids for part in replaced_by(old_id))]
     return "_".join([new_part, *list(dict.fromkeys(parts))[:REPLACED_MAX]])

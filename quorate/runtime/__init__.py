@@ -1,1 +1,1 @@
-"""What clients, workers and nodes need of their own process, such as threads and signals."""
+"""Process-level support for clients, workers and nodes: threads, signals, forks and output."""

@@ -29,11 +29,15 @@ _announce_to: int | None = None  # The pipe's file descriptor, or None if no par
 
 
 def hold_on_to_parent() -> None:
-    """End this process when its parent dies, if the parent requested it.
+    """Take over the pipe for `announce`, and end with the parent, if the parent requested that.
 
     The child does this itself because a `preexec_fn` is unsafe in a parent with threads.
     """
-    _take_over_pipe()
+    global _announce_to
+    handle = os.environ.pop(ANNOUNCE_VARIABLE, None)
+    if handle is not None:
+        _announce_to = files.inherited(int(handle))
+        pipes.set_nonblocking(_announce_to)
     parent = os.environ.pop(PARENT_VARIABLE, None)
     if parent is not None:
         end_with_parent(int(parent))
@@ -46,15 +50,6 @@ def announce(**fields: str) -> None:
     # A parent that has exited or does not read must not block this process.
     with contextlib.suppress(OSError):
         os.write(_announce_to, json.dumps(fields).encode() + b"\n")
-
-
-def _take_over_pipe() -> None:
-    global _announce_to
-    handle = os.environ.pop(ANNOUNCE_VARIABLE, None)
-    if handle is None:
-        return
-    _announce_to = files.inherited(int(handle))
-    pipes.set_nonblocking(_announce_to)
 
 
 # The command that runs `quorate` in a child process. `-P` prevents the working directory from

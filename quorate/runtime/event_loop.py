@@ -64,7 +64,7 @@ YOUNG_MANY = 10_000  # With at least this many new objects, the shorter interval
 YOUNG_MIN = 1_000  # With fewer new objects than this, the collection is skipped.
 # With fewer than `YOUNG_MANY` new objects, collect only once in this many intervals.
 LOOKS_MAX = 10
-# So many new objects at once are the values of a large body. They are usually freed with their
+# This many new objects at once come from a large body. They are usually freed with their
 # request, so the collection waits for up to this many intervals.
 YOUNG_HUGE = 100_000
 HUGE_LOOKS_MAX = 100
@@ -72,11 +72,12 @@ OLD_MAX = 10_000  # If more objects than this survive, they are frozen, which ta
 
 
 class Tidier:
-    """Replaces automatic garbage collection. Call `look` at intervals of `self.seconds`."""
+    """Replaces automatic garbage collection. Call `poll` at intervals of `self.seconds`."""
 
     def __init__(self) -> None:
         self.seconds = TIDY_SECONDS
-        self._old = self._looks = 0
+        self._old = 0  # About how many objects have survived a collection, and are not frozen.
+        self._looks = 0  # How many polls in a row have found enough new objects to collect.
         gc.disable()
         gc.collect()
         gc.freeze()
@@ -106,31 +107,20 @@ class Tidier:
 @contextmanager
 def tidied() -> Iterator[None]:
     """Inside the `with` block, collect garbage from a timer on the running event loop."""
-    timer = _Timer(Tidier())
-    timer.plan()
+    tidier = Tidier()
+    loop = asyncio.get_running_loop()
+
+    def poll() -> None:
+        nonlocal timer
+        try:
+            tidier.look()
+        finally:
+            timer = loop.call_later(tidier.seconds, poll)
+
+    timer: asyncio.TimerHandle = loop.call_later(tidier.seconds, poll)
     try:
         yield
     finally:
-        timer.stop()
+        timer.cancel()
         gc.unfreeze()
         gc.enable()
-
-
-class _Timer:
-    def __init__(self, tidier: Tidier) -> None:
-        self._loop = asyncio.get_running_loop()
-        self._tidier = tidier
-        self._handle: asyncio.TimerHandle | None = None
-
-    def plan(self) -> None:
-        self._handle = self._loop.call_later(self._tidier.seconds, self._look)
-
-    def stop(self) -> None:
-        if self._handle is not None:
-            self._handle.cancel()
-
-    def _look(self) -> None:
-        try:
-            self._tidier.look()
-        finally:
-            self.plan()

@@ -1,7 +1,7 @@
-"""Tells modules that their process is a fork, whose threads and connections are the parent's.
+"""Lets modules reset their state in a forked process, which must not use the parent's threads.
 
-A fork that is made from C, as uWSGI's are, skips `os.register_at_fork`. So code must call `notice`
-before it uses anything that a fork resets.
+The same holds for connections. A fork that is made from C, as uWSGI's are, skips
+`os.register_at_fork`. So code must call `notice` before it uses anything that a fork resets.
 """
 
 from __future__ import annotations

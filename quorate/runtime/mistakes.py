@@ -1,4 +1,4 @@
-"""Points out a program's mistakes: the line that made one, and the name that it probably meant."""
+"""Helps to report an application's mistakes: warns at the caller's line, and suggests names."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a process does only once, such as logging a warning. A test's end lets it happen again.
+"""Remembers what a process does only once, such as logging a warning. Tests can reset this.
 
 Callers keep their own sets, so that a check on a busy path needs no call.
 """

@@ -19,7 +19,7 @@ _INSTALLED = "site-packages"
 
 
 class SourceChanges:
-    """The files that have changed, but were not asked for yet."""
+    """Collects the names of changed files until `next` or `take` returns them."""
 
     def __init__(self, directories: Iterable[Path]) -> None:
         self.directories = tuple(directories)
@@ -99,6 +99,6 @@ def _directories(modules: Iterable[str]) -> list[Path]:
 
 
 def _forget_bytecode(path: str) -> None:
-    """Python would use it if the file has the same size, and was changed in the same second."""
+    """Python would use stale bytecode after an edit of the same size within the same second."""
     with contextlib.suppress(OSError):
         Path(importlib.util.cache_from_source(path)).unlink()

@@ -19,12 +19,12 @@ def notify(**fields: object) -> None:
         return
     address = os.environ["NOTIFY_SOCKET"]
     lines = (f"{name}={' '.join(str(value).split())}" for name, value in fields.items())
+    if address.startswith("@"):  # A socket in Linux's abstract namespace.
+        address = f"\0{address[1:]}"
     with contextlib.suppress(OSError):
-        send_local_datagram(
-            address if address[0] == "/" else f"\0{address[1:]}", "\n".join(lines).encode()
-        )
+        send_local_datagram(address, "\n".join(lines).encode())
 
 
 def ask_for_time(seconds: float) -> None:
-    """Let this process take so long to stop, even if `TimeoutStopSec` is shorter."""
+    """Let this process take *seconds* to stop, even if `TimeoutStopSec` is shorter."""
     notify(EXTEND_TIMEOUT_USEC=int(seconds * 1_000_000))

@@ -45,9 +45,9 @@ class Choice:
     """Chooses this process's tracer provider: either the application's or Quorate's own."""
 
     def __init__(self, own: Spans | None = None) -> None:
-        """Use *own* unless the application has set a tracer provider.
+        """Use *default* unless the application has set a tracer provider.
 
-        If *own* is None, the `OTEL_*` environment variables determine whether to create one.
+        If *default* is None, the `OTEL_*` environment variables determine whether to create one.
         """
         self._lock = threading.Lock()
         self._of_program: Spans | None = None

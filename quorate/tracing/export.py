@@ -59,11 +59,8 @@ class Export(SpanProcessor):
         self._exporter: SpanExporter | None = None
         self._waiting: deque[ReadableSpan] = deque()
         self._has_spans = _Signal()
-        # Set when the batch must be sent without waiting for more spans.
-        self._is_due = _Signal()
-        # Set when all spans have been sent or the collector fails. Then the process can end at
-        # once.
-        self._may_end = _Signal()
+        self._is_due = _Signal()  # Set when the batch must be sent without waiting for more spans.
+        self._may_end = _Signal()  # Set when all spans have been sent, or the collector fails.
         self._is_failing = False
 
     def on_end(self, span: ReadableSpan) -> None:
@@ -144,9 +141,7 @@ class Export(SpanProcessor):
                     result = self._exporter.export(batch)
             except Exception as error:  # noqa: BLE001 - An exporter may raise any error.
                 return str(error) or type(error).__name__
-        if result is SpanExportResult.SUCCESS:
-            return None
-        return "the exporter failed"
+        return None if result is SpanExportResult.SUCCESS else "the exporter failed"
 
     def _failed(self, reason: str) -> None:
         if not self._is_failing:
@@ -208,7 +203,7 @@ class _Silence(logging.Filter):
 
 @contextmanager
 def _silenced(exporter: type[SpanExporter], tell: Callable[[str], None]) -> Iterator[None]:
-    """Redirect the exporter's warnings on this thread from the log to the callback *tell*."""
+    """Redirect the exporter's warnings on this thread from the log to *on_warning*."""
     loggers = [logging.getLogger(each.__module__) for each in exporter.__mro__]
     silence = _Silence(tell)
     for logger in loggers:

@@ -21,7 +21,10 @@ _PARENT_BASED = re.compile(
     r"ParentBased\{root:(.*),remoteParentSampled:\w+,remoteParentNotSampled:AlwaysOffSampler,"
     r"localParentSampled:\w+,localParentNotSampled:AlwaysOffSampler\}"
 )
-_NOT_SAMPLED = frozenset("02468ace")  # The last digit of a `traceparent`.
+# The parts of a `traceparent`. The third is the half of the trace id to which a ratio applies.
+_TRACE_ID, _SPAN_ID, _LOW_HALF = slice(3, 35), slice(36, 52), slice(19, 35)
+_LAST_FLAG_DIGIT = slice(54, 55)
+_NOT_SAMPLED = frozenset("02468ace")  # The values of that digit without the flag `sampled`.
 _RANDOM = getattr(TraceFlags, "RANDOM_TRACE_ID", 0)  # Older versions lack this flag.
 _FLAGS = (f"{_RANDOM | TraceFlags.SAMPLED:02x}", f"{_RANDOM:02x}")  # If sampled, and if dropped.
 
@@ -43,30 +46,31 @@ class Sampling:
     def drops_child_of(self, traceparent: str) -> bool:
         """Whether a span with this valid parent is certainly dropped. A state may follow it."""
         if self._obeys_parent:
-            return traceparent[54:55] in _NOT_SAMPLED
-        return int(traceparent[19:35], 16) >= self._bound
+            return traceparent[_LAST_FLAG_DIGIT] in _NOT_SAMPLED
+        return int(traceparent[_LOW_HALF], 16) >= self._bound
 
     def new_trace(self) -> tuple[str | None, bool]:
         """Draw the `traceparent` of a new trace, and tell whether the trace is dropped.
 
-        The first is None if the tracer must decide.
+        The `traceparent` is None if the tracer must decide.
         """
         if self._bound == _IDS:
             return None, False
         bits = getrandbits(192)
-        digits, is_dropped = bits.to_bytes(24).hex(), bits & _LOW_BITS >= self._bound
+        digits = bits.to_bytes(24).hex()  # A span id of 16 digits, and then a trace id of 32.
+        is_dropped = (bits & _LOW_BITS) >= self._bound
         return f"00-{digits[16:]}-{digits[:16]}-{_FLAGS[is_dropped]}", is_dropped
 
     def tracer_for(self, drawn: str | None) -> Tracer:
         """A tracer whose span has the ids that `new_trace` has *drawn*, if any."""
-        own = self._tracer
+        tracer: Any = self._tracer
         if drawn is not None:
-            own = copy(own)
-            ids = own.id_generator = copy(own.id_generator)
-            ids.generate_trace_id = lambda: int(drawn[3:35], 16)
-            ids.generate_span_id = lambda: int(drawn[36:52], 16)
-        tracer: Tracer = own
-        return tracer
+            tracer = copy(tracer)
+            ids = tracer.id_generator = copy(tracer.id_generator)
+            ids.generate_trace_id = lambda: int(drawn[_TRACE_ID], 16)
+            ids.generate_span_id = lambda: int(drawn[_SPAN_ID], 16)
+        typed: Tracer = tracer
+        return typed
 
 
 def _is_of_sdk(*parts: object) -> bool:

@@ -65,7 +65,7 @@ class Spans:
     ) -> AbstractContextManager[None] | None:
         """Begin the span of a submission with these request bodies, and add it to *headers*.
 
-        Returns what ends the span, or None if the span is dropped.
+        Returns a context manager that ends the span, or None if the span is dropped.
 
         The span is not made the current span. Otherwise a connection that is opened during the
         submission would inherit the span, and would keep it after it has ended.
@@ -90,9 +90,9 @@ class Spans:
         return RequestSpan(span)
 
     def begin_commit(self, given: str | None, node_id: str) -> tuple[str | None, Commit | None]:
-        """Begin the span in which this node commits a submission with the *given* trace context.
+        """Begin the span in which this node commits a submission with the *received* context.
 
-        Returns the context to store, which is new if none was given, and the span unless it is
+        Returns the context to store, which is new if none was received, and the span unless it is
         dropped.
         """
         if given is None:
@@ -122,7 +122,7 @@ class Spans:
             context.attach(trace.set_span_in_context(_DroppedSpan(headers), base))
             return None
         parent = _W3C.extract(headers, base)
-        if _span_in(parent) is not trace.INVALID_SPAN:
+        if trace.get_current_span(parent) is not trace.INVALID_SPAN:
             self._wait(run, parent)
         name = conventions.name_of("run", [run.type])
         attributes = conventions.attempt(run, "run")
@@ -207,7 +207,7 @@ class _DroppedSpan(NonRecordingSpan):
 
     def get_span_context(self) -> SpanContext:
         if self._context is trace.INVALID_SPAN_CONTEXT:
-            parent = _span_in(_W3C.extract(self._headers, _EMPTY)).get_span_context()
+            parent = trace.get_current_span(_W3C.extract(self._headers, _EMPTY)).get_span_context()
             flags = trace.TraceFlags(parent.trace_flags & ~trace.TraceFlags.SAMPLED)
             self._context = SpanContext(
                 parent.trace_id,
@@ -232,7 +232,3 @@ def _headers(own: Context) -> dict[str, str]:
     headers: dict[str, str] = {}
     _W3C.inject(headers, own)
     return headers
-
-
-def _span_in(parent: Context) -> Span:
-    return trace.get_current_span(parent)

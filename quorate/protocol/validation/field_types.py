@@ -130,11 +130,7 @@ def thousandths(least: float, most: float) -> Check[int]:
     """A number within the limits, times 1,000 and rounded, so that seconds become milliseconds."""
 
     def read(value: object) -> int:
-        if (
-            isinstance(value, int | float)
-            and not isinstance(value, bool)
-            and least <= value <= most
-        ):
+        if isinstance(value, int | float) and type(value) is not bool and least <= value <= most:
             return round(value * 1000)
         raise refused(
             f"must be a number from {least:,g} to {most:,.12g}, not {format_value(value)}"

@@ -47,7 +47,7 @@ class Field(Generic[T_co]):
         is_required: bool = False,
         default: object = None,
     ) -> None:
-        """*default* is written as a client would write it; None means that there is no default."""
+        """*default* has the form that a client would send; None means that there is no default."""
         self.name = name
         self.check = check
         self.description = description
@@ -86,7 +86,7 @@ class Shape:
         field that must be given with it. *rule* is extra JSON Schema for other constraints between
         fields. It only documents them, so the caller or *check* must check them. *misplaced* has
         the error messages for fields that belong to a similar object. The fields *never_null* are
-        the filters of a change: if null counted as omitted there, it would reach more tasks.
+        the filters of a bulk change, which would reach more tasks if null counted as omitted.
         """
         self.name = name
         self.fields = fields
@@ -175,7 +175,7 @@ class Shape:
         return Check(read, self.schema)
 
     def _read_other(self, value: object) -> FieldValues:
-        if value == []:
+        if value == []:  # PHP's empty object.
             return self.read({})
         members = FieldValues()
         members.refuse("", f"{self.what} must be an object")
@@ -208,7 +208,7 @@ class FieldValues:
         return value
 
     def get(self, field: Field[T], default: D) -> T | D:
-        """The field's value, or *default* if it was omitted. Null is a value if it `takes_null`."""
+        """The field's value, or *default* if it was omitted. Null counts if it `takes_null`."""
         value: T | D = self.values.get(field.name, default)
         return value
 

@@ -1,4 +1,4 @@
-"""The table of task options, and what follows from it: shapes and first versions.
+"""The table of task options, and the request shapes and version checks derived from it.
 
 The command line and clients import this module, so it must not import the server.
 
@@ -41,6 +41,7 @@ from quorate.protocol.validation import field_types
 from quorate.protocol.validation.field_types import (
     Check,
     Invalid,
+    boolean,
     integer,
     number,
     text,
@@ -129,11 +130,10 @@ class Option(Field[T]):
         return {**self.check.schema, "description": description}
 
     def stored_in(self, spec: TaskSpec, extras: Extras) -> Any:
-        """The stored value of a task with these records."""
-        record = (
-            extras if self.record is Extras else spec if self.record is TaskSpec else spec.policy
-        )
-        return record[self.place]
+        """This option's stored value in a task with these records."""
+        if self.record is Extras:
+            return extras[self.place]
+        return (spec if self.record is TaskSpec else spec.policy)[self.place]
 
 
 class StoredOptions(Protocol):
@@ -160,7 +160,7 @@ _check_holds_key = field_types.one_of({"continue": False, "hold": True})
 _check_dependencies = field_types.list_of(field_types.uuid, items_max=DEPENDENCIES_MAX)
 _check_runs_anyway = field_types.one_of({"cancel": False, "run": True})
 
-# The members of `backoff`, by the attributes that store them.
+# The fields of `backoff`, by the attributes that store them.
 _BACKOFF_FIELDS = {
     "initial_ms": Field("initial", check_seconds, "Seconds before the first retry."),
     "multiplier_thousandths": Field(
@@ -179,7 +179,7 @@ def _check_backoff() -> Check[dict[str, int]]:
 
     def read(value: object) -> dict[str, int]:
         members = nested(value)
-        return {name: members[each] for name, each in _BACKOFF_FIELDS.items() if members.has(each)}
+        return {key: members[field] for key, field in _BACKOFF_FIELDS.items() if members.has(field)}
 
     return Check(read, nested.schema)
 
@@ -251,9 +251,7 @@ def _check_batching() -> Check[Batching]:
     size = Field("size", integer(1, BATCH_SIZE_MAX), "The most tasks in a batch.", is_required=True)
     seconds = thousandths(0, BATCH_WAIT_SECONDS_MAX)
     wait = Field("wait", seconds, "Seconds that a task waits for its batch to fill.", default=0)
-    per_tenant = Field(
-        "per_tenant", field_types.boolean, "One tenant in each batch.", default=False
-    )
+    per_tenant = Field("per_tenant", boolean, "One tenant in each batch.", default=False)
     nested = Shape("Batching", size, wait, per_tenant, what="batch").nested()
 
     def read(value: object) -> Batching:
@@ -281,7 +279,7 @@ def _show_notify(notify: Notify | None) -> dict[str, object] | None:
 
 
 def _show_backoff(backoff: Backoff) -> dict[str, object]:
-    return {each.name: number(getattr(backoff, name)) for name, each in _BACKOFF_FIELDS.items()}
+    return {field.name: number(getattr(backoff, key)) for key, field in _BACKOFF_FIELDS.items()}
 
 
 def _show_unique(unique: Unique | None) -> str | float | None:
@@ -403,7 +401,8 @@ _NOT_COPIED = ("unique", "debounce", "depends_on", "on_dependency", "implicit")
 COPIED = ("type", *(option.name for option in STORED if option.name not in _NOT_COPIED))
 # The first state machine version that refuses no option.
 ALL_OPTIONS_FROM = max(option.since for option in _TABLE if not option.is_hint)
-_LATER_THAN = [[each for each in STORED if each.since > rules] for rules in range(ALL_OPTIONS_FROM)]
+# For each earlier version, the stored options that it lacks.
+_LATER_THAN = [[opt for opt in STORED if opt.since > rules] for rules in range(ALL_OPTIONS_FROM)]
 
 TYPE = Field("type", check_type, "Type of the task; it selects the handler.", is_required=True)
 DATA = Field(
@@ -414,7 +413,7 @@ DATA = Field(
 # Only a child has this option, so it is not in the table.
 FORWARD_OUTPUT = Field(
     "forward_output",
-    field_types.boolean,
+    boolean,
     "Whether the values that the child emits are also added to its parent's output.",
     default=False,
 )
@@ -477,9 +476,7 @@ CHILD_TASK = Shape(
     never_together=(OPTIONS["delay"], OPTIONS["run_at"]),
     only_with={option.name: option.needs for option in _OF_CHILD if option.needs},
 )
-NOT_OF_RECIPIENT = frozenset({"id", "idempotency_key", "implicit", UPLOAD.name}).union(
-    DEBOUNCE_OPTIONS
-)
+NOT_OF_RECIPIENT = frozenset({"id", "idempotency_key", "implicit", UPLOAD.name, *DEBOUNCE_OPTIONS})
 _OF_RECIPIENT = [option for option in _TABLE if option.name not in NOT_OF_RECIPIENT]
 RECIPIENT = Shape(
     "Recipient",
@@ -489,12 +486,8 @@ RECIPIENT = Shape(
     never_together=(OPTIONS["delay"], OPTIONS["run_at"]),
     only_with={option.name: option.needs for option in _OF_RECIPIENT if option.needs},
 )
-_OF_SCHEDULE = [
-    option
-    for option in STORED
-    if option.name
-    not in ("origin", "origin_tenant", "depends_on", "on_dependency", "debounce", "implicit")
-]
+_NOT_SCHEDULED = ("origin", "origin_tenant", "depends_on", "on_dependency", "debounce", "implicit")
+_OF_SCHEDULE = [option for option in STORED if option.name not in _NOT_SCHEDULED]
 SCHEDULED_TASK = Shape(
     "ScheduledTask",
     TYPE,

@@ -1,4 +1,7 @@
-"""The field `upload`, by which a submission or a result names its large value."""
+"""The field `upload`, by which a submission or a result names its large value.
+
+Its content is a *ticket*: the id of the upload and a digest, joined by a dot.
+"""
 
 from __future__ import annotations
 
@@ -31,5 +34,5 @@ UPLOAD = Field(
 
 
 def replacing(member: str) -> field_types.Schema:
-    """The rule that *member* is null in a body with `upload`. The route must check it."""
+    """The rule that the field *member* is null in a body with `upload`. The route must check it."""
     return {"dependentSchemas": {UPLOAD.name: {"properties": {member: {"type": "null"}}}}}

@@ -1,7 +1,7 @@
-"""Check and encode usual bodies in C; Python code runs only for each float of JSON.
+"""The fast path of `encoding.py`: checks and encodes ordinary bodies with C libraries.
 
 Nothing is refused here. Each function returns exactly what the general code in `encoding.py` would,
-or raises `Unusual` to leave the body to that code.
+or raises `Unusual` to leave the body to that code. Python code runs only for each float in JSON.
 
 Payloads are not stored as they arrive: a syntax check finds no duplicate members, and size limits,
 searches and older nodes rely on the one form that `encode` writes.
@@ -20,7 +20,7 @@ import msgspec
 
 from quorate.protocol.wire import pieces
 
-VALUES_MAX = 120_000  # One call handles so many in 5 to 35 ms, and keeps the GIL meanwhile.
+VALUES_MAX = 120_000  # One call handles this many in 5 to 35 ms, and holds the GIL meanwhile.
 ITEMS_MAX = 1_000
 BYTES_MEMBER = "$bytes"
 
@@ -174,7 +174,7 @@ def _of_type(kind: type, values: list[object]) -> filter[Any]:
 
 
 def _may_have_bytes(compact: bytes) -> bool:
-    return b"$" in compact and _QUOTED_BYTES_MEMBER in compact  # One byte is found much faster.
+    return b"$" in compact and _QUOTED_BYTES_MEMBER in compact  # One byte is faster to search.
 
 
 def _usual_float(text: str) -> float:
@@ -185,7 +185,7 @@ def _usual_float(text: str) -> float:
 
 
 def _may_have_duplicates(body: bytes, compact: bytes) -> bool:
-    """A member that was dropped takes its colon along. Only an escape can make up for that."""
+    """Decoding drops a duplicate key with its colon. Only an escaped colon could hide that."""
     if body == compact:
         return False
     if b"\\" in body and _ESCAPED_COLON.search(body):

@@ -3,6 +3,8 @@
 A copier cuts the value into runs of whole items, and lets `encoding.py` check and write each run.
 It walks only through the containers and strings that are larger than its window. So it accepts what
 `decode` accepts, but misses a duplicate member whose two copies are in different runs.
+
+In JSON, a *sign* is a bracket, a quote, a comma or a colon.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from quorate.protocol.wire.encoding import DEPTH_MAX, Format, Undecodable, decod
 
 WINDOW_BYTES = 12 << 10  # A multiple of 3, for base64. Checking it takes about a millisecond.
 STEP_BYTES_MIN = 128  # The work of the smallest step, as a number of bytes.
-MEMBERS_MAX = 100  # A diverted member must be among the first so many.
+MEMBERS_MAX = 100  # A diverted member must be among the first members, up to this count.
 
 Read = Callable[[], Awaitable[bytes]]  # Returns no bytes at the end.
 Write = Callable[[bytes], Awaitable[None]]
@@ -45,7 +47,7 @@ _PACKER = msgpack.Packer()
 
 
 class Diversion(NamedTuple):
-    """Takes the value of one member of the outermost object. `end` returns what replaces it."""
+    """Sends one member of the outermost object to `write`. `end` returns its replacement."""
 
     member: str
     write: Write
@@ -71,7 +73,7 @@ class Copier(ABC):
         self._buffer = b""
         self._start = 0  # Of the unread part of the buffer.
         self._dropped = 0  # How many bytes came before the buffer.
-        self._work = 0
+        self._work = 0  # The work since the last pause, as a number of bytes.
 
     async def copy(self) -> None:
         """Copy the whole input.
@@ -85,7 +87,7 @@ class Copier(ABC):
 
     @abstractmethod
     async def _value(self, levels: int) -> None:
-        """Copy the next value, which may have so many *levels* of nesting."""
+        """Copy the next value, which may have up to *levels* levels of nesting."""
 
     async def _next(self) -> bytes:
         """The window that begins with the next value or sign."""
@@ -194,14 +196,14 @@ class JsonCopier(Copier):
                 text = characters[0]
             else:
                 text = window.partition(b'"')[0]
-            whole = codecs.utf_8_decode(text, "replace")[1]  # The window may end in a character.
+            _, whole = codecs.utf_8_decode(text, "replace")  # The window may cut a character.
             if not whole:
                 raise self._invalid("not JSON: a string is incomplete or has an invalid character")
             await self._run(b'""', text[:whole], 1)
         await self._sign(b'"')
 
     async def _run(self, signs: bytes, inner: bytes, levels: int) -> None:
-        """Copy items or characters, which are a value if they stand between the two *signs*."""
+        """Copy a run of items or characters. To check it, wrap it in the two *signs*."""
         value = self._decoded(signs[:1] + inner + signs[1:], levels)
         self._skip(len(inner))
         await self._write(encode(value, self.format)[1:-1])
@@ -219,7 +221,7 @@ class MsgpackCopier(Copier):
     format = Format.MSGPACK
 
     async def _put(self, packed: bytes, _as_json: bytes | Callable[[], bytes]) -> None:
-        """Copy the next bytes, which have been checked."""
+        """Copy the next bytes, which have been checked. `MsgpackToJson` writes their JSON form."""
         self._skip(len(packed))
         await self._write(packed)
 
@@ -231,7 +233,8 @@ class MsgpackCopier(Copier):
                 raise self._invalid("not msgpack: expected a value")
             return
         header = window[: 1 + width]
-        length = int.from_bytes(header[1:]) if width else header[0] & (31 if kind is str else 15)
+        length_mask = 0x1F if kind is str else 0x0F  # A short length is in the first byte.
+        length = int.from_bytes(header[1:]) if width else header[0] & length_mask
         if kind is str:
             await self._string(header, length)
         elif kind is bytes:

@@ -14,8 +14,8 @@ KEY_PREFIX = "debounce:"
 def ordering_key(type_: str, options: Mapping[str, Any], data: object) -> str:
     """The `key` of all tasks with this type, tenant and `unique_key`, or else with this data.
 
-    A name means something else to each tenant, so it counts within the tenant of a derived task
-    too. Equal data is the same work, whoever has caused it.
+    A `unique_key` has a different meaning for each tenant, so a task without a tenant uses its
+    `origin_tenant`. Equal data is the same work, whichever tenant has caused it.
     """
     name, tenant = options.get("unique_key"), options.get("tenant")
     if name is None:

@@ -129,9 +129,8 @@ async def serialize(value: object, format_: Format) -> bytes:
     write(value, enc_hook=stored.append)
     size = sum(len(each.payload) for each in stored if each.content_type != format_)
     converting = (msgspec.Raw(each.serialize(format_)) for each in stored)
-    payloads = (
-        converting if size <= INLINE_BYTES_MAX else iter(await run_on_thread(list, converting))
-    )
+    is_small = size <= INLINE_BYTES_MAX
+    payloads = converting if is_small else iter(await run_on_thread(list, converting))
     return write(value, enc_hook=lambda _stored: next(payloads))
 
 
@@ -180,9 +179,8 @@ def _from_json(body: bytes, levels: int, stored: str | None) -> object:
 def _from_any_json(body: bytes, levels: int) -> object:
     try:
         text = body.removeprefix(BOM_UTF8).decode()  # Windows editors add a byte order mark.
-        is_small = (
-            len(body) <= INLINE_BYTES_MAX or pieces.separators(body) <= pieces.WHOLE_VALUES_MAX
-        )
+        is_short = len(body) <= INLINE_BYTES_MAX
+        is_small = is_short or pieces.separators(body) <= pieces.WHOLE_VALUES_MAX
         value = _json_value(text) if is_small else _json_value_in_pieces(text)
     except UnicodeDecodeError as error:
         raise Undecodable(f"not UTF-8: invalid byte at offset {error.start}") from None
@@ -256,7 +254,7 @@ def _pure_members(pairs: Iterable[tuple[object, object]]) -> dict[str, object]:
 
 
 def _untagged(members: dict[str, object]) -> object:
-    """The bytes that *members* represent, or *members* itself if it is a normal object."""
+    """The bytes that *fields* represent, or *fields* itself if it is a normal object."""
     if len(members) != 1:
         return members
     text = members.get(BYTES_MEMBER)

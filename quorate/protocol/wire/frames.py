@@ -99,13 +99,13 @@ class Pushed(NamedTuple):
 
 
 class Leadership(Struct):
-    """The content of a `leader` frame: whom the node knows as leader."""
+    """The content of a `leader` frame: which member the node regards as the leader."""
 
     cluster_id: str
     node_id: str
     term: int
     leader: str | None
-    has_room: bool  # False if this client should rather stay with another node.
+    has_room: bool  # False if this client should stay with another node.
 
 
 def read_leadership(content: object) -> Leadership:
@@ -146,10 +146,8 @@ def split(message: bytes) -> list[bytes]:
     except (ValueError, RecursionError, msgpack.UnpackException, msgpack.BufferFull) as error:
         raise _not_msgpack(error) from None
     if end != len(message):
-        surplus = len(message) - end
-        raise Misframed(
-            _INVALID_CONTENT, f"a message must be one array, but {surplus:,} bytes follow it"
-        )
+        reason = f"a message must be one array, but {len(message) - end:,} bytes follow it"
+        raise Misframed(_INVALID_CONTENT, reason)
     return frames
 
 
@@ -288,9 +286,8 @@ def _client_frame(frame: Any) -> Called | Cancelled:
     kind, size = frame[0], len(frame)
     if kind == "call":
         if not 4 <= size <= 5 or type(frame[2]) is not str or type(frame[3]) is not dict:
-            raise Misframed(
-                _PROTOCOL_ERROR, 'a call must be ["call", number, name, body], with a map as body'
-            )
+            reason = 'a call must be ["call", number, name, body], with a map as body'
+            raise Misframed(_PROTOCOL_ERROR, reason)
     elif kind != "cancel":
         raise _unknown_kind(kind)
     elif size != 2:

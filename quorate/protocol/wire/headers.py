@@ -1,4 +1,4 @@
-"""Headers: the cluster's id, and lists, which a client may spread over several lines."""
+"""Names and limits of HTTP headers, and reading a header that is spread over several lines."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ TOKEN_BYTES_MAX = 32_000  # Enough for 200 groups with names of 100 characters.
 def listed(headers: Mapping[str, str], name: str) -> str:
     """Return all lines of the header *name* as one (RFC 9110, §5.3); empty if there is none.
 
-    Members that exceed `HEADER_CHARACTERS_MAX` are left out.
+    Items of the list that end beyond `HEADER_CHARACTERS_MAX` are left out.
     """
     if name not in headers or type(headers) is dict:  # A WebSocket call has no repeated names.
         return headers.get(name, "")

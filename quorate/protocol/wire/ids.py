@@ -55,9 +55,9 @@ def new_alias(key: str) -> str:
 
 def uuid7(unix_ms: int, random: int) -> str:
     """The UUIDv7 of a time and 74 random bits, in its canonical lower-case form."""
-    version_and_a = 0x7000 | random >> 62
-    variant_and_b = 1 << 63 | random & (1 << 62) - 1
-    digits = f"{unix_ms & (1 << 48) - 1:012x}{version_and_a:04x}{variant_and_b:016x}"
+    version_and_a = 0x7000 | (random >> 62)
+    variant_and_b = (1 << 63) | (random & ((1 << 62) - 1))
+    digits = f"{unix_ms & ((1 << 48) - 1):012x}{version_and_a:04x}{variant_and_b:016x}"
     return "-".join((digits[:8], digits[8:12], digits[12:16], digits[16:20], digits[20:]))
 
 
@@ -88,7 +88,7 @@ class Sequence:
         """Return a new id. If the clock has not advanced, it is the last id plus a random step."""
         with self._lock:
             if unix_ms > self._unix_ms:
-                self.move_to(unix_ms, int.from_bytes(os.urandom(10)) >> 80 - _RANDOM_BITS)
+                self.move_to(unix_ms, int.from_bytes(os.urandom(10)) >> (80 - _RANDOM_BITS))
             else:
                 if not self._steps:
                     self._steps.frombytes(os.urandom(_STEPS_BYTES))
@@ -99,8 +99,9 @@ class Sequence:
             return self._head + self._tail.to_bytes(6).hex()
 
     def next_moment(self, unix_us: int) -> int:
-        """Return *unix_us*, or a time just after the last result if a cluster would accept that."""
+        """Return *unix_us*. If the clock is slightly behind the last result, return that plus 1."""
         with self._lock:
+            # A cluster refuses times that are further ahead than this.
             is_behind = 0 <= self._moment_us - unix_us < DEBOUNCE_AHEAD_US
             self._moment_us = self._moment_us + 1 if is_behind else unix_us
             return self._moment_us

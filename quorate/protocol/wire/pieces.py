@@ -23,7 +23,7 @@ _ARRAYS = frozenset((*range(0x90, 0xA0), 0xDC, 0xDD))  # The first bytes of msgp
 _MAPS = frozenset((*range(0x80, 0x90), 0xDE, 0xDF))
 _HEADER_BYTES_MAX = 5
 _decoder: Any = json.decoder  # Its parsers of arrays and objects have no published types.
-_NO_ARRAY_HOOK = (None,) if sys.version_info >= (3, 15) else ()  # A further argument of the first.
+_NO_ARRAY_HOOK = (None,) if sys.version_info >= (3, 15) else ()  # A new argument of `JSONArray`.
 
 
 class Opened(NamedTuple):
@@ -59,7 +59,8 @@ def of_msgpack(body: bytes, *, levels_max: int) -> Iterator[Part]:
 
 def _items(body: bytes, start: int, count: int, levels: int) -> Generator[Part, None, int]:
     """Yield the pieces of *count* items, and return the offset of their end."""
-    tried, array_header = 1, msgpack.Packer().pack_array_header
+    tried = 1  # How many items to put into the next piece. It adapts to their size.
+    array_header = msgpack.Packer().pack_array_header
     while count:
         tried = min(tried, count)
         header = array_header(tried)
@@ -86,7 +87,7 @@ def _large_item(body: bytes, start: int, levels: int) -> Generator[Part, None, i
     is_map = body[start] in _MAPS
     if not is_map and body[start] not in _ARRAYS:
         end = start + _size_of_value(body, start)
-        yield b"\x91" + body[start:end]
+        yield b"\x91" + body[start:end]  # An array of one item.
         return end
     if levels == 0:
         raise RecursionError
@@ -108,7 +109,7 @@ def _size_of_value(packed: bytes, start: int) -> int:
 
 
 def separators(content: bytes) -> int:
-    """An estimate of the number of values in JSON. Signs within strings count too."""
+    """An estimate of the number of values in JSON. Commas and brackets in strings count too."""
     return sum(content.count(sign) for sign in (b",", b"[", b"{"))
 
 

@@ -14,7 +14,7 @@ from quorate.protocol.wire.frames import MESSAGE_FRAMES_MAX, message_of
 
 QUEUED_BYTES_MAX = 8 << 20  # Above this size, `wait_writable` blocks.
 MESSAGE_BYTES_AIMED = 256 << 10  # Target size of a message; a longer frame is sent alone.
-AT_ONCE_BYTES_MAX = 8 << 10
+AT_ONCE_BYTES_MAX = 8 << 10  # The largest frame with which `send` may bypass the buffer.
 
 Send = Callable[[bytes], Awaitable[None]]
 

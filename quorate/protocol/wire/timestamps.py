@@ -20,7 +20,7 @@ _CALENDAR_END_MS = 253_402_300_799_999  # The end of the year 9999. RFC 3339 has
 
 
 def parse(written: str, unit_us: int = 1_000) -> int | None:
-    """The time in Unix milliseconds or another unit, or None if *written* is not a valid time.
+    """The time in Unix milliseconds or another unit, or None if *text* is not a valid time.
 
     Leap seconds (:60) are not valid here.
     """
@@ -33,12 +33,12 @@ def parse(written: str, unit_us: int = 1_000) -> int | None:
 
 
 def parse_day(written: str) -> int | None:
-    """The start of a day such as 2030-01-31 in UTC, or None if *written* is not a day."""
+    """The start of a day such as 2030-01-31 in UTC, or None if *text* is not a day."""
     return parse(f"{written}T00:00:00Z")
 
 
 def missing_part(written: str) -> str | None:
-    """Return the date or time in *written* that is well-formed but impossible, or None.
+    """Return the date or time in *text* that is well-formed but impossible, or None.
 
     An example is 2030-02-30.
     """

@@ -37,19 +37,18 @@ def read(headers: Mapping[str, str], rules: int) -> str | None:
     # A regular expression takes twice as long.
     if not parent.isascii() or parent.encode().translate(_DIGITS_TO_ZERO) != _SHAPE:
         return None
+    # The version ff is invalid, and so is a trace id or a span id of only zeros.
     if parent >= "ff" or _NO_TRACE in parent or parent[36:52] == _NO_SPAN:
         return None
     stored = parent
     if "tracestate" in headers and rules >= TRACESTATE_FROM:
-        state = _fitting(
-            listed(headers, "tracestate"), _TRACESTATE_MEMBERS_MAX, _TRACESTATE_CHARACTERS_MAX
-        )
-        stored += state and f" {state}"
+        header = listed(headers, "tracestate")
+        if state := _fitting(header, _TRACESTATE_MEMBERS_MAX, _TRACESTATE_CHARACTERS_MAX):
+            stored += f" {state}"
     if "baggage" in headers and rules >= BAGGAGE_FROM:
-        baggage = _fitting(
-            listed(headers, "baggage"), _BAGGAGE_MEMBERS_MAX, _BAGGAGE_CHARACTERS_MAX
-        )
-        stored += baggage and f"\n{baggage}"
+        header = listed(headers, "baggage")
+        if baggage := _fitting(header, _BAGGAGE_MEMBERS_MAX, _BAGGAGE_CHARACTERS_MAX):
+            stored += f"\n{baggage}"
     return stored
 
 
